@@ -4,7 +4,7 @@
 
 import './cli/compile-cache.ts'
 import { readFileSync } from 'node:fs'
-import { newCommand, withHelp } from './cli/command.ts'
+import { newCommand, rewriteHelpCommand } from './cli/command.ts'
 import { reportError } from './cli/errors.ts'
 import { exitCodesText, OK, USAGE } from './cli/exit-codes.ts'
 import { flushOutput, ignoreOutputErrors } from './cli/process-setup.ts'
@@ -155,7 +155,7 @@ function commandNameFor([first = '', second = '']: readonly string[], error: unk
     : `skep ${first}`
 }
 
-const args = withHelp(process.argv.slice(2), GROUPS)
+const args = rewriteHelpCommand(process.argv.slice(2), GROUPS)
 const [first, second = '-'] = args
 // `skep agent <subcommand>` is a client of a running agent, not a server.
 const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))

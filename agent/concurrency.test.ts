@@ -5,18 +5,18 @@ import assert from 'node:assert/strict'
 import { mkdir, rename, rm, stat, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { agent, folder, seeding, until } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 test('responds to all concurrent limit changes and applies the last one', async (t) => {
-  const { client } = await agent(await folder(t))
+  const { client } = await startTestAgent(await makeTempDir(t))
   const downs = [10_000, 20_000, 30_000, 40_000]
   await Promise.all(downs.map((down) => client.request({ command: 'settings', down })))
   assert.equal((await client.request({ command: 'settings' })).down, 40_000)
 })
 
 test('keeps a torrent across a restart if it was added again during its removal', async (t) => {
-  const baseDir = await folder(t)
-  const { client, stop } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { client, stop } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const { infoHash: torrent } = await client.request({ command: 'publish', path, version: 'v1' })
@@ -26,14 +26,14 @@ test('keeps a torrent across a restart if it was added again during its removal'
     client.request({ command: 'add', source: { kind: 'torrent', torrent: bytes } }),
   ])
   assert.equal(added.known, false)
-  await until(client, seeding)
+  await waitForTorrent(client, isSeeding)
   await stop()
-  assert.equal((await until((await agent(baseDir)).client, seeding)).infoHash, torrent)
+  assert.equal((await waitForTorrent((await startTestAgent(baseDir)).client, isSeeding)).infoHash, torrent)
 })
 
 test('creates download directories according to the umask and the data directory with mode 0700', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir, { watchDir: join(baseDir, 'watched') })
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir, { watchDir: join(baseDir, 'watched') })
   const mode = async (name: string): Promise<string> =>
     ((await stat(join(baseDir, name))).mode & 0o777).toString(8)
   await mkdir(join(baseDir, 'plain'))
@@ -48,8 +48,8 @@ test('creates download directories according to the umask and the data directory
 })
 
 test('reports errors and keeps running while the data directory is unavailable', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const { infoHash: torrent } = await client.request({ command: 'publish', path, version: 'v1' })
@@ -61,23 +61,23 @@ test('reports errors and keeps running while the data directory is unavailable',
     client.request({ command: 'pause', torrents: [torrent] }),
     /cannot save the state: ENOTDIR/,
   )
-  await until(client, ({ state }) => state === 'paused')
+  await waitForTorrent(client, ({ state }) => state === 'paused')
   await rm(torrents)
   await mkdir(torrents)
   await client.request({ command: 'resume', torrents: [torrent] })
-  await until(client, seeding)
+  await waitForTorrent(client, isSeeding)
   await client.request({ command: 'pause', torrents: [torrent] })
-  await until(client, ({ state }) => state === 'paused')
+  await waitForTorrent(client, ({ state }) => state === 'paused')
 })
 
 test('locks the data directory against a second agent, even under a different path', async (t) => {
-  const baseDir = await folder(t)
-  const { stop } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { stop } = await startTestAgent(baseDir)
   // Simulates a volume that two containers mount at different paths.
   await rename(join(baseDir, 'data'), join(baseDir, 'volume'))
   const second = { dataDir: join(baseDir, 'volume') }
-  await assert.rejects(agent(baseDir, second), /in use by another agent/)
+  await assert.rejects(startTestAgent(baseDir, second), /in use by another agent/)
   await rename(join(baseDir, 'volume'), join(baseDir, 'data'))
   await stop()
-  await agent(baseDir)
+  await startTestAgent(baseDir)
 })

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { decodeDht, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
 import { openDht } from './discovery/dht/dht.ts'
-import { agent, folder, seeding, until } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 const HOST = '127.0.0.1'
 
@@ -25,9 +25,15 @@ test('downloads a trackerless magnet link, also after a restart with an unreacha
     warn: () => {},
   })
   t.after(() => bootstrapNode.close())
-  const [dirA, dirB] = [await folder(t), await folder(t)]
-  const seeder = await agent(dirA, { dht: 'fallback', dhtBootstrap: [`${HOST}:${bootstrapNode.port}`] })
-  let leecher = await agent(dirB, { dht: 'fallback', dhtBootstrap: [`${HOST}:${bootstrapNode.port}`] })
+  const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
+  const seeder = await startTestAgent(dirA, {
+    dht: 'fallback',
+    dhtBootstrap: [`${HOST}:${bootstrapNode.port}`],
+  })
+  let leecher = await startTestAgent(dirB, {
+    dht: 'fallback',
+    dhtBootstrap: [`${HOST}:${bootstrapNode.port}`],
+  })
   for (const name of ['one', 'two']) {
     const data = randomBytes(100_000)
     await writeFile(join(dirA, 'files', name), data)
@@ -35,10 +41,10 @@ test('downloads a trackerless magnet link, also after a restart with an unreacha
     const { magnet } = await seeder.client.request({ command: 'publish', path })
     assert.doesNotMatch(magnet, /[&]tr=|x\.pe/)
     await leecher.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
-    await until(leecher.client, (row) => row.name === name && seeding(row))
+    await waitForTorrent(leecher.client, (row) => row.name === name && isSeeding(row))
     assert.ok((await readFile(join(dirB, 'files', name))).equals(data))
     await leecher.stop()
-    leecher = await agent(dirB, { dht: 'fallback', dhtBootstrap: [`${HOST}:1`], dhtReadOnly: true })
+    leecher = await startTestAgent(dirB, { dht: 'fallback', dhtBootstrap: [`${HOST}:1`], dhtReadOnly: true })
   }
 })
 
@@ -46,8 +52,8 @@ test('queries the DHT for a public torrent but not for a private one', async (t)
   const bootstrapNode = createSocket('udp4').bind(0, HOST)
   t.after(() => bootstrapNode.close())
   await once(bootstrapNode, 'listening')
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir, {
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir, {
     dht: 'on',
     dhtBootstrap: [`${HOST}:${bootstrapNode.address().port}`],
   })

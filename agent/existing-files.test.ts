@@ -5,24 +5,24 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { album, CONCURRENT, edited, Fixture, filesOf, film } from './ownership.case.ts'
+import { album, CONCURRENT_TEST_OPTIONS, edited, Fixture, filesOf, film } from './ownership.case.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from './seeder.case.ts'
 
-const withPaths = (name: string, paths: readonly string[]): TestTorrent =>
+const torrentWithPaths = (name: string, paths: readonly string[]): TestTorrent =>
   testTorrent(name, Object.fromEntries(paths.map((path) => [path, randomBytes(9000)])))
 
 describe('file names', {
-  ...CONCURRENT,
+  ...CONCURRENT_TEST_OPTIONS,
   skip: process.platform !== 'linux' && 'linux: the test runs only on Linux',
 }, () => {
   for (const [title, torrent] of Object.entries({
-    'characters that Windows forbids': withPaths('Live: 1999', ['Why?.flac', '"a" <b> |*']),
-    'trailing dots and spaces': withPaths('R.E.M.', ['a', 'b. /c...', ' d ']),
-    'Windows device names': withPaths('src', ['aux.c', 'CON', 'nul/com1.txt']),
-    'names that differ in case': withPaths('src', ['Docs/a', 'docs/b', 'README', 'readme']),
-    'names that differ in Unicode normalization': withPaths('src', ['caf\u00e9', 'cafe\u0301']),
-    'names of 255 bytes': withPaths('d'.repeat(255), [`${'f'.repeat(251)}.mkv`, '語'.repeat(85)]),
-    'paths of 2000 bytes': withPaths('deep', [`${`${'d'.repeat(199)}/`.repeat(10)}file`]),
+    'characters that Windows forbids': torrentWithPaths('Live: 1999', ['Why?.flac', '"a" <b> |*']),
+    'trailing dots and spaces': torrentWithPaths('R.E.M.', ['a', 'b. /c...', ' d ']),
+    'Windows device names': torrentWithPaths('src', ['aux.c', 'CON', 'nul/com1.txt']),
+    'names that differ in case': torrentWithPaths('src', ['Docs/a', 'docs/b', 'README', 'readme']),
+    'names that differ in Unicode normalization': torrentWithPaths('src', ['caf\u00e9', 'cafe\u0301']),
+    'names of 255 bytes': torrentWithPaths('d'.repeat(255), [`${'f'.repeat(251)}.mkv`, '語'.repeat(85)]),
+    'paths of 2000 bytes': torrentWithPaths('deep', [`${`${'d'.repeat(199)}/`.repeat(10)}file`]),
   })) {
     test(`a library with ${title} is seeded as it is`, async (t) => {
       const f = await Fixture.start(t, filesOf(torrent))
@@ -43,7 +43,7 @@ describe('file names', {
 
   test('names that the file system rejects are shortened, stay distinct and keep their extension', async (t) => {
     const long = '語'.repeat(100)
-    const [f, torrent] = [await Fixture.start(t), withPaths(long, [`${long}1.mkv`, `${long}2.mkv`])]
+    const [f, torrent] = [await Fixture.start(t), torrentWithPaths(long, [`${long}1.mkv`, `${long}2.mkv`])]
     await f.download(torrent)
     await f.restart()
     for (const path of await f.assertComplete(torrent)) assert.match(path, /^語+\/語+.*\.mkv$/)
@@ -58,7 +58,7 @@ describe('file names', {
 
   test('no name leads out of the download directory', async (t) => {
     const f = await Fixture.start(t)
-    for (const torrent of [withPaths('..', ['outside/a']), withPaths('a', ['../../outside/b'])])
+    for (const torrent of [torrentWithPaths('..', ['outside/a']), torrentWithPaths('a', ['../../outside/b'])])
       await f.add(torrent).then(
         () => f.fetch(torrent),
         () => {},
@@ -67,7 +67,7 @@ describe('file names', {
   })
 
   test('a download of version 0.4.0 keeps its paths', async (t) => {
-    const torrent = withPaths('Live: 1999', ['Why?.flac', 'aux.c', 'Docs/a', 'docs/b', 'R.E.M./a'])
+    const torrent = torrentWithPaths('Live: 1999', ['Why?.flac', 'aux.c', 'Docs/a', 'docs/b', 'R.E.M./a'])
     const paths = ['Why_.flac', '_aux.c', 'Docs/a', 'Docs/b', 'R.E.M_/a'].map((path) => `Live_ 1999/${path}`)
     const files = Object.fromEntries(paths.map((path, i) => [path, torrent.files[i]!.data]))
     const f = await Fixture.create(t)
@@ -82,7 +82,7 @@ describe('file names', {
   })
 })
 
-describe('symlinks', CONCURRENT, () => {
+describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
   for (const [title, links] of Object.entries({
     'the top directory': ['album'],
     'a file and a subdirectory': ['album/one.flac', 'album/cd2'],
@@ -179,7 +179,7 @@ describe('symlinks', CONCURRENT, () => {
   })
 })
 
-describe('reusing data', CONCURRENT, () => {
+describe('reusing data', CONCURRENT_TEST_OPTIONS, () => {
   for (const [title, nfoBytes] of [
     ['the same length', 700],
     ['another length', 900],

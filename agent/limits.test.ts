@@ -11,7 +11,7 @@ import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { readMagnet } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentClient, AgentRequest } from './commands/connection.ts'
-import { agent, folder, seeding, until } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 import { readTorrent } from './session/sources.ts'
 import { namesOf, POSIX_RULES } from './storage/fs/names.ts'
 import { hash } from './storage/hashing/hash.ts'
@@ -19,28 +19,31 @@ import { hash } from './storage/hashing/hash.ts'
 const DATA = Buffer.from('hello')
 const INFO = { name: 'a', length: DATA.length, 'piece length': 16_384, pieces: hash('sha1', DATA) }
 
-const add = (link: AgentClient, bytes: Uint8Array) =>
+const addTorrentFile = (link: AgentClient, bytes: Uint8Array) =>
   link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() } })
-const exported = async (link: AgentClient, torrent: string): Promise<Buffer> =>
+const exportTorrentBytes = async (link: AgentClient, torrent: string): Promise<Buffer> =>
   Buffer.from((await link.request({ command: 'export', torrent })).torrent, 'base64')
-const nested = (depth: number): Encodable => (depth === 0 ? 0 : [nested(depth - 1)])
+const nestedList = (depth: number): Encodable => (depth === 0 ? 0 : [nestedList(depth - 1)])
 
 test('a .torrent file of 32 MiB is added and exported; one more byte is rejected', async (t) => {
-  const { client } = await agent(await folder(t))
+  const { client } = await startTestAgent(await makeTempDir(t))
   const withComment = (length: number) => encode({ info: INFO, comment: new Uint8Array(length) })
   // The length prefix of the comment grows from one digit to eight.
   const length = METAINFO_LIMITS.bytes - withComment(0).length - 7
   const bytes = withComment(length)
   assert.equal(bytes.length, 32 * 1024 * 1024)
-  assert.ok((await exported(client, (await add(client, bytes)).infoHash)).equals(bytes))
-  await assert.rejects(add(client, withComment(length + 1)), /has 33554433 bytes; the limit is 33554432/)
+  assert.ok((await exportTorrentBytes(client, (await addTorrentFile(client, bytes)).infoHash)).equals(bytes))
+  await assert.rejects(
+    addTorrentFile(client, withComment(length + 1)),
+    /has 33554433 bytes; the limit is 33554432/,
+  )
 })
 
 test('metadata at the limits survives a restart, although its .torrent file exceeds them', async (t) => {
-  const baseDir = await folder(t)
-  const info = encode({ ...INFO, extra: nested(METAINFO_LIMITS.depth - 1) })
+  const baseDir = await makeTempDir(t)
+  const info = encode({ ...INFO, extra: nestedList(METAINFO_LIMITS.depth - 1) })
   const infoHash = hash('sha1', info).toHex()
-  const first = await agent(baseDir)
+  const first = await startTestAgent(baseDir)
   await first.client.request({
     command: 'add',
     source: { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${infoHash}` },
@@ -49,13 +52,13 @@ test('metadata at the limits survives a restart, although its .torrent file exce
   // As the agent stores metadata from peers.
   const stored = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e')])
   await writeFile(join(baseDir, `data/torrents/${infoHash}.torrent`), stored)
-  assert.ok((await exported((await agent(baseDir)).client, infoHash)).equals(stored))
+  assert.ok((await exportTorrentBytes((await startTestAgent(baseDir)).client, infoHash)).equals(stored))
 })
 
 test('lists and texts in commands are accepted at their limits, and rejected by name one past them', async (t) => {
-  const { client } = await agent(await folder(t))
-  const { infoHash: torrent } = await add(client, encode({ info: INFO }))
-  await until(client, ({ state }) => state === 'downloading')
+  const { client } = await startTestAgent(await makeTempDir(t))
+  const { infoHash: torrent } = await addTorrentFile(client, encode({ info: INFO }))
+  await waitForTorrent(client, ({ state }) => state === 'downloading')
   const source = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'a'.repeat(40)}&dn=` } as const
   const otherSource = { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${'b'.repeat(40)}` } as const
   const paused = { command: 'add', source, start: 'paused' } as const
@@ -86,25 +89,28 @@ test('lists and texts in commands are accepted at their limits, and rejected by 
 })
 
 test('a very long name is shortened in the list and in the magnet link', async (t) => {
-  const { client } = await agent(await folder(t))
-  const { infoHash: torrent } = await add(client, encode({ info: { ...INFO, name: 'é'.repeat(100_000) } }))
+  const { client } = await startTestAgent(await makeTempDir(t))
+  const { infoHash: torrent } = await addTorrentFile(
+    client,
+    encode({ info: { ...INFO, name: 'é'.repeat(100_000) } }),
+  )
   assert.equal((await client.request({ command: 'list' })).torrents[0]!.name, 'é'.repeat(1024))
   assert.ok(readMagnet((await client.request({ command: 'export', torrent })).magnet).ok)
 })
 
 test('an invalid tracker URL after a valid one is shown as failing', async (t) => {
-  const { client } = await agent(await folder(t))
+  const { client } = await startTestAgent(await makeTempDir(t))
   const tiers = [['udp://127.0.0.1:9'], ['tracker.example:80/announce']]
-  const { infoHash: torrent } = await add(client, encode({ info: INFO, 'announce-list': tiers }))
-  const { state } = await until(client, ({ state }) => state !== 'checking')
+  const { infoHash: torrent } = await addTorrentFile(client, encode({ info: INFO, 'announce-list': tiers }))
+  const { state } = await waitForTorrent(client, ({ state }) => state !== 'checking')
   const { trackers } = await client.request({ command: 'show', torrent, parts: ['trackers'] })
   assert.equal(state, 'downloading')
   assert.match(trackers![1]!.problem!, /does not start with udp/)
 })
 
 test('publish rejects names that the parser tolerates in the torrents of others', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/a')
   await writeFile(path, DATA)
   for (const name of ['.', '..', 'a\0b', 'a/b'])
@@ -115,13 +121,13 @@ test('publish rejects names that the parser tolerates in the torrents of others'
 })
 
 test('a URL with port 0 is rejected with the reason', async (t) => {
-  const { client } = await agent(await folder(t))
+  const { client } = await startTestAgent(await makeTempDir(t))
   const source = { kind: 'url', url: 'http://127.0.0.1:0/a.torrent' } as const
   await assert.rejects(client.request({ command: 'add', source }), /no valid host and port/)
 })
 
 test('an irregular torrent is downloaded inside its folder, and keeps its info-hash over a restart', async (t) => {
-  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
   const files = [{ length: DATA.length, path: ['', '..', 'a'] }]
   const info = encode({ ...INFO, name: '../AC/DC', length: undefined, files })
   const bytes = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e\r\n')])
@@ -129,35 +135,35 @@ test('an irregular torrent is downloaded inside its folder, and keeps its info-h
   assert.equal(path.split(sep).length, 4)
   await mkdir(dirname(join(dirA, path)), { recursive: true })
   await writeFile(join(dirA, path), DATA)
-  const seeder = await agent(dirA)
-  const { infoHash: torrent } = await add(seeder.client, bytes)
+  const seeder = await startTestAgent(dirA)
+  const { infoHash: torrent } = await addTorrentFile(seeder.client, bytes)
   assert.equal(torrent, hash('sha1', info).toHex())
-  await until(seeder.client, seeding)
+  await waitForTorrent(seeder.client, isSeeding)
 
-  const first = await agent(dirB)
-  await add(first.client, bytes)
-  await until(first.client, ({ state }) => state === 'downloading')
+  const first = await startTestAgent(dirB)
+  await addTorrentFile(first.client, bytes)
+  await waitForTorrent(first.client, ({ state }) => state === 'downloading')
   await first.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
-  await until(first.client, seeding)
+  await waitForTorrent(first.client, isSeeding)
   assert.deepEqual(await readFile(join(dirB, path)), DATA)
   await first.stop()
-  const { client } = await agent(dirB)
-  await until(client, seeding)
-  assert.equal(readTorrent(await exported(client, torrent)).infoHashV1!.toHex(), torrent)
+  const { client } = await startTestAgent(dirB)
+  await waitForTorrent(client, isSeeding)
+  assert.equal(readTorrent(await exportTorrentBytes(client, torrent)).infoHashV1!.toHex(), torrent)
 })
 
 test('a .torrent file that holds only a magnet link is added as that link', async (t) => {
-  const { client } = await agent(await folder(t))
+  const { client } = await startTestAgent(await makeTempDir(t))
   const [a, b] = [new Uint8Array(20).fill(1), new Uint8Array(20).fill(2)]
   const withPeer = encode({ 'magnet-uri': `magnet:?xt=urn:btih:${a.toHex()}&dn=a&x.pe=10.0.0.1:1` })
-  assert.deepEqual(await add(client, withPeer), { infoHash: a.toHex(), name: 'a', known: false })
+  assert.deepEqual(await addTorrentFile(client, withPeer), { infoHash: a.toHex(), name: 'a', known: false })
   assert.doesNotMatch(readTorrent(withPeer).link!, /x\.pe/)
   const stub = encode({ 'magnet-info': { info_hash: b, 'display-name': 'b' } })
-  assert.deepEqual(await add(client, stub), { infoHash: b.toHex(), name: 'b', known: false })
+  assert.deepEqual(await addTorrentFile(client, stub), { infoHash: b.toHex(), name: 'b', known: false })
 })
 
 test('a rejected background promise is logged, and does not end the process', async (t) => {
-  const baseDir = await folder(t)
+  const baseDir = await makeTempDir(t)
   const inject = `data:text/javascript,process.stdin.once('data', () => Promise.reject(new Error('injected')))`
   const skep = join(import.meta.dirname, '../skep.ts')
   const flags = '--dht=off --lsd=off --listen-host=127.0.0.1 --listen-port=0 --control-port=0'.split(' ')

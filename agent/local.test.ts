@@ -12,22 +12,25 @@ import { test } from 'node:test'
 import { decodeExtendedHandshake } from '@skep/wire/bittorrent/extensions.ts'
 import { decodeLocalAnnounce, LSD_GROUP_4, LSD_PORT } from '@skep/wire/bittorrent/lsd.ts'
 import { encodeHandshake, HANDSHAKE_BYTES, MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
-import { currentLinks } from './discovery/local/multicast-sockets.ts'
-import { agent, folder, seeding, until } from './running-agent.case.ts'
+import { listNetworkInterfaces } from './discovery/local/multicast-sockets.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 /** Listen on all interfaces, because LSD announces can come from any of this machine's addresses. */
-const EVERYWHERE = { lsd: true, listenHost: '0.0.0.0' }
+const LISTEN_ON_ALL_INTERFACES = { lsd: true, listenHost: '0.0.0.0' }
 
 test('finds peers for a trackerless torrent on the local network', async (t) => {
-  const [dirA, dirB] = [await folder(t), await folder(t)]
-  const [seeder, leecher] = [await agent(dirA, EVERYWHERE), await agent(dirB, EVERYWHERE)]
+  const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
+  const [seeder, leecher] = [
+    await startTestAgent(dirA, LISTEN_ON_ALL_INTERFACES),
+    await startTestAgent(dirB, LISTEN_ON_ALL_INTERFACES),
+  ]
   const data = randomBytes(100_000)
   const path = join(dirA, 'files', 'one')
   await writeFile(path, data)
   const { infoHash } = await seeder.client.request({ command: 'publish', path })
   const { torrent } = await seeder.client.request({ command: 'export', torrent: infoHash })
   await leecher.client.request({ command: 'add', source: { kind: 'torrent', torrent } })
-  await until(leecher.client, seeding)
+  await waitForTorrent(leecher.client, isSeeding)
   assert.ok((await readFile(join(dirB, 'files', 'one'))).equals(data))
 })
 
@@ -35,10 +38,10 @@ test('uses LSD and PEX for a public torrent but not for a private one', async (t
   const group = createSocket({ type: 'udp4', reuseAddr: true }).bind(LSD_PORT)
   t.after(() => group.close())
   await once(group, 'listening')
-  for (const { family, address } of currentLinks())
+  for (const { family, address } of listNetworkInterfaces())
     if (family === 4) group.addMembership(LSD_GROUP_4, address)
-  const baseDir = await folder(t)
-  const { client, listenPort } = await agent(baseDir, EVERYWHERE)
+  const baseDir = await makeTempDir(t)
+  const { client, listenPort } = await startTestAgent(baseDir, LISTEN_ON_ALL_INTERFACES)
   const publish = async (name: string, isPrivate: boolean): Promise<string> => {
     const path = join(baseDir, 'files', name)
     await writeFile(path, randomBytes(100))

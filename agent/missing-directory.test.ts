@@ -7,11 +7,11 @@ import { existsSync } from 'node:fs'
 import { mkdir, rename, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { agent, folder, seeding, until } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 test('a torrent waits for its missing directory while a torrent in another directory keeps seeding', async (t) => {
-  const baseDir = await folder(t)
-  const first = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const first = await startTestAgent(baseDir)
   for (const name of ['gone', 'there']) {
     await mkdir(join(baseDir, 'files', name))
     await writeFile(join(baseDir, 'files', name, 'data'), randomBytes(100_000))
@@ -19,18 +19,21 @@ test('a torrent waits for its missing directory while a torrent in another direc
       command: 'publish',
       path: join(baseDir, 'files', name, 'data'),
     })
-    await until(first.client, (row) => row.infoHash === infoHash && seeding(row))
+    await waitForTorrent(first.client, (row) => row.infoHash === infoHash && isSeeding(row))
   }
   await first.stop()
   const [missingDir, movedDir] = [join(baseDir, 'files/gone'), join(baseDir, 'away')]
   await rename(missingDir, movedDir)
 
-  const { client } = await agent(baseDir)
-  const waiting = await until(client, ({ problem }) => problem !== null)
+  const { client } = await startTestAgent(baseDir)
+  const waiting = await waitForTorrent(client, ({ problem }) => problem !== null)
   assert.deepEqual([waiting.folder, waiting.state], [missingDir, 'failed'])
   assert.match(waiting.problem!, /is its disk connected\?/)
-  assert.equal((await until(client, seeding)).folder, join(baseDir, 'files/there'))
+  assert.equal((await waitForTorrent(client, isSeeding)).folder, join(baseDir, 'files/there'))
   assert.equal(existsSync(missingDir), false)
   await rename(movedDir, missingDir)
-  assert.equal((await until(client, (row) => row.folder === missingDir && seeding(row))).problem, null)
+  assert.equal(
+    (await waitForTorrent(client, (row) => row.folder === missingDir && isSeeding(row))).problem,
+    null,
+  )
 })

@@ -4,19 +4,19 @@ import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { mergeLayers } from '@skep/cli/options/layers.ts'
-import { optionsDocument } from './entry/manual.ts'
-import { TABLE } from './options.ts'
+import { renderOptionsDocument } from './entry/manual.ts'
+import { AGENT_OPTION_TABLE } from './options.ts'
 
 test('docs/agent-options.md matches the option table (npm run generate -- docs)', async () => {
   assert.equal(
     readFileSync(new URL('../docs/agent-options.md', import.meta.url), 'utf8'),
-    await optionsDocument(),
+    await renderOptionsDocument(),
   )
 })
 
 test('reads the agent section of a shared config file, and lets variables and flags override it', () => {
   const text = 'udp-port: 7000\nagent:\n  max-up: 2MB\n  max-down: 1MB\n  name: file\n'
-  const read = mergeLayers(TABLE, {
+  const read = mergeLayers(AGENT_OPTION_TABLE, {
     flags: new Map([['name', 'flag']]),
     environment: { SKEP_AGENT_MAX_DOWN: '3MB', SKEP_UDP_PORT: '7001' },
     file: { path: 'skep.yaml', text },

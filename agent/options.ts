@@ -2,12 +2,12 @@
 // the config file, `--print-config` and shell completion. Runtime settings are defined in
 // wire/agent/control.ts.
 
-import { keysOf, type Option, type OptionTable } from '@skep/cli/options/options.ts'
+import { type Option, type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
 import {
   ADDRESS,
   CONTACT,
-  choice,
-  count,
+  choiceOption,
+  countOption,
   FOLDER,
   FOLDERS,
   HOST,
@@ -17,7 +17,7 @@ import {
   OPTIONAL_FOLDER,
   OPTIONAL_NAME,
   ORIGINS,
-  optionalCount,
+  optionalCountOption,
   PORT,
   RATE,
   RELAYS,
@@ -25,7 +25,7 @@ import {
   TRACKERS,
 } from '@skep/cli/options/values.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
-import type { Encryption } from './peer/connection-manager.ts'
+import type { EncryptionPolicy } from './peer/connection-manager.ts'
 
 export type AgentConfig = {
   /** Display name that is sent to peers. If null, no name is sent. */
@@ -56,7 +56,7 @@ export type AgentConfig = {
   readonly maxConnections: number
   readonly maxTorrentConnections: number
   readonly uploadSlots: number
-  readonly encryption: Encryption
+  readonly encryption: EncryptionPolicy
   readonly trackers: readonly string[]
   readonly clientKeyFile: string | null
   /** Path of a PEM file with additional trusted CA certificates. */
@@ -73,7 +73,7 @@ export type AgentConfig = {
   readonly logFormat: 'auto' | 'json' | 'pretty'
 }
 
-const GROUPS = {
+const OPTION_GROUPS = {
   agent: 'General and storage',
   peers: 'Peers',
   control: 'Control port, probes and logging',
@@ -126,7 +126,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
   recheck: {
     flag: 'recheck',
     group: 'agent',
-    type: choice('changed', 'all'),
+    type: choiceOption('changed', 'all'),
     default: 'changed',
     description:
       'Data to read back and hash before a file is reported complete: pieces not yet hashed in this run, or all.',
@@ -134,7 +134,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
   allocation: {
     flag: 'allocation',
     group: 'agent',
-    type: choice('sparse', 'full'),
+    type: choiceOption('sparse', 'full'),
     default: 'sparse',
     description:
       'Disk allocation mode. full (Linux) preallocates each file at its first piece, which reduces fragmentation and detects a full disk early.',
@@ -170,28 +170,28 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
   maxConnections: {
     flag: 'max-connections',
     group: 'peers',
-    type: count('number', 10, 20_000),
+    type: countOption('number', 10, 20_000),
     default: 1000,
     description: 'Maximum number of peer connections; 10% are reserved for outgoing connections.',
   },
   maxTorrentConnections: {
     flag: 'max-torrent-connections',
     group: 'peers',
-    type: count('number', 2, 20_000),
+    type: countOption('number', 2, 20_000),
     default: 200,
     description: 'Maximum number of peer connections per torrent.',
   },
   uploadSlots: {
     flag: 'upload-slots',
     group: 'peers',
-    type: count('number', 2, 1000),
+    type: countOption('number', 2, 1000),
     default: 8,
     description: 'Number of unchoked peers per torrent, including one optimistic unchoke.',
   },
   encryption: {
     flag: 'encryption',
     group: 'peers',
-    type: choice('allow', 'prefer', 'require'),
+    type: choiceOption('allow', 'prefer', 'require'),
     default: 'allow',
     description:
       'Protocol encryption (MSE): accept it, prefer it, or require it. It does not authenticate peers.',
@@ -221,7 +221,7 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
   dht: {
     flag: 'dht',
     group: 'peers',
-    type: choice('off', 'on', 'fallback'),
+    type: choiceOption('off', 'on', 'fallback'),
     default: 'fallback',
     description:
       'DHT mode (BEP 5); fallback uses the DHT only while trackers fail or return no peers. Never used for private torrents.',
@@ -320,29 +320,29 @@ const OPTIONS: { readonly [K in keyof AgentConfig]: Option<AgentConfig[K]> } = {
   healthPort: {
     flag: 'health-port',
     group: 'control',
-    type: optionalCount('port', 1, 65_535),
+    type: optionalCountOption('port', 1, 65_535),
     default: null,
     description: 'Separate TCP port that serves only /livez, /readyz and /metrics.',
   },
   logLevel: {
     flag: 'log-level',
     group: 'control',
-    type: choice('trace', 'debug', 'info', 'warn', 'error', 'fatal'),
+    type: choiceOption('trace', 'debug', 'info', 'warn', 'error', 'fatal'),
     default: 'info',
     description: 'Minimum log level. No level logs individual peers or requests.',
   },
   logFormat: {
     flag: 'log-format',
     group: 'control',
-    type: choice('auto', 'json', 'pretty'),
+    type: choiceOption('auto', 'json', 'pretty'),
     default: 'auto',
     description: 'Log format; auto means pretty on a terminal and json otherwise.',
   },
 }
 
-export const TABLE: OptionTable<AgentConfig> = {
+export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
   options: OPTIONS,
-  groups: GROUPS,
+  groups: OPTION_GROUPS,
   common: [
     'name',
     'dataDir',
@@ -401,4 +401,4 @@ export const colocatedCluster = ({
   origins === '' || tokenFile === '' ? null : { origins: origins.split(','), tokenFile }
 
 /** All flag names, for shell completion. */
-export const AGENT_FLAGS = keysOf(TABLE).map((key) => `--${OPTIONS[key].flag}`)
+export const AGENT_FLAGS = optionKeys(AGENT_OPTION_TABLE).map((key) => `--${OPTIONS[key].flag}`)

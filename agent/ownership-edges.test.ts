@@ -7,10 +7,18 @@ import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
-import { album, CONCURRENT, crossSeed, edited, Fixture, filesOf, film } from './ownership.case.ts'
+import {
+  album,
+  CONCURRENT_TEST_OPTIONS,
+  crossSeed,
+  edited,
+  Fixture,
+  filesOf,
+  film,
+} from './ownership.case.ts'
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
 
-describe('links', CONCURRENT, () => {
+describe('links', CONCURRENT_TEST_OPTIONS, () => {
   test('overwrite leaves a file that has a second hard link', async (t) => {
     const [userData, torrent] = [randomBytes(100_000), film()]
     const f = await Fixture.start(t, { 'film.mkv': userData })
@@ -44,7 +52,7 @@ describe('links', CONCURRENT, () => {
       fs.rmSync(f.path('sub'), { recursive: true, force: true })
       f.symlink(f.outside, 'sub')
       await f.run('resume', torrent)
-      f.seeder.offer(torrent)
+      f.seeder.offerPieces(torrent)
       await f.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers: [f.seeder.address] })
       const { problem } = await f.until(torrent, (row) => row.problem !== null || row.state === 'seeding')
       assert.deepEqual(fs.readdirSync(f.outside), [])
@@ -83,7 +91,7 @@ describe('links', CONCURRENT, () => {
   })
 })
 
-describe('files that share a piece', CONCURRENT, () => {
+describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
   const filmWithNfo = () =>
     testTorrent('Film', { 'film.mkv': randomBytes(40_000), 'z.nfo': randomBytes(700) })
 
@@ -170,7 +178,7 @@ describe('files that share a piece', CONCURRENT, () => {
   })
 })
 
-describe('sharing and adoption', CONCURRENT, () => {
+describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
   for (const order of [
     [0, 1],
     [1, 0],
@@ -366,7 +374,7 @@ describe('sharing and adoption', CONCURRENT, () => {
   })
 })
 
-describe('upgrading from 0.4.0', CONCURRENT, () => {
+describe('upgrading from 0.4.0', CONCURRENT_TEST_OPTIONS, () => {
   test("a user's file without any of the torrent's pieces is not deleted", async (t) => {
     const [f, torrent] = [await Fixture.create(t), film()]
     const userData = { 'film.mkv': randomBytes(30_001) }

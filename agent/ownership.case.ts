@@ -11,19 +11,19 @@ import { crc32 } from 'node:zlib'
 import type { Removed, TorrentRow } from '@skep/wire/agent/control.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentClient, AgentRequest } from './commands/connection.ts'
-import { watch } from './commands/watch.ts'
+import { watchAgentState } from './commands/watch.ts'
 import type { AgentConfig } from './options.ts'
-import { agent } from './running-agent.case.ts'
+import { startTestAgent } from './running-agent.case.ts'
 import { PIECE_BYTES, Seeder, type TestTorrent, testTorrent } from './seeder.case.ts'
 
 /** The tests mostly wait for state updates, so they run concurrently. */
-export const CONCURRENT = { concurrency: 12 }
-const WAIT_MS = 120_000
-const SHM = '/dev/shm'
+export const CONCURRENT_TEST_OPTIONS = { concurrency: 12 }
+const WAIT_TIMEOUT_MS = 120_000
+const SHM_DIR = '/dev/shm'
 
 export const TWO_FILE_SYSTEMS = {
   skip:
-    !(fs.existsSync(SHM) && fs.statSync(SHM).dev !== fs.statSync(tmpdir()).dev) &&
+    !(fs.existsSync(SHM_DIR) && fs.statSync(SHM_DIR).dev !== fs.statSync(tmpdir()).dev) &&
     'shm: needs /dev/shm as a second file system',
 }
 
@@ -57,7 +57,7 @@ export class Fixture {
   /** A directory that the agent may not use. */
   readonly outside = join(this.baseDir, 'outside')
   /** An allowed directory, on another file system if there is one. */
-  readonly shared = fs.mkdtempSync(join(TWO_FILE_SYSTEMS.skip ? this.baseDir : SHM, 'skep-ownership-'))
+  readonly shared = fs.mkdtempSync(join(TWO_FILE_SYSTEMS.skip ? this.baseDir : SHM_DIR, 'skep-ownership-'))
   readonly downloads = join(this.baseDir, 'files')
   seeder!: Seeder
   client!: AgentClient
@@ -86,7 +86,7 @@ export class Fixture {
 
   async restart(config: Partial<AgentConfig> = {}): Promise<void> {
     await this.stop()
-    const { client, stop } = await agent(this.baseDir, { shareDirs: [this.shared], ...config })
+    const { client, stop } = await startTestAgent(this.baseDir, { shareDirs: [this.shared], ...config })
     this.client = client
     this.stop = stop
   }
@@ -152,7 +152,7 @@ export class Fixture {
       (torrent) => torrent.infoHash === infoHash,
     )
     if (row === undefined || !reached(row))
-      await watch(this.client, AbortSignal.timeout(WAIT_MS), ({ torrents }) => {
+      await watchAgentState(this.client, AbortSignal.timeout(WAIT_TIMEOUT_MS), ({ torrents }) => {
         row = torrents.find((torrent) => torrent.infoHash === infoHash)
         return row !== undefined && reached(row)
       })
@@ -175,7 +175,7 @@ export class Fixture {
   async fetch(torrent: TestTorrent, pieces = Number.POSITIVE_INFINITY): Promise<void> {
     const size = torrent.data.length
     const missingBytes = (Math.ceil(size / PIECE_BYTES) - pieces) * PIECE_BYTES
-    this.seeder.offer(torrent, pieces)
+    this.seeder.offerPieces(torrent, pieces)
     await this.client.request({
       command: 'add-peers',
       torrent: torrent.infoHash,

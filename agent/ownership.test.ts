@@ -8,7 +8,7 @@ import { describe, test } from 'node:test'
 import {
   album,
   assertKept,
-  CONCURRENT,
+  CONCURRENT_TEST_OPTIONS,
   crossSeed,
   edited,
   Fixture,
@@ -50,7 +50,7 @@ const CHANGES: Record<string, (path: string, data: Buffer) => Buffer> = {
   },
 }
 
-describe('add', CONCURRENT, () => {
+describe('add', CONCURRENT_TEST_OPTIONS, () => {
   test('a torrent with the name and size of another gets a numbered name', async (t) => {
     const [f, first, second] = [await Fixture.start(t), film(), film()]
     await f.download(first)
@@ -178,7 +178,7 @@ describe('add', CONCURRENT, () => {
   })
 })
 
-describe("another client's partial download", CONCURRENT, () => {
+describe("another client's partial download", CONCURRENT_TEST_OPTIONS, () => {
   const PARTIAL: Record<string, (data: Buffer) => Buffer> = {
     'with zeros': (data) => Buffer.from(data).fill(0, PIECE_BYTES, 2 * PIECE_BYTES),
     'that is too short': (data) => data.subarray(0, 2 * PIECE_BYTES),
@@ -225,7 +225,7 @@ describe("another client's partial download", CONCURRENT, () => {
   })
 })
 
-describe('remove with data', CONCURRENT, () => {
+describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
   test('deletes the download and its directories, also after a restart', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
@@ -346,7 +346,7 @@ describe('remove with data', CONCURRENT, () => {
   })
 })
 
-describe('a download that the user changes', CONCURRENT, () => {
+describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
   for (const [origin, change] of Object.entries(CHANGES)) {
     test(`${origin} is kept by remove`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
@@ -448,7 +448,7 @@ describe('a download that the user changes', CONCURRENT, () => {
   })
 })
 
-describe('a published file', CONCURRENT, () => {
+describe('a published file', CONCURRENT_TEST_OPTIONS, () => {
   for (const [origin, change] of Object.entries(CHANGES))
     test(`${origin} is not restored by a peer, and the torrent reports the change`, async (t) => {
       const original = film()
@@ -458,7 +458,7 @@ describe('a published file', CONCURRENT, () => {
       const data = change(f.path('film.mkv'), torrent.data)
       await f.restart()
       await f.checked(torrent)
-      f.seeder.offer(torrent)
+      f.seeder.offerPieces(torrent)
       const peers = [f.seeder.address]
       await f.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers }).catch(ignore)
       const { state, problem } = await f.until(torrent, (row) => ['failed', 'seeding'].includes(row.state))
@@ -482,7 +482,7 @@ describe('a published file', CONCURRENT, () => {
   })
 })
 
-describe('two torrents with the same files', CONCURRENT, () => {
+describe('two torrents with the same files', CONCURRENT_TEST_OPTIONS, () => {
   for (const order of ['downloader', 'cross-seed'])
     test(`keep them until both are removed (${order} first)`, async (t) => {
       const [f, first] = [await Fixture.start(t), album()]
@@ -543,7 +543,7 @@ describe('two torrents with the same files', CONCURRENT, () => {
     })
 })
 
-describe('move and rename', CONCURRENT, () => {
+describe('move and rename', CONCURRENT_TEST_OPTIONS, () => {
   test('a move to a symlink to the same directory changes nothing', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
@@ -670,7 +670,7 @@ describe('move and rename', CONCURRENT, () => {
   })
 })
 
-describe("the agent's data directory inside the download directory", CONCURRENT, () => {
+describe("the agent's data directory inside the download directory", CONCURRENT_TEST_OPTIONS, () => {
   for (const name of ['skep-data', 'alias'])
     test(`is not written by a torrent named ${name}`, async (t) => {
       const f = await Fixture.create(t)
@@ -705,7 +705,7 @@ describe("the agent's data directory inside the download directory", CONCURRENT,
   })
 })
 
-describe('state written by version 0.4.0', CONCURRENT, () => {
+describe('state written by version 0.4.0', CONCURRENT_TEST_OPTIONS, () => {
   test('a partial download continues in place and is deleted by remove', async (t) => {
     const [f, torrent] = [await Fixture.create(t), film()]
     // The second piece was being written when the agent stopped.

@@ -5,35 +5,35 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { TestContext } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
-import { keysOf } from '@skep/cli/options/options.ts'
-import type { Listed, TorrentRow } from '@skep/wire/agent/control.ts'
+import { optionKeys } from '@skep/cli/options/options.ts'
+import type { ListResult, TorrentRow } from '@skep/wire/agent/control.ts'
 import { AgentClient } from './commands/connection.ts'
-import { watch } from './commands/watch.ts'
-import { type AgentConfig, TABLE } from './options.ts'
+import { watchAgentState } from './commands/watch.ts'
+import { AGENT_OPTION_TABLE, type AgentConfig } from './options.ts'
 import { openAgent } from './startup/agent.ts'
 
-const DEFAULTS = Object.fromEntries(
-  keysOf(TABLE).map((key) => [key, TABLE.options[key].default]),
+const DEFAULT_CONFIG = Object.fromEntries(
+  optionKeys(AGENT_OPTION_TABLE).map((key) => [key, AGENT_OPTION_TABLE.options[key].default]),
 ) as unknown as AgentConfig
 
-const running: (() => Promise<void>)[] = []
+const stopCallbacks: (() => Promise<void>)[] = []
 
-export async function folder(t: TestContext): Promise<string> {
+export async function makeTempDir(t: TestContext): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skep-agent-'))
   t.after(async () => {
     // Stop the agents first, because they write to the directory until then.
-    for (const stop of running.splice(0)) await stop()
+    for (const stop of stopCallbacks.splice(0)) await stop()
     await rm(path, { recursive: true })
   })
   return path
 }
 
-export async function agent(baseDir: string, more: Partial<AgentConfig> = {}) {
+export async function startTestAgent(baseDir: string, more: Partial<AgentConfig> = {}) {
   const dataDir = more.dataDir ?? join(baseDir, 'data')
   const downloadDir = join(baseDir, 'files')
   const opened = await openAgent({
     config: {
-      ...DEFAULTS,
+      ...DEFAULT_CONFIG,
       dataDir,
       downloadDir,
       listenHost: '127.0.0.1',
@@ -47,23 +47,23 @@ export async function agent(baseDir: string, more: Partial<AgentConfig> = {}) {
     version: '1',
     log: openLogger({ level: 'silent', format: 'json', name: '' }),
   })
-  running.push(opened.stop)
+  stopCallbacks.push(opened.stop)
   const token = (await readFile(join(dataDir, 'control-token'), 'utf8')).trim()
   const client = await AgentClient.open(opened.control, token)
   return { ...opened, client, peer: `127.0.0.1:${opened.listenPort}` }
 }
 
 /** Resolves with the first torrent that satisfies the predicate. */
-export async function until(
+export async function waitForTorrent(
   client: AgentClient,
   predicate: (torrent: TorrentRow) => boolean,
 ): Promise<TorrentRow> {
   let found: TorrentRow | undefined
-  await watch(client, new AbortController().signal, ({ torrents }: Listed) => {
+  await watchAgentState(client, new AbortController().signal, ({ torrents }: ListResult) => {
     found = torrents.find(predicate)
     return found !== undefined
   })
   return found!
 }
 
-export const seeding = ({ state }: TorrentRow): boolean => state === 'seeding'
+export const isSeeding = ({ state }: TorrentRow): boolean => state === 'seeding'

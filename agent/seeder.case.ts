@@ -75,11 +75,11 @@ export class Seeder {
   }
 
   /** Makes the first `pieces` pieces available, also to peers that are already connected. */
-  offer({ infoHash, data }: TestTorrent, pieces = Number.POSITIVE_INFINITY): void {
+  offerPieces({ infoHash, data }: TestTorrent, pieces = Number.POSITIVE_INFINITY): void {
     const swarm = this.swarms.get(infoHash) ?? { data, sockets: new Set(), pieces: 0, sentBytes: 0 }
     this.swarms.set(infoHash, swarm)
     for (; swarm.pieces < Math.min(pieces, data.length / PIECE_BYTES); swarm.pieces++)
-      for (const socket of swarm.sockets) socket.write(message(HAVE, [swarm.pieces]))
+      for (const socket of swarm.sockets) socket.write(encodePeerMessage(HAVE, [swarm.pieces]))
   }
 
   /** Returns the payload bytes uploaded for a torrent. */
@@ -109,8 +109,8 @@ export class Seeder {
         if (swarm === undefined) return void socket.destroy()
         swarm.sockets.add(socket)
         const handshake = Buffer.from(input.subarray(0, HANDSHAKE_BYTES)).fill(0, 20, 28).fill('s', 48)
-        const haves = Array.from({ length: swarm.pieces }, (_, piece) => message(HAVE, [piece]))
-        socket.write(Buffer.concat([handshake, ...haves, message(UNCHOKE, [])]))
+        const haves = Array.from({ length: swarm.pieces }, (_, piece) => encodePeerMessage(HAVE, [piece]))
+        socket.write(Buffer.concat([handshake, ...haves, encodePeerMessage(UNCHOKE, [])]))
         input = input.subarray(HANDSHAKE_BYTES)
       }
       while (input.length >= 4 && input.length >= 4 + input.readUInt32BE()) {
@@ -120,13 +120,13 @@ export class Seeder {
         const [piece, offset] = [body.readUInt32BE(1), body.readUInt32BE(5)]
         const block = swarm.data.subarray(piece * PIECE_BYTES + offset).subarray(0, body.readUInt32BE(9))
         swarm.sentBytes += block.length
-        socket.write(message(PIECE, [piece, offset], block))
+        socket.write(encodePeerMessage(PIECE, [piece, offset], block))
       }
     })
   }
 }
 
-function message(id: number, words: readonly number[], payload: Buffer = Buffer.alloc(0)): Buffer {
+function encodePeerMessage(id: number, words: readonly number[], payload: Buffer = Buffer.alloc(0)): Buffer {
   const head = Buffer.alloc(5 + 4 * words.length)
   head.writeUInt32BE(head.length - 4 + payload.length)
   head[4] = id

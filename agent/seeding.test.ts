@@ -8,7 +8,7 @@ import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { notificationFor } from '@skep/wire/agent/notification.ts'
 import { isOnlySeed, slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
 import { NotificationDetector } from './push/events.ts'
-import { agent, folder, seeding, until } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 
 const ROW: TorrentRow = {
   infoHash: 'a'.repeat(40),
@@ -39,8 +39,8 @@ const ROW: TorrentRow = {
 }
 
 test('keeps labels across a restart, and slows and marks a torrent that has reached the ratio', async (t) => {
-  const [dirA, dirB] = [await folder(t), await folder(t)]
-  const seeder = await agent(dirA)
+  const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
+  const seeder = await startTestAgent(dirA)
   await writeFile(join(dirA, 'files/song'), Buffer.alloc(100_000, 7))
   const { infoHash: torrent } = await seeder.client.request({
     command: 'publish',
@@ -48,22 +48,25 @@ test('keeps labels across a restart, and slows and marks a torrent that has reac
   })
   const { torrent: bytes } = await seeder.client.request({ command: 'export', torrent })
   const source = { kind: 'torrent', torrent: bytes } as const
-  const leecher = await agent(dirB)
+  const leecher = await startTestAgent(dirB)
   await leecher.client.request({ command: 'add', source, labels: ['music', 'new'] })
-  await until(leecher.client, ({ state }) => state === 'downloading')
+  await waitForTorrent(leecher.client, ({ state }) => state === 'downloading')
   await leecher.client.request({ command: 'add-peers', torrent, peers: [seeder.peer] })
-  await until(leecher.client, seeding)
+  await waitForTorrent(leecher.client, isSeeding)
   const torrents = [torrent]
   await leecher.client.request({ command: 'label', torrents, add: ['1987'], remove: ['new'] })
   await assert.rejects(leecher.client.request({ command: 'label', torrents, add: ['a,b'] }), /no comma/)
 
   await seeder.client.request({ command: 'settings', slowSeeding: { ratio: 0.9, up: 2048 } })
-  assert.equal((await until(seeder.client, ({ slowed }) => slowed)).state, 'seeding')
+  assert.equal((await waitForTorrent(seeder.client, ({ slowed }) => slowed)).state, 'seeding')
   await seeder.client.request({ command: 'settings', slowSeeding: null })
-  await until(seeder.client, ({ slowed }) => !slowed)
+  await waitForTorrent(seeder.client, ({ slowed }) => !slowed)
 
   await leecher.stop()
-  assert.deepEqual((await until((await agent(dirB)).client, seeding)).labels, ['music', '1987'])
+  assert.deepEqual((await waitForTorrent((await startTestAgent(dirB)).client, isSeeding)).labels, [
+    'music',
+    '1987',
+  ])
 })
 
 test('never slows the only seed of a swarm', () => {

@@ -11,13 +11,13 @@ import { json } from 'node:stream/consumers'
 import { type TestContext, test } from 'node:test'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { startFakeTracker } from './discovery/trackers/sim/tracker.ts'
-import { agent, folder, seeding, until } from './running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from './running-agent.case.ts'
 import { hash } from './storage/hashing/hash.ts'
 
 test('announces `completed` once after a download, and never for data that already existed', async (t) => {
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
-  const baseDirs = [await folder(t), await folder(t), await folder(t)] as const
+  const baseDirs = [await makeTempDir(t), await makeTempDir(t), await makeTempDir(t)] as const
   const data = randomBytes(50_000)
   for (const baseDir of baseDirs.slice(0, 2)) {
     await mkdir(join(baseDir, 'files'))
@@ -25,7 +25,7 @@ test('announces `completed` once after a download, and never for data that alrea
   }
   // The other trackers are fallbacks in case the first one fails.
   const trackers = [tracker.udp, 'udp://127.0.0.1:1', 'udp://127.0.0.1:2']
-  const agents = await Promise.all(baseDirs.map((baseDir) => agent(baseDir, { trackers })))
+  const agents = await Promise.all(baseDirs.map((baseDir) => startTestAgent(baseDir, { trackers })))
   const [publisher, downloader, leecher] = agents as [
     (typeof agents)[0],
     (typeof agents)[0],
@@ -36,7 +36,7 @@ test('announces `completed` once after a download, and never for data that alrea
   const { torrent } = await publisher.client.request({ command: 'export', torrent: infoHash })
   for (const { client } of [downloader, leecher]) {
     await client.request({ command: 'add', source: { kind: 'torrent', torrent } })
-    await until(client, seeding)
+    await waitForTorrent(client, isSeeding)
   }
   for (const { stop } of agents) await stop()
   const eventsFrom = (port: number): string[] =>
@@ -49,8 +49,8 @@ test('announces `completed` once after a download, and never for data that alrea
 test('a missing last piece counts with its own length in `left` and in the progress', async (t) => {
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir, { trackers: [tracker.udp] })
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir, { trackers: [tracker.udp] })
   const [first, last] = [randomBytes(16_384), randomBytes(4096)]
   const pieces = Buffer.concat([hash('sha1', first), hash('sha1', last)])
   const info = { name: 'film', length: 20_480, 'piece length': 16_384, pieces }
@@ -59,15 +59,15 @@ test('a missing last piece counts with its own length in `left` and in the progr
   const { infoHash } = await client.request({ command: 'add', source })
   await tracker.waitForAnnounce(({ event }) => event === 'started')
   assert.equal(Number(tracker.announces[0]!.left), last.length)
-  assert.equal((await until(client, ({ state }) => state === 'downloading')).progress, 0.8)
+  assert.equal((await waitForTorrent(client, ({ state }) => state === 'downloading')).progress, 0.8)
   await client.request({ command: 'pause', torrents: [infoHash] })
-  assert.equal((await until(client, ({ state }) => state === 'paused')).progress, 0.8)
+  assert.equal((await waitForTorrent(client, ({ state }) => state === 'paused')).progress, 0.8)
 })
 
 test('adding a torrent again adds its new trackers', async (t) => {
   const [torrentTracker, userTracker] = [await startFakeTracker(), await startFakeTracker()]
   t.after(() => Promise.all([torrentTracker.close(), userTracker.close()]))
-  const { client, stop } = await agent(await folder(t))
+  const { client, stop } = await startTestAgent(await makeTempDir(t))
   const add = (more: string[], trackers?: string[]) => {
     const tr = more.map((url) => `&tr=${encodeURIComponent(url)}`).join('')
     const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}${tr}`
@@ -101,8 +101,8 @@ test('sends a passkey to its tracker and omits it from all output that is shared
     `${tracker.http}?t=${passkey}`,
     tracker.udp.replace('/announce', `/t/${passkey}/announce`),
   ]
-  const [dirA, dirB] = [await folder(t), await folder(t)]
-  const publisher = await agent(dirA, { trackers: personal })
+  const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
+  const publisher = await startTestAgent(dirA, { trackers: personal })
   const path = join(dirA, 'files/film')
   await writeFile(path, randomBytes(100_000))
   const published = await publisher.client.request({ command: 'publish', path, private: true, version: 'v1' })
@@ -120,11 +120,11 @@ test('sends a passkey to its tracker and omits it from all output that is shared
   await tracker.waitForAnnounce(({ event }) => event === 'started')
 
   // A passkey that came with an added link is not exported either.
-  const other = await agent(dirB)
+  const other = await startTestAgent(dirB)
   const tr = encodeURIComponent(personal[0]!)
   const magnet = `magnet:?xt=urn:btih:${infoHash}&x.pe=${publisher.peer}&tr=${tr}`
   await other.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
-  await until(other.client, seeding)
+  await waitForTorrent(other.client, isSeeding)
   const open = await other.client.request({ command: 'export', torrent: infoHash })
   assert.equal(open.omittedTrackersCount, 1)
   assert.doesNotMatch(open.magnet + atob(open.torrent), new RegExp(passkey))
@@ -139,11 +139,11 @@ test('sends a passkey to its tracker and omits it from all output that is shared
 test('does not announce `completed` after a restart or when existing files are selected again', async (t) => {
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
-  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
   const events = (): string[] => tracker.announces.splice(0).map(({ event, left }) => `${event} ${left}`)
   const trackers = { trackers: [tracker.udp] }
 
-  const publisher = await agent(dirA, trackers)
+  const publisher = await startTestAgent(dirA, trackers)
   const path = join(dirA, 'files/film')
   await writeFile(path, randomBytes(100_000))
   const { infoHash } = await publisher.client.request({ command: 'publish', path, version: 'v1' })
@@ -152,15 +152,15 @@ test('does not announce `completed` after a restart or when existing files are s
   await publisher.stop()
   assert.deepEqual(events(), ['started 0', 'stopped 0'])
 
-  const restarted = await agent(dirA, trackers)
+  const restarted = await startTestAgent(dirA, trackers)
   await tracker.waitForAnnounce(() => true)
   await restarted.stop()
   assert.deepEqual(events(), ['started 0', 'stopped 0'], 'after a restart')
 
-  const downloader = await agent(dirB, trackers)
+  const downloader = await startTestAgent(dirB, trackers)
   await copyFile(path, join(dirB, 'files/film'))
   await downloader.client.request({ command: 'add', source: { kind: 'torrent', torrent } })
-  await until(downloader.client, seeding)
+  await waitForTorrent(downloader.client, isSeeding)
   await tracker.waitForAnnounce(() => true)
   // The reselected file is still complete.
   for (const priority of ['skip', 'normal'] as const)
@@ -169,9 +169,9 @@ test('does not announce `completed` after a restart or when existing files are s
       torrent: infoHash,
       files: [{ file: 0, priority }],
     })
-  await until(downloader.client, seeding)
+  await waitForTorrent(downloader.client, isSeeding)
   await downloader.client.request({ command: 'pause', torrents: [infoHash] })
-  const paused = await until(downloader.client, ({ state }) => state === 'paused')
+  const paused = await waitForTorrent(downloader.client, ({ state }) => state === 'paused')
   assert.equal(paused.progress, 1)
   await downloader.stop()
   assert.deepEqual(events(), ['started 0', 'stopped 0'], 'when the files already existed')
@@ -181,8 +181,8 @@ test('does not announce `completed` after a restart or when existing files are s
 async function swarmOfTwo(t: TestContext) {
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
-  const [dirA, baseDir] = [await folder(t), await folder(t)]
-  const seeder = await agent(dirA)
+  const [dirA, baseDir] = [await makeTempDir(t), await makeTempDir(t)]
+  const seeder = await startTestAgent(dirA)
   const path = join(dirA, 'files/album')
   await mkdir(path)
   for (const name of ['a', 'b']) await writeFile(join(path, name), randomBytes(32_768))
@@ -192,7 +192,7 @@ async function swarmOfTwo(t: TestContext) {
     baseDir,
     infoHash,
     magnet: `magnet:?xt=urn:btih:${infoHash}&x.pe=${seeder.peer}`,
-    start: () => agent(baseDir, { trackers: [tracker.http] }),
+    start: () => startTestAgent(baseDir, { trackers: [tracker.http] }),
   }
 }
 
@@ -201,7 +201,7 @@ test('`completed` is sent once, when the skipped files have been downloaded too'
   const events = (): string[] => tracker.announces.splice(0).map(({ event }) => event)
   const partial = await start()
   await partial.client.request({ command: 'add', source: { kind: 'magnet', magnet: `${magnet}&so=0` } })
-  await until(partial.client, seeding)
+  await waitForTorrent(partial.client, isSeeding)
   await partial.stop()
   assert.deepEqual(events(), ['started', 'stopped'])
 
@@ -219,7 +219,7 @@ test('`completed` is sent once, when the skipped files have been downloaded too'
   const repairing = await start()
   await tracker.waitForAnnounce(({ event }) => event === 'started')
   await repairing.client.request({ command: 'add-peers', torrent: infoHash, peers })
-  await until(repairing.client, seeding)
+  await waitForTorrent(repairing.client, isSeeding)
   await repairing.stop()
   assert.deepEqual(events(), ['started', 'stopped'])
 })
@@ -230,7 +230,7 @@ test('a `completed` that no tracker acknowledged is sent after a restart, once',
     url.includes('event=completed') && Boolean(response.writeHead(503).end())
   const first = await start()
   await first.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
-  await until(first.client, seeding)
+  await waitForTorrent(first.client, isSeeding)
   await first.stop()
   tracker.onHttp = () => false
   for (const expected of ['completed', 'started']) {
@@ -252,9 +252,9 @@ test("retries reporting the agent's name after the cluster rejects it", async (t
   await once(server, 'listening')
   t.after(() => server.close().closeAllConnections())
   const requests = on(server, 'request')
-  const baseDir = await folder(t)
+  const baseDir = await makeTempDir(t)
   const trackers = [`http://127.0.0.1:${(server.address() as AddressInfo).port}/announce`]
-  const { client, stop } = await agent(baseDir, { trackers, name: 'attic' })
+  const { client, stop } = await startTestAgent(baseDir, { trackers, name: 'attic' })
   await writeFile(join(baseDir, 'files/film'), 'a')
   await client.request({ command: 'publish', path: join(baseDir, 'files/film') })
   let calls = 0

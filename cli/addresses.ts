@@ -6,7 +6,7 @@ import { networkInterfaces } from 'node:os'
  * Expands a listen address to URL hosts. A wildcard yields all addresses of its family, loopback first and
  * without IPv6 link-local ones.
  */
-export function addressesOf(host: string): string[] {
+export function addressesForHost(host: string): string[] {
   if (host !== '0.0.0.0' && host !== '::') return [host.includes(':') ? `[${host}]` : host]
   const family = host === '::' ? 'IPv6' : 'IPv4'
   const all = Object.values(networkInterfaces()).flatMap((list) => list ?? [])

@@ -33,7 +33,7 @@ export function newCommand(name: string, description: string): Command {
 }
 
 /** Leaves the `advanced` flags out of `--help`, and adds `--help-all`, which shows them too. */
-export function addHelpAll(command: Command, advanced: readonly Flag[]): void {
+export function addHelpAllFlag(command: Command, advanced: readonly Flag[]): void {
   let showAll = false
   command
     .addOption(new Flag('--help-all', `Show all options (${advanced.length} more).`).helpGroup('Help:'))
@@ -51,13 +51,13 @@ export function addHelpAll(command: Command, advanced: readonly Flag[]): void {
  * Rewrites `help agent add` and `agent help add` to `agent add --help`. `groups` are the commands with
  * subcommands.
  */
-export function withHelp(args: readonly string[], groups: readonly string[]): string[] {
+export function rewriteHelpCommand(args: readonly string[], groups: readonly string[]): string[] {
   const at = args[0] === 'help' ? 0 : groups.includes(args[0]!) && args[1] === 'help' ? 1 : -1
   return at < 0 ? [...args] : [...args.toSpliced(at, 1), '--help']
 }
 
 /** Returns a commander parser for an integer in a range. It accepts `1000` and `1_000`. */
-export const wholeNumber =
+export const integerArgumentParser =
   (min: number, max = Number.MAX_SAFE_INTEGER) =>
   (text: string): number => {
     const digits = text.replaceAll('_', '')

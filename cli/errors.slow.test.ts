@@ -12,13 +12,13 @@ import { fileURLToPath } from 'node:url'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
-const PROGRAMS: Readonly<Record<string, string>> = {
+const PROGRAM_PATHS: Readonly<Record<string, string>> = {
   skep: 'skep.ts',
   'kubectl skep': 'operator/plugin/plugin.ts',
   'npm run bench -- rivals': 'load/bench/rivals/main.ts',
   'npm run bench -- cluster': 'load/bench/cluster/main.ts',
 }
-const COLUMNS = 100
+const MAX_HELP_COLUMNS = 100
 
 type RunResult = {
   readonly commandLine: string
@@ -27,8 +27,8 @@ type RunResult = {
   readonly stderr: string
 }
 
-function run(line: string): Promise<RunResult> {
-  const names = Object.keys(PROGRAMS).sort((a, b) => b.length - a.length)
+function runCommandLine(line: string): Promise<RunResult> {
+  const names = Object.keys(PROGRAM_PATHS).sort((a, b) => b.length - a.length)
   const name = names.find((name) => line === name || line.startsWith(`${name} `))!
   const words = line
     .slice(name.length)
@@ -37,7 +37,7 @@ function run(line: string): Promise<RunResult> {
   // Hide kubectl, any cluster and the user's home directory.
   const env = bareEnvironment({ PATH: '/nowhere', HOME: '/nowhere', KUBECTL: '/nowhere/kubectl' })
   return new Promise((resolve) => {
-    const args = [join(ROOT, PROGRAMS[name]!), ...words]
+    const args = [join(ROOT, PROGRAM_PATHS[name]!), ...words]
     execFile(process.execPath, args, { encoding: 'utf8', env }, (error, stdout, stderr) =>
       resolve({ commandLine: line, status: Number(error?.code ?? 0), stdout, stderr }),
     )
@@ -45,11 +45,11 @@ function run(line: string): Promise<RunResult> {
 }
 
 /** Runs the command lines, one per core at a time. */
-async function runAll(lines: readonly string[]): Promise<RunResult[]> {
+async function runCommandLines(lines: readonly string[]): Promise<RunResult[]> {
   const remaining = lines.entries()
   const results: RunResult[] = []
   const one = async (): Promise<void> => {
-    for (const [i, line] of remaining) results[i] = await run(line)
+    for (const [i, line] of remaining) results[i] = await runCommandLine(line)
   }
   await Promise.all(Array.from({ length: availableParallelism() }, one))
   return results
@@ -120,7 +120,7 @@ test('errors have a uniform format, suggest a fix and set the matching exit code
   ]
   const failures: string[] = []
   for (const [i, { commandLine, status, stdout, stderr }] of (
-    await runAll(cases.map(([l]) => l))
+    await runCommandLines(cases.map(([l]) => l))
   ).entries()) {
     const [, code, pattern] = cases[i]!
     const form = commandLine.startsWith('kubectl') ? /^kubectl skep: \S/ : /^skep: \S/
@@ -144,10 +144,10 @@ test('help fits in 100 columns and is shown when there are no arguments', async 
     ],
   ]
   const wide: string[] = []
-  for (const { commandLine, status, stdout, stderr } of await runAll(lines)) {
+  for (const { commandLine, status, stdout, stderr } of await runCommandLines(lines)) {
     assert.deepEqual([status, stderr], [0, ''], commandLine)
     assert.match(stdout, /^Usage: /, commandLine)
-    wide.push(...stdout.split('\n').filter((one) => one.length > COLUMNS))
+    wide.push(...stdout.split('\n').filter((one) => one.length > MAX_HELP_COLUMNS))
   }
   assert.deepEqual(wide, [])
 })

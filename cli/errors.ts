@@ -4,11 +4,11 @@
 import { type Command, CommanderError, UsageError } from './command.ts'
 import { INTERNAL, OK, USAGE } from './exit-codes.ts'
 
-type Write = (text: string) => void
-const STANDARD_ERROR: Write = (text) => void process.stderr.write(text)
+type WriteText = (text: string) => void
+const writeToStderr: WriteText = (text) => void process.stderr.write(text)
 
 /** Prints an error message, prefixing each line with the program name. */
-export function printErrorLines(text: string, write = STANDARD_ERROR, program = 'skep'): void {
+export function printErrorLines(text: string, write = writeToStderr, program = 'skep'): void {
   for (const line of text.trimEnd().split('\n')) write(`${program}: ${line}\n`)
 }
 
@@ -16,14 +16,14 @@ export function printErrorLines(text: string, write = STANDARD_ERROR, program = 
  * Prints the error that ended a command and returns the exit code. `commandName` is used in the `--help`
  * hint.
  */
-export function reportError(error: unknown, commandName: string, write = STANDARD_ERROR): number {
+export function reportError(error: unknown, commandName: string, write = writeToStderr): number {
   if (error instanceof CommanderError && error.exitCode === 0) return OK
   if (error instanceof UsageError) {
     printErrorLines(error.message, write)
     return error.exitCode
   }
   if (error instanceof CommanderError || isParseArgsError(error)) {
-    printErrorLines(`${usageText(error as Error)}; see ${commandName} --help`, write)
+    printErrorLines(`${formatUsageError(error as Error)}; see ${commandName} --help`, write)
     return USAGE
   }
   printErrorLines(error instanceof Error ? (error.stack ?? error.message) : String(error), write)
@@ -31,7 +31,7 @@ export function reportError(error: unknown, commandName: string, write = STANDAR
 }
 
 /** Parses the arguments. Returns null on success, or prints the error and returns the exit code. */
-export function parseOr(command: Command, args: string[]): number | null {
+export function parseArgsOrExitCode(command: Command, args: string[]): number | null {
   try {
     command.parse(args, { from: 'user' })
     return null
@@ -41,7 +41,7 @@ export function parseOr(command: Command, args: string[]): number | null {
 }
 
 /** Formats a `parseArgs` or commander error as one line without a final period. */
-export function usageText({ message }: Error): string {
+export function formatUsageError({ message }: Error): string {
   const [first = '', ...more] = message.replace(/^error: /, '').split('\n')
   return [first.replace(/\.$/, ''), ...more.map((line) => line.replace(/^\(Did/, '(did'))].join(' ').trim()
 }

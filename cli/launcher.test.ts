@@ -17,18 +17,18 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 
 const ROOT = join(import.meta.dirname, '..')
-const skip = process.platform === 'win32' && 'posix: the launcher is a shell script'
+const skipReason = process.platform === 'win32' && 'posix: the launcher is a shell script'
 
-function folder(t: TestContext): string {
+function createTempFolder(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'skep launcher '))
   t.after(() => rmSync(path, { recursive: true, force: true }))
   return path
 }
 
 test('follows a chain of symlinks and uses the bundled Node.js instead of the one in PATH', {
-  skip,
+  skip: skipReason,
 }, (t) => {
-  const at = folder(t)
+  const at = createTempFolder(t)
   for (const name of ['bin', 'elsewhere']) mkdirSync(join(at, name))
   symlinkSync(join(ROOT, 'bin/skep'), join(at, 'elsewhere/skep'))
   symlinkSync('../elsewhere/skep', join(at, 'bin/skep'))
@@ -41,8 +41,8 @@ test('follows a chain of symlinks and uses the bundled Node.js instead of the on
   assert.deepEqual([done.status, done.stdout, done.stderr], [0, `${version}\n`, ''])
 })
 
-test('suggests `npm ci` when the dependencies are not installed', { skip }, (t) => {
-  const at = folder(t)
+test('suggests `npm ci` when the dependencies are not installed', { skip: skipReason }, (t) => {
+  const at = createTempFolder(t)
   mkdirSync(join(at, 'bin'))
   cpSync(join(ROOT, 'bin/skep'), join(at, 'bin/skep'))
   const done = spawnSync(join(at, 'bin/skep'), ['--version'], { encoding: 'utf8' })
@@ -50,12 +50,12 @@ test('suggests `npm ci` when the dependencies are not installed', { skip }, (t) 
   assert.match(done.stderr, /^skep: .*\/node_modules\/\.bin\/node is missing; run npm ci --omit=dev in /)
 })
 
-const systemd = spawnSync('systemd-analyze', ['--version']).status === 0
+const hasSystemdAnalyze = spawnSync('systemd-analyze', ['--version']).status === 0
 
 test('systemd-analyze accepts the unit without warnings', {
-  skip: !systemd && 'systemd-analyze: not installed',
+  skip: !hasSystemdAnalyze && 'systemd-analyze: not installed',
 }, (t) => {
-  const at = folder(t)
+  const at = createTempFolder(t)
   const unit = readFileSync(join(ROOT, 'packaging/skep.service'), 'utf8')
   const path = join(at, 'skep.service')
   // Point the unit at this checkout, because systemd checks that the executable exists.

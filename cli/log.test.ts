@@ -4,7 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type LogOptions, openLogger } from './log.ts'
 
-function lines(options: Partial<LogOptions>, emit: (log: ReturnType<typeof openLogger>) => void): string[] {
+function captureLogLines(
+  options: Partial<LogOptions>,
+  emit: (log: ReturnType<typeof openLogger>) => void,
+): string[] {
   const out: string[] = []
   emit(
     openLogger(
@@ -16,7 +19,7 @@ function lines(options: Partial<LogOptions>, emit: (log: ReturnType<typeof openL
 }
 
 test('JSON lines include the level, name, ISO time and fields', () => {
-  const [line] = lines({}, (log) => log.warn({ freeBytes: 12 }, 'the disk is full'))
+  const [line] = captureLogLines({}, (log) => log.warn({ freeBytes: 12 }, 'the disk is full'))
   const record = JSON.parse(line!)
   assert.deepEqual(
     { level: record.level, name: record.name, msg: record.msg, freeBytes: record.freeBytes },
@@ -27,7 +30,7 @@ test('JSON lines include the level, name, ISO time and fields', () => {
 
 test('redacts secrets at the top level and one level down, in both formats', () => {
   for (const format of ['json', 'pretty'] as const) {
-    const text = lines({ format }, (log) =>
+    const text = captureLogLines({ format }, (log) =>
       log.info({ token: 'hunter2', control: { authorization: 'hunter2' } }, 'hello'),
     ).join('')
     assert.match(text, /hello/)
@@ -36,7 +39,7 @@ test('redacts secrets at the top level and one level down, in both formats', () 
 })
 
 test("pretty lines include the fields and an error's stack trace", () => {
-  const text = lines({ format: 'pretty' }, (log) =>
+  const text = captureLogLines({ format: 'pretty' }, (log) =>
     log.error({ err: new Error('no such disk'), at: 3 }, 'cannot write'),
   ).join('')
   assert.match(text, /^\d\d:\d\d:\d\d error r0 cannot write at=3\n {2}Error: no such disk/)
@@ -44,14 +47,14 @@ test("pretty lines include the fields and an error's stack trace", () => {
 
 test('drops lines below the configured level', () => {
   assert.deepEqual(
-    lines({ level: 'warn' }, (log) => log.info('hello')),
+    captureLogLines({ level: 'warn' }, (log) => log.info('hello')),
     [],
   )
 })
 
 test('untrusted text can neither control the terminal nor forge a line', () => {
   const name = 'a\u001b[2J\r\n\u009b\u202eü'
-  const text = lines({ format: 'pretty' }, (log) => {
+  const text = captureLogLines({ format: 'pretty' }, (log) => {
     log.warn({ torrent: name, nested: [name] }, name)
     log.error({ err: new Error(name) }, 'failed')
   })

@@ -18,12 +18,12 @@ export type LogOptions = {
 export type LogOutput = { write(text: string): void; readonly isTTY?: boolean }
 
 /** Keys whose values are redacted, at the top level and one level down. */
-const SECRET = ['token', 'key', 'networkKey', 'authorization', 'secret', 'password']
+const SECRET_FIELD_NAMES = ['token', 'key', 'networkKey', 'authorization', 'secret', 'password']
 
 export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUTPUT): Logger {
   const pretty = options.format === 'pretty' || (options.format === 'auto' && output.isTTY === true)
   const color = pretty && output.isTTY === true && process.env.NO_COLOR === undefined
-  const stream = pretty ? { write: (line: string) => output.write(prettyLine(line, color)) } : output
+  const stream = pretty ? { write: (line: string) => output.write(formatPrettyLine(line, color)) } : output
   const log = pino(
     {
       level: options.level,
@@ -31,7 +31,7 @@ export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUT
       timestamp: pino.stdTimeFunctions.isoTime,
       formatters: { level: (label) => ({ level: label }) },
       serializers: { err: stdSerializers.errWithCause },
-      redact: { paths: SECRET.flatMap((name) => [name, `*.${name}`]), censor: '[secret]' },
+      redact: { paths: SECRET_FIELD_NAMES.flatMap((name) => [name, `*.${name}`]), censor: '[secret]' },
     },
     stream,
   )
@@ -40,7 +40,7 @@ export function openLogger(options: LogOptions, output: LogOutput = STANDARD_OUT
   return log
 }
 
-const COLORS: Readonly<Record<string, number>> = {
+const LEVEL_COLORS: Readonly<Record<string, number>> = {
   trace: 90,
   debug: 90,
   info: 32,
@@ -50,7 +50,7 @@ const COLORS: Readonly<Record<string, number>> = {
 }
 
 /** Formats a JSON log line for humans: `12:34:56 warn  r0 the disk is full free=0`. */
-function prettyLine(line: string, color: boolean): string {
+function formatPrettyLine(line: string, color: boolean): string {
   let record: Record<string, unknown>
   try {
     record = JSON.parse(line)
@@ -59,27 +59,27 @@ function prettyLine(line: string, color: boolean): string {
   }
   const { level, time, name, msg, err, ...rest } = record
   const paint = (code: number, text: string): string =>
-    color ? `\u001b[${code}m${escaped(text)}\u001b[0m` : escaped(text)
+    color ? `\u001b[${code}m${escapeControlCharacters(text)}\u001b[0m` : escapeControlCharacters(text)
   const fields = Object.entries(rest).map(
     ([key, value]) => `${key}=${typeof value === 'string' ? value : JSON.stringify(value)}`,
   )
   const at = String(time).slice(11, 19)
-  const label = paint(COLORS[String(level)] ?? 0, String(level).padEnd(5))
+  const label = paint(LEVEL_COLORS[String(level)] ?? 0, String(level).padEnd(5))
   const text = [
     paint(90, at),
     label,
     paint(90, String(name)),
-    escaped(String(msg ?? '')),
+    escapeControlCharacters(String(msg ?? '')),
     paint(90, fields.join(' ')),
   ]
     .filter((part) => part !== undefined && part !== '')
     .join(' ')
   const trace =
     err === undefined ? [] : String((err as { stack?: string }).stack ?? JSON.stringify(err)).split('\n')
-  const stack = trace.map((frame) => `\n  ${escaped(frame)}`).join('')
+  const stack = trace.map((frame) => `\n  ${escapeControlCharacters(frame)}`).join('')
   return `${text.trimEnd()}${stack}\n`
 }
 
 /** Escapes control and bidirectional characters. Values such as a torrent's name are untrusted. */
-const escaped = (text: string): string =>
+const escapeControlCharacters = (text: string): string =>
   text.replaceAll(/[\p{Cc}\p{Bidi_Control}]/gu, (char) => `\\u{${char.charCodeAt(0).toString(16)}}`)

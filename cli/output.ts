@@ -9,8 +9,8 @@ type Stream = Pick<NodeJS.WriteStream, 'write' | 'writableLength'> & { readonly 
 
 export class Output {
   private readonly stream: Stream
-  private unreported = 0
-  private reason = ''
+  private unreportedDroppedLines = 0
+  private dropReason = ''
   /** Total number of dropped lines. */
   droppedLines = 0
   /** Called when output recovers, with the number of dropped lines and the reason. */
@@ -26,29 +26,29 @@ export class Output {
 
   write(text: string): void {
     if (this.stream.writableLength > MAX_BUFFERED_BYTES)
-      this.drop('the reader of standard output is too slow')
+      this.dropLine('the reader of standard output is too slow')
     else
       this.stream.write(text, (error) => {
         if (error == null) this.onWritten()
-        else this.drop(reasonOf(error))
+        else this.dropLine(describeWriteError(error))
       })
   }
 
-  private drop(reason: string): void {
+  private dropLine(reason: string): void {
     this.droppedLines++
-    this.unreported++
-    this.reason = reason
+    this.unreportedDroppedLines++
+    this.dropReason = reason
   }
 
   private onWritten(): void {
-    if (this.unreported === 0 || this.stream.writableLength > 0) return
-    const lines = this.unreported
-    this.unreported = 0
-    this.onRecovered(lines, this.reason)
+    if (this.unreportedDroppedLines === 0 || this.stream.writableLength > 0) return
+    const lines = this.unreportedDroppedLines
+    this.unreportedDroppedLines = 0
+    this.onRecovered(lines, this.dropReason)
   }
 }
 
-const reasonOf = (error: unknown): string => {
+const describeWriteError = (error: unknown): string => {
   const { code, message } = error as NodeJS.ErrnoException
   return code === 'EPIPE' ? 'the reader of standard output has exited (EPIPE)' : (code ?? message)
 }

@@ -26,7 +26,7 @@ export async function flushOutput(): Promise<void> {
 }
 
 /** The user's original umask, for files that are meant to be shared. */
-export const usersUmask = process.umask(UMASK)
+export const originalUmask = process.umask(UMASK)
 
 // Node opens its inspector on SIGUSR1 unless the signal has a listener.
 process.on('SIGUSR1', () => {})

@@ -6,11 +6,11 @@ import { createPublicKey, verify } from 'node:crypto'
 import { type TestContext, test } from 'node:test'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { type PushMessage, startPushService } from '@skep/testing/push-service.ts'
-import { newPushKeys, type PushOptions, push } from './push.ts'
+import { newPushKeys, type PushOptions, sendPushMessage } from './push.ts'
 import { createCertificateAuthority } from './tls/certificate-authority.ts'
 
 /** Starts a push service whose certificate is trusted for the duration of the test. */
-async function service(t: TestContext, status: number, responseBody = '') {
+async function startFakePushService(t: TestContext, status: number, responseBody = '') {
   const authority = createCertificateAuthority('push test', 2)
   const before = getCACertificates('default')
   setDefaultCACertificates([...before, authority.pair.cert])
@@ -21,17 +21,17 @@ async function service(t: TestContext, status: number, responseBody = '') {
   return started
 }
 
-const allowed = (): PushOptions => ({
+const permissivePushOptions = (): PushOptions => ({
   keys: newPushKeys(),
   contact: 'mailto:admin@skep.example',
   checkAddress: () => null,
 })
 
 test('sends a message that the browser can decrypt, with a valid VAPID signature', async (t) => {
-  const { messages, subscription, port } = await service(t, 201)
-  const options = allowed()
+  const { messages, subscription, port } = await startFakePushService(t, 201)
+  const options = permissivePushOptions()
   const text = JSON.stringify({ kind: 'done', name: 'Película 🎬' })
-  assert.deepEqual(await push(subscription('127.0.0.1'), text, 'topic', options), { kind: 'sent' })
+  assert.deepEqual(await sendPushMessage(subscription('127.0.0.1'), text, 'topic', options), { kind: 'sent' })
   const [{ headers, body, text: read }] = messages as [PushMessage]
   assert.equal(read, text)
   assert.ok(!body.includes('done'))
@@ -65,8 +65,8 @@ test('classifies responses as expired subscription, temporary failure or permane
     [403, 'failed'],
     [302, 'failed'],
   ] as const) {
-    const { messages, subscription } = await service(t, status, 'x'.repeat(100_000))
-    const pushed = await push(subscription('127.0.0.1'), 'text', 'topic', allowed())
+    const { messages, subscription } = await startFakePushService(t, status, 'x'.repeat(100_000))
+    const pushed = await sendPushMessage(subscription('127.0.0.1'), 'text', 'topic', permissivePushOptions())
     assert.equal(pushed.kind, kind, String(status))
     assert.ok(!('reason' in pushed) || pushed.reason.length < 400)
     assert.equal(messages.length, 1, 'no redirect is followed')
@@ -74,14 +74,14 @@ test('classifies responses as expired subscription, temporary failure or permane
 })
 
 test('rejects forbidden addresses, names that resolve to them, and plain HTTP', async (t) => {
-  const { messages, subscription } = await service(t, 201)
-  const options = { ...allowed(), checkAddress: () => 'is a private address' }
+  const { messages, subscription } = await startFakePushService(t, 201)
+  const options = { ...permissivePushOptions(), checkAddress: () => 'is a private address' }
   for (const [host, reason] of [
     ['127.0.0.1', /^127\.0\.0\.1 is a private address$/],
     // This is detected only after DNS resolution.
     ['localhost', /localhost resolves to (127\.0\.0\.1|::1), which is a private address/],
   ] as const) {
-    const pushed = await push(subscription(host), 'text', 'topic', options)
+    const pushed = await sendPushMessage(subscription(host), 'text', 'topic', options)
     assert.equal(pushed.kind, 'failed')
     assert.match('reason' in pushed ? pushed.reason : '', reason)
   }
@@ -89,6 +89,6 @@ test('rejects forbidden addresses, names that resolve to them, and plain HTTP', 
     ...subscription('127.0.0.1'),
     endpoint: subscription('127.0.0.1').endpoint.replace('https', 'http'),
   }
-  assert.equal((await push(plain, 'text', 'topic', allowed())).kind, 'failed')
+  assert.equal((await sendPushMessage(plain, 'text', 'topic', permissivePushOptions())).kind, 'failed')
   assert.equal(messages.length, 0)
 })

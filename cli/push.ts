@@ -48,18 +48,18 @@ export const newPushKeys = (): PushKeys => generateVAPIDKeys()
  * Sends one message. Never rejects. `topic` has at most 32 base64url characters, and a message replaces
  * undelivered ones with the same topic.
  */
-export async function push(
+export async function sendPushMessage(
   subscription: PushSubscriptionInfo,
   text: string,
   topic: string,
   { keys, contact, checkAddress }: PushOptions,
 ): Promise<PushResult> {
   const url = URL.parse(subscription.endpoint)
-  if (url?.protocol !== 'https:') return failed('the URL of a push service must start with https://')
+  if (url?.protocol !== 'https:') return failureResult('the URL of a push service must start with https://')
   const host = url.hostname.replace(/^\[(.*)\]$/, '$1')
   const port = Number(url.port || 443)
   const rejection = isIP(host) === 0 ? null : checkAddress(host, host, port)
-  if (rejection !== null) return failed(`${host} ${rejection}`)
+  if (rejection !== null) return failureResult(`${host} ${rejection}`)
   try {
     const { headers, body } = generateRequestDetails(subscription, text, {
       TTL: TTL_SECONDS,
@@ -84,11 +84,11 @@ export async function push(
       })
     return await sendRequest(url, { headers: headers as Record<string, string>, body, lookup: checkedLookup })
   } catch (error) {
-    return failed((error as Error).message)
+    return failureResult((error as Error).message)
   }
 }
 
-const failed = (reason: string): PushResult => ({ kind: 'failed', reason })
+const failureResult = (reason: string): PushResult => ({ kind: 'failed', reason })
 
 type PushRequest = {
   readonly headers: Record<string, string>
@@ -109,7 +109,7 @@ function sendRequest(url: URL, { headers, body, lookup }: PushRequest): Promise<
     })
     sent.on('error', (error) => {
       const timedOut = error.name === 'AbortError' || error.name === 'TimeoutError'
-      if (error instanceof ForbiddenAddressError) resolve(failed(error.message))
+      if (error instanceof ForbiddenAddressError) resolve(failureResult(error.message))
       else retryLater(timedOut ? `no response within ${TIMEOUT_MS / 1000} s` : error.message)
     })
     sent.on('response', (response) => {

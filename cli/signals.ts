@@ -25,15 +25,15 @@ export type Signals = {
 
 export class ForcedExitError extends Error {}
 
-let installed: Signals | undefined
+let installedSignals: Signals | undefined
 
 /** Installs the signal handlers on the first call. Later calls return the same object. */
 export function catchSignals(): Signals {
-  installed ??= listen()
-  return installed
+  installedSignals ??= installSignalHandlers()
+  return installedSignals
 }
 
-function listen(): Signals {
+function installSignalHandlers(): Signals {
   const first = Promise.withResolvers<string>()
   const second = Promise.withResolvers<never>()
   second.promise.catch(() => {})

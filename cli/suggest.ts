@@ -1,18 +1,18 @@
 // Suggests the intended name for a typo.
 
 /** Returns ` (did you mean x?)` if a known name is close, otherwise an empty string. */
-export function suggestion(name: string, known: readonly string[]): string {
-  const closest = nearest(name, known)
+export function formatSuggestion(name: string, known: readonly string[]): string {
+  const closest = findClosestName(name, known)
   return closest === null ? '' : ` (did you mean ${closest}?)`
 }
 
 /** Returns the known name with the smallest edit distance to `name`, or null if none is close enough. */
-export function nearest(name: string, known: readonly string[]): string | null {
+export function findClosestName(name: string, known: readonly string[]): string | null {
   let best: string | null = null
   let bestEdits = Math.max(2, Math.floor(name.length / 3)) + 1
-  const normalized = fold(name)
+  const normalized = normalizeName(name)
   for (const candidate of known) {
-    const other = fold(candidate)
+    const other = normalizeName(candidate)
     // The length difference is a lower bound on the edit distance.
     if (Math.abs(normalized.length - other.length) >= bestEdits) continue
     const edits = editDistance(normalized, other)
@@ -21,7 +21,7 @@ export function nearest(name: string, known: readonly string[]): string | null {
   return best
 }
 
-const fold = (name: string): string => name.toLowerCase().replaceAll(/[-_]/g, '')
+const normalizeName = (name: string): string => name.toLowerCase().replaceAll(/[-_]/g, '')
 
 /** Counts insertions, deletions, substitutions and adjacent transpositions. */
 function editDistance(a: string, b: string): number {

@@ -4,9 +4,9 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { TABLE as AGENT } from '@skep/agent/options.ts'
+import { AGENT_OPTION_TABLE as AGENT } from '@skep/agent/options.ts'
 import { newCommand } from '@skep/cli/command.ts'
-import { addFlags, configOf } from '@skep/cli/options/flags.ts'
+import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import type { OptionTable } from '@skep/cli/options/options.ts'
 import { parse } from 'yaml'
 import { TABLE as TRACKER } from '../tracker/config/table.ts'
@@ -38,7 +38,7 @@ async function running<C>(program: string, table: OptionTable<C>) {
       const aliases = Object.fromEntries(
         names.map(([network, one]) => [network, 'aliases' in one ? one.aliases : []]),
       )
-      return { name, config: configOf(parsed, table, environment).config, aliases }
+      return { name, config: resolveConfig(parsed, table, environment).config, aliases }
     }),
   )
 }

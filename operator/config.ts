@@ -1,9 +1,17 @@
 // The option table of `skep operator`. Per-cluster settings are fields of the custom resources instead.
 
 import { newCommand } from '@skep/cli/command.ts'
-import { addFlags, type Configured, configOf } from '@skep/cli/options/flags.ts'
+import { addFlags, type ResolvedConfig, resolveConfig } from '@skep/cli/options/flags.ts'
 import type { OptionTable } from '@skep/cli/options/options.ts'
-import { choice, count, HOST, list, type OptionType, PORT, SWITCH } from '@skep/cli/options/values.ts'
+import {
+  choiceOption,
+  countOption,
+  HOST,
+  listOption,
+  type OptionType,
+  PORT,
+  SWITCH,
+} from '@skep/cli/options/values.ts'
 import * as v from 'valibot'
 
 export type OperatorConfig = {
@@ -38,7 +46,7 @@ const TABLE: OptionTable<OperatorConfig> = {
     namespaces: {
       flag: 'namespaces',
       group: 'reconcile',
-      type: list('name,...', 'namespace names', 0, (text) => DNS_LABEL.test(text), 1000),
+      type: listOption('name,...', 'namespace names', 0, (text) => DNS_LABEL.test(text), 1000),
       default: [],
       defaultText: 'all namespaces',
       description: 'Namespaces to watch.',
@@ -54,14 +62,14 @@ const TABLE: OptionTable<OperatorConfig> = {
     workers: {
       flag: 'workers',
       group: 'reconcile',
-      type: count('number', 1, 64),
+      type: countOption('number', 1, 64),
       default: 4,
       description: 'Maximum number of concurrent reconciles. A cluster is never reconciled concurrently.',
     },
     resyncSeconds: {
       flag: 'resync-seconds',
       group: 'reconcile',
-      type: count('seconds', 10, 86_400),
+      type: countOption('seconds', 10, 86_400),
       default: 300,
       description: 'Interval at which every resource is reconciled even if nothing changed.',
     },
@@ -104,7 +112,7 @@ const TABLE: OptionTable<OperatorConfig> = {
     logLevel: {
       flag: 'log-level',
       group: 'health',
-      type: choice('debug', 'info', 'warn', 'error'),
+      type: choiceOption('debug', 'info', 'warn', 'error'),
       default: 'info',
       description: 'Minimum log level.',
     },
@@ -117,10 +125,10 @@ const TABLE: OptionTable<OperatorConfig> = {
 export function readConfig(
   args: readonly string[],
   environment: NodeJS.ProcessEnv,
-): Configured<OperatorConfig> {
+): ResolvedConfig<OperatorConfig> {
   const command = newCommand(
     'skep operator',
     'Runs the Kubernetes operator, which reconciles TrackerCluster, TorrentPolicy and TrackerBackup resources.',
   )
-  return configOf(addFlags(command, TABLE).parse([...args], { from: 'user' }), TABLE, environment)
+  return resolveConfig(addFlags(command, TABLE).parse([...args], { from: 'user' }), TABLE, environment)
 }

@@ -11,7 +11,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { reportError } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
-import { serve } from '@skep/cli/probe-server.ts'
+import { startProbeServer } from '@skep/cli/probe-server.ts'
 import { ApiError, CONFLICT } from './api/clients.ts'
 import { type OperatorConfig, readConfig } from './config.ts'
 import { type AccessLists, liveAccessLists } from './controller/access-lists.ts'
@@ -243,7 +243,7 @@ const listen = async (
 ): Promise<Server | null | 'taken'> => {
   if (config.metricsPort === 0) return null
   try {
-    return await serve(config.metricsHost, config.metricsPort, {
+    return await startProbeServer(config.metricsHost, config.metricsPort, {
       live: () => {
         // An unreachable API server does not fail liveness, since a restart would not help.
         const stuck = api.caches.find((c) => c.idleMs() > STUCK_MS)

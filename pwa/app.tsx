@@ -6,18 +6,18 @@ import type { Settings } from '@skep/wire/agent/control.ts'
 import { Icon } from './components/icon.tsx'
 import { fetchScreen, Lazy } from './components/lazy.tsx'
 import { ToastBar } from './components/toast.tsx'
-import { rate } from './model/format.ts'
+import { formatRate } from './model/format.ts'
 import type { Route } from './model/route.ts'
 import { send } from './state/outbox.ts'
 import { language, messages } from './state/preferences.ts'
 import { selectedTorrents } from './state/selected.ts'
 import {
   agent,
+  agentDisplayName,
+  currentPairedAgent,
   filterCounts,
   hasSeveralAgents,
   linkState,
-  nameOf,
-  paired,
   route,
   staleSince,
 } from './state/store.ts'
@@ -25,15 +25,15 @@ import { keptFiles } from './state/toast.ts'
 import { Transfers } from './views/transfers.tsx'
 
 const NAV_ITEMS = ['transfers', 'cluster', 'settings'] as const
-const loadTorrent = async () => (await import('./views/torrent.tsx')).Torrent
+const loadTorrentView = async () => (await import('./views/torrent.tsx')).Torrent
 const loadPairing = async () => (await import('./views/pairing.tsx')).Pairing
-const loadAdd = async () => (await import('./views/add.tsx')).Add
-const loadPublish = async () => (await import('./views/publish.tsx')).Publish
+const loadAddView = async () => (await import('./views/add.tsx')).Add
+const loadPublishView = async () => (await import('./views/publish.tsx')).Publish
 const loadSettings = async () => (await import('./views/settings.tsx')).Settings
 const loadAllAgents = async () => (await import('./views/all-agents.tsx')).AllAgents
 const loadCluster = async () => (await import('./cluster/screen.tsx')).Cluster
 const loadKeptFiles = async () => (await import('./components/kept-files.tsx')).KeptFilesDialog
-const loadSlowDown = async () =>
+const loadAlternativeLimitsDialog = async () =>
   (await import('./components/forms/alternative-limits.tsx')).AlternativeLimitsDialog
 
 /** The alternative limits while the user is asked for their values; otherwise null. */
@@ -42,10 +42,10 @@ const closeLimitsDialog = (): void => {
   unsetLimits.value = null
 }
 
-const wideQuery = matchMedia('(min-width: 75rem)')
-const isWide = signal(wideQuery.matches)
-wideQuery.addEventListener('change', () => {
-  isWide.value = wideQuery.matches
+const wideScreenQuery = matchMedia('(min-width: 75rem)')
+const isWideScreen = signal(wideScreenQuery.matches)
+wideScreenQuery.addEventListener('change', () => {
+  isWideScreen.value = wideScreenQuery.matches
 })
 addEventListener('keydown', (event) => {
   const search = document.querySelector<HTMLInputElement>('input[type=search]')
@@ -55,13 +55,13 @@ addEventListener('keydown', (event) => {
 })
 
 /** Preloads the screen that users most often open next. */
-export const preloadNextScreen = (): Promise<void> => fetchScreen(loadTorrent)
+export const preloadNextScreen = (): Promise<void> => fetchScreen(loadTorrentView)
 
 export function App() {
   const current = route.value
-  const isPaired = linkState.value !== 'refused' && paired.value !== null
+  const isPaired = linkState.value !== 'refused' && currentPairedAgent.value !== null
   const isList = current.screen === 'transfers' || current.screen === 'torrent'
-  const isSplitView = isWide.value && isPaired && isList && filterCounts.value.all > 0
+  const isSplitView = isWideScreen.value && isPaired && isList && filterCounts.value.all > 0
   return (
     <>
       <Header />
@@ -98,13 +98,13 @@ export function App() {
             <Icon name="add" /> {messages.value.add}
           </a>
         )}
-        {NAV_ITEMS.filter((item) => item !== 'cluster' || (agent.value?.cluster && !paired.value?.key)).map(
-          (item) => (
-            <a key={item} href={`#/${item}`} aria-current={current.screen === item ? 'page' : undefined}>
-              <Icon name={item} /> {messages.value[item]}
-            </a>
-          ),
-        )}
+        {NAV_ITEMS.filter(
+          (item) => item !== 'cluster' || (agent.value?.cluster && !currentPairedAgent.value?.key),
+        ).map((item) => (
+          <a key={item} href={`#/${item}`} aria-current={current.screen === item ? 'page' : undefined}>
+            <Icon name={item} /> {messages.value[item]}
+          </a>
+        ))}
       </nav>
     </>
   )
@@ -113,17 +113,21 @@ export function App() {
 /** Shows the pairing screen or a connecting message until an agent is paired. */
 function Main({ route: current }: { route: Route }) {
   if (linkState.value === 'refused') return <Lazy load={loadPairing} />
-  return paired.value === null ? <p role="status">{messages.value.connecting}</p> : <Screen route={current} />
+  return currentPairedAgent.value === null ? (
+    <p role="status">{messages.value.connecting}</p>
+  ) : (
+    <Screen route={current} />
+  )
 }
 
 function Screen({ route: current }: { route: Route }) {
   switch (current.screen) {
     case 'torrent':
-      return <Lazy key="torrent" load={loadTorrent} infoHash={current.infoHash} tab={current.tab} />
+      return <Lazy key="torrent" load={loadTorrentView} infoHash={current.infoHash} tab={current.tab} />
     case 'add':
-      return <Lazy key={`add ${current.prefill}`} load={loadAdd} prefill={current.prefill} />
+      return <Lazy key={`add ${current.prefill}`} load={loadAddView} prefill={current.prefill} />
     case 'publish':
-      return <Lazy key="publish" load={loadPublish} />
+      return <Lazy key="publish" load={loadPublishView} />
     case 'settings':
       return <Lazy key="settings" load={loadSettings} />
     case 'agents':
@@ -141,9 +145,9 @@ function Header() {
   const locale = language.value
   return (
     <header>
-      {hasSeveralAgents.value && paired.value !== null ? (
+      {hasSeveralAgents.value && currentPairedAgent.value !== null ? (
         <a class="brand" href="#/agents" title={t.allAgents}>
-          {nameOf(paired.value)}
+          {agentDisplayName(currentPairedAgent.value)}
         </a>
       ) : (
         <span class="brand">Skep</span>
@@ -151,24 +155,24 @@ function Header() {
       {row === null ? null : (
         <>
           <span class="speed" title={t.down}>
-            <Icon name="down" /> {rate(row.downBytesPerSecond, locale)}
+            <Icon name="down" /> {formatRate(row.downBytesPerSecond, locale)}
           </span>
           <span class="speed" title={t.up}>
-            <Icon name="up" /> {rate(row.upBytesPerSecond, locale)}
+            <Icon name="up" /> {formatRate(row.upBytesPerSecond, locale)}
           </span>
           <button
             type="button"
             class="icon-button"
             aria-pressed={row.alternative}
             aria-label={t.useAlternativeLimits}
-            onClick={() => void slowDown(!row.alternative)}
+            onClick={() => void setAlternativeSpeed(!row.alternative)}
           >
             <Icon name="slower" />
           </button>
         </>
       )}
       {unsetLimits.value && (
-        <Lazy load={loadSlowDown} alternative={unsetLimits.value} close={closeLimitsDialog} />
+        <Lazy load={loadAlternativeLimitsDialog} alternative={unsetLimits.value} close={closeLimitsDialog} />
       )}
       <p class="connection-state" role="status">
         {linkState.value === 'closed' || staleSince.value !== null ? (
@@ -184,7 +188,7 @@ function Header() {
   )
 }
 
-async function slowDown(on: boolean): Promise<void> {
+async function setAlternativeSpeed(on: boolean): Promise<void> {
   const { alternative } = (await send({ command: 'settings' })) as Settings
   if (on && alternative.down === null && alternative.up === null) unsetLimits.value = alternative
   else await send({ command: 'settings', alternative: { ...alternative, on } })

@@ -14,18 +14,18 @@ import { manifest } from './manifest.ts'
 
 /** Budget for the gzipped JavaScript and CSS of the first screen, in bytes. */
 const MAX_FIRST_LOAD_BYTES = 30 * 1024
-const BUILT = join(import.meta.dirname, 'built')
+const BUILD_OUTPUT_DIR = join(import.meta.dirname, 'built')
 
 /**
  * True for modules that both entry pages may share. Entries and screens are excluded, or they would end up in
  * both pages.
  */
-const isCommon = (path: string): boolean =>
+const isSharedModule = (path: string): boolean =>
   !/^(main|app|tracker|launch|views|cluster)\b|cluster|\.(css|html)$/.test(
     relative(import.meta.dirname, path),
   )
 
-const config = (outDir: string): InlineConfig => ({
+const viteConfig = (outDir: string): InlineConfig => ({
   root: import.meta.dirname,
   configFile: false,
   logLevel: 'warn',
@@ -40,7 +40,7 @@ const config = (outDir: string): InlineConfig => ({
         chunkFileNames: 'assets/[name].js',
         assetFileNames: 'assets/[name][extname]',
         // Bundle the shared startup code into one chunk, because many small files compress badly.
-        codeSplitting: { groups: [{ name: 'page', tags: ['$initial'], test: isCommon }] },
+        codeSplitting: { groups: [{ name: 'page', tags: ['$initial'], test: isSharedModule }] },
       },
     },
     outDir,
@@ -75,7 +75,7 @@ const config = (outDir: string): InlineConfig => ({
   server: { proxy: { '/control': { target: 'ws://127.0.0.1:5550', ws: true } } },
 })
 
-const files = (folder: string): Map<string, Buffer> =>
+const readFilesRecursively = (folder: string): Map<string, Buffer> =>
   new Map(
     readdirSync(folder, { recursive: true, encoding: 'utf8', withFileTypes: true })
       .filter((entry) => entry.isFile())
@@ -102,11 +102,11 @@ function reportSizes(built: ReadonlyMap<string, Buffer>): number {
   return totalBytes
 }
 
-async function check(): Promise<boolean> {
+async function checkCommittedBuild(): Promise<boolean> {
   const folder = mkdtempSync(join(tmpdir(), 'skep-page-'))
   try {
-    await build(config(folder))
-    const [fresh, committed] = [files(folder), files(BUILT)]
+    await build(viteConfig(folder))
+    const [fresh, committed] = [readFilesRecursively(folder), readFilesRecursively(BUILD_OUTPUT_DIR)]
     const differing = [...new Set([...fresh.keys(), ...committed.keys()])].filter(
       (path) => fresh.get(path)?.equals(committed.get(path) ?? Buffer.alloc(0)) !== true,
     )
@@ -122,11 +122,11 @@ const { dev, check: checks } = parseArgs({
   options: { dev: { type: 'boolean', default: false }, check: { type: 'boolean', default: false } },
 }).values
 if (dev) {
-  const server = await createServer(config(BUILT))
+  const server = await createServer(viteConfig(BUILD_OUTPUT_DIR))
   await server.listen()
   server.printUrls()
-} else if (checks) process.exitCode = (await check()) ? 0 : 1
+} else if (checks) process.exitCode = (await checkCommittedBuild()) ? 0 : 1
 else {
-  await build(config(BUILT))
-  process.exitCode = reportSizes(files(BUILT)) <= MAX_FIRST_LOAD_BYTES ? 0 : 1
+  await build(viteConfig(BUILD_OUTPUT_DIR))
+  process.exitCode = reportSizes(readFilesRecursively(BUILD_OUTPUT_DIR)) <= MAX_FIRST_LOAD_BYTES ? 0 : 1
 }

@@ -7,9 +7,11 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { WebUiFiles } from './files.ts'
 
-const REQUEST = { encoding: '', etag: '' }
-const textOf = (files: WebUiFiles, path: string): string => String(files.answer(path, REQUEST)?.body)
-const scriptOf = (files: WebUiFiles): string => /src="(\S+index\.js)"/.exec(textOf(files, '/'))![1]!
+const PLAIN_REQUEST = { encoding: '', etag: '' }
+const responseText = (files: WebUiFiles, path: string): string =>
+  String(files.answer(path, PLAIN_REQUEST)?.body)
+const mainScriptUrl = (files: WebUiFiles): string =>
+  /src="(\S+index\.js)"/.exec(responseText(files, '/'))![1]!
 
 test("asset URLs differ between versions, so an open tab never loads another version's assets", (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-files-'))
@@ -17,21 +19,21 @@ test("asset URLs differ between versions, so an open tab never loads another ver
   cpSync(join(import.meta.dirname, 'built'), folder, { recursive: true })
   writeFileSync(join(folder, 'icon.svg'), '<svg/>')
   const [old, newer] = [new WebUiFiles(), new WebUiFiles(folder)]
-  assert.notEqual(scriptOf(old), scriptOf(newer))
-  assert.equal(old.answer(scriptOf(old), REQUEST)?.code, 200)
-  assert.equal(newer.answer(scriptOf(old), REQUEST), null)
+  assert.notEqual(mainScriptUrl(old), mainScriptUrl(newer))
+  assert.equal(old.answer(mainScriptUrl(old), PLAIN_REQUEST)?.code, 200)
+  assert.equal(newer.answer(mainScriptUrl(old), PLAIN_REQUEST), null)
 })
 
 test('the precache list has only existing files, without duplicates, and changes with the version', () => {
   const files = new WebUiFiles()
-  const list = /\[\{"(?:revision|url)".*?\]/.exec(textOf(files, '/sw.js'))![0]
+  const list = /\[\{"(?:revision|url)".*?\]/.exec(responseText(files, '/sw.js'))![0]
   const precache = JSON.parse(list) as { url: string; revision: string | null }[]
-  for (const { url } of precache) assert.equal(files.answer(`/${url}`, REQUEST)?.code, 200, url)
+  for (const { url } of precache) assert.equal(files.answer(`/${url}`, PLAIN_REQUEST)?.code, 200, url)
   assert.equal(new Set(precache.map(({ url }) => url)).size, precache.length)
-  const version = scriptOf(files).slice(1).replace('index.js', '')
+  const version = mainScriptUrl(files).slice(1).replace('index.js', '')
   assert.equal(precache.find(({ url }) => url === 'index.html')?.revision, version)
 })
 
 test('explains how to build the web UI when it is missing', () => {
-  assert.match(textOf(new WebUiFiles('/nowhere'), '/'), /npm --prefix pwa run build/)
+  assert.match(responseText(new WebUiFiles('/nowhere'), '/'), /npm --prefix pwa run build/)
 })

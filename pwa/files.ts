@@ -7,7 +7,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { extname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 
-const TYPES: { readonly [extension: string]: string } = {
+const CONTENT_TYPES: { readonly [extension: string]: string } = {
   '.html': 'text/html; charset=utf-8',
   '.js': 'text/javascript; charset=utf-8',
   '.css': 'text/css; charset=utf-8',
@@ -17,7 +17,7 @@ const TYPES: { readonly [extension: string]: string } = {
 }
 
 /** Allows only same-origin resources, no inline scripts, and one service worker (state/offline.ts). */
-const POLICY = [
+const CONTENT_SECURITY_POLICY = [
   "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; font-src 'self'; media-src 'self' blob:",
   "connect-src 'self'; manifest-src 'self'; worker-src 'self'; base-uri 'none'; form-action 'self'",
   "frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types sw",
@@ -29,24 +29,25 @@ export type WebUiResponse = {
   readonly body: Buffer
 }
 
-type File = {
+type StaticFile = {
   readonly headers: Readonly<Record<string, string>>
   readonly plain: Buffer
   readonly gzip: Buffer
 }
 
-const NOTHING = Buffer.alloc(0)
+const EMPTY_BODY = Buffer.alloc(0)
 /** The asset directory as the build names it. */
 const ASSETS_DIR = 'assets/'
 /** Files that may reference assets. */
 const REFERENCES_ASSETS = /\.(html|js)$/
-const MISSING = 'The web UI is not built. Run "npm --prefix pwa ci && npm --prefix pwa run build".\n'
+const NOT_BUILT_MESSAGE =
+  'The web UI is not built. Run "npm --prefix pwa ci && npm --prefix pwa run build".\n'
 
 export class WebUiFiles {
-  private readonly files = new Map<string, File>()
+  private readonly files = new Map<string, StaticFile>()
 
   constructor(folder = join(import.meta.dirname, 'built')) {
-    const found = builtIn(folder)
+    const found = readBuiltFiles(folder)
     const all = createHash('sha256')
     for (const content of found.values()) all.update(content)
     const version = all.digest('hex').slice(0, 12)
@@ -55,7 +56,7 @@ export class WebUiFiles {
       const plain = REFERENCES_ASSETS.test(name)
         ? Buffer.from(String(content).replaceAll(ASSETS_DIR, versionedDir))
         : content
-      const file = { headers: headersOf(name, plain), plain, gzip: gzipSync(plain, { level: 9 }) }
+      const file = { headers: responseHeadersFor(name, plain), plain, gzip: gzipSync(plain, { level: 9 }) }
       this.files.set(`/${name.replace(ASSETS_DIR, versionedDir)}`, file)
       if (name === 'index.html') this.files.set('/', file)
     }
@@ -65,7 +66,7 @@ export class WebUiFiles {
   answer(path: string, request: { readonly encoding: string; readonly etag: string }): WebUiResponse | null {
     const file = this.files.get(path)
     if (file === undefined) return null
-    if (request.etag === file.headers.etag) return { code: 304, headers: file.headers, body: NOTHING }
+    if (request.etag === file.headers.etag) return { code: 304, headers: file.headers, body: EMPTY_BODY }
     if (!/\bgzip\b/.test(request.encoding)) return { code: 200, headers: file.headers, body: file.plain }
     return { code: 200, headers: { ...file.headers, 'content-encoding': 'gzip' }, body: file.gzip }
   }
@@ -75,21 +76,21 @@ export class WebUiFiles {
  * Returns the built files, sorted by name. If there is no build, returns a placeholder that explains how to
  * make one.
  */
-function builtIn(folder: string): Map<string, Buffer> {
-  if (!existsSync(folder)) return new Map([['index.html', Buffer.from(MISSING)]])
+function readBuiltFiles(folder: string): Map<string, Buffer> {
+  if (!existsSync(folder)) return new Map([['index.html', Buffer.from(NOT_BUILT_MESSAGE)]])
   const names = readdirSync(folder, { recursive: true, encoding: 'utf8' }).filter(
-    (name) => extname(name) in TYPES,
+    (name) => extname(name) in CONTENT_TYPES,
   )
   return new Map(names.sort().map((name) => [name.replaceAll('\\', '/'), readFileSync(join(folder, name))]))
 }
 
-function headersOf(name: string, content: Buffer): Record<string, string> {
+function responseHeadersFor(name: string, content: Buffer): Record<string, string> {
   return {
-    'content-type': TYPES[extname(name)]!,
+    'content-type': CONTENT_TYPES[extname(name)]!,
     etag: `"${createHash('sha256').update(content).digest('base64url').slice(0, 22)}"`,
     'cache-control': name.startsWith(ASSETS_DIR) ? 'max-age=31536000, immutable' : 'no-cache',
     vary: 'accept-encoding',
     'referrer-policy': 'no-referrer',
-    ...(name.endsWith('.html') ? { 'content-security-policy': POLICY } : {}),
+    ...(name.endsWith('.html') ? { 'content-security-policy': CONTENT_SECURITY_POLICY } : {}),
   }
 }

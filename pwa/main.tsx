@@ -4,20 +4,20 @@ import { render } from 'preact'
 import { App, preloadNextScreen } from './app.tsx'
 import { handleLaunches } from './state/launch.ts'
 import { openPreferences } from './state/preferences.ts'
-import { isServedByTracker, start } from './state/store.ts'
+import { isServedByTracker, startStore } from './state/store.ts'
 import './styles/tokens.css'
 import './styles/frame.css'
 import './styles/transfers.css'
 
 /** Delay before preloading, so that the first screen has the network to itself, in milliseconds. */
-const FETCH_NEXT_MS = 500
+const PRELOAD_DELAY_MS = 500
 
 await openPreferences()
-await start()
+await startStore()
 handleLaunches()
 render(<App />, document.getElementById('app')!)
 void import('./state/drop-target.ts').then(({ handleDropAndPaste: takeWhatIsHanded }) => takeWhatIsHanded())
-setTimeout(() => void preloadNextScreen().catch(() => {}), FETCH_NEXT_MS)
+setTimeout(() => void preloadNextScreen().catch(() => {}), PRELOAD_DELAY_MS)
 // The service worker is used only when an agent serves the web UI.
 if (import.meta.env.PROD && !isServedByTracker)
   void import('./state/offline.ts').then(({ enableOffline: keep }) => keep())

@@ -7,14 +7,14 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
-import { coreBytes } from './artifact.ts'
+import { readWasmBytes } from './artifact.ts'
 
-const folder = fileURLToPath(new URL('./core/', import.meta.url))
-const requiredGoVersion = `go${/^go (\S+)$/m.exec(readFileSync(join(folder, 'go.mod'), 'utf8'))![1]}`
+const goModuleDir = fileURLToPath(new URL('./core/', import.meta.url))
+const requiredGoVersion = `go${/^go (\S+)$/m.exec(readFileSync(join(goModuleDir, 'go.mod'), 'utf8'))![1]}`
 
-const go = (args: string[]): string =>
+const runGo = (args: string[]): string =>
   execFileSync('go', args, {
-    cwd: folder,
+    cwd: goModuleDir,
     encoding: 'utf8',
     stdio: 'pipe',
     env: { ...process.env, GOTOOLCHAIN: requiredGoVersion },
@@ -23,7 +23,7 @@ const go = (args: string[]): string =>
 /** Returns the reason why this machine cannot build the core, or false if it can. */
 const skipReason = (): string | false => {
   try {
-    go(['mod', 'download'])
+    runGo(['mod', 'download'])
     return false
   } catch (error) {
     return `go: cannot get ${requiredGoVersion} and the modules: ${(error as Error).message}`
@@ -36,9 +36,9 @@ test('the committed WebAssembly module matches a fresh build', { skip }, () => {
   const out = mkdtempSync(join(tmpdir(), 'core-'))
   try {
     const file = join(out, 'raft.wasm')
-    execFileSync(join(folder, 'build.sh'), [file], { stdio: 'pipe' })
+    execFileSync(join(goModuleDir, 'build.sh'), [file], { stdio: 'pipe' })
     const built = readFileSync(file)
-    const committed = coreBytes()
+    const committed = readWasmBytes()
     assert.ok(
       built.equals(committed),
       `${built.length} bytes built, ${committed.length} committed: run core/build.sh`,
@@ -49,5 +49,5 @@ test('the committed WebAssembly module matches a fresh build', { skip }, () => {
 })
 
 test('the Go tests of the core pass', { skip }, () => {
-  assert.match(go(['test', './...']), /^ok/)
+  assert.match(runGo(['test', './...']), /^ok/)
 })

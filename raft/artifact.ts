@@ -5,15 +5,15 @@ import { brotliDecompressSync } from 'node:zlib'
 import { type WasmModule, webAssembly } from './webassembly.ts'
 
 /** Returns the decompressed WebAssembly module. */
-export const coreBytes = (): Uint8Array =>
+export const readWasmBytes = (): Uint8Array =>
   brotliDecompressSync(readFileSync(new URL('./raft.wasm.br', import.meta.url)))
 
-let compiled: Promise<WasmModule> | null = null
+let compiledModule: Promise<WasmModule> | null = null
 
 /**
  * Compiles the module, once per thread. Post the result to other threads so that they need not compile it.
  */
 export const compileCore = (): Promise<WasmModule> => {
-  compiled ??= webAssembly.compile(coreBytes())
-  return compiled
+  compiledModule ??= webAssembly.compile(readWasmBytes())
+  return compiledModule
 }

@@ -19,8 +19,8 @@ for (const file of readdirSync(testdata)) {
   })
 }
 
-const none = new Uint8Array()
-const group = (id: number, voters: number[], more: Partial<GroupOptions> = {}): GroupOptions => ({
+const EMPTY_BYTES = new Uint8Array()
+const makeGroupOptions = (id: number, voters: number[], more: Partial<GroupOptions> = {}): GroupOptions => ({
   id,
   electionTicks: 10,
   heartbeatTicks: 1,
@@ -33,7 +33,7 @@ const group = (id: number, voters: number[], more: Partial<GroupOptions> = {}): 
     index: 1,
     term: 1,
     confState: { voters, learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false },
-    data: none,
+    data: EMPTY_BYTES,
   },
   entries: [],
   applied: 1,
@@ -47,7 +47,7 @@ const loadSmallCore = (random: () => number = Math.random): Promise<Core> =>
  * Delivers messages between groups of one instance until none has work left. Passes committed entries to
  * `apply`.
  */
-const pump = (
+const deliverUntilIdle = (
   core: Core,
   handles: readonly number[],
   slots: boolean,
@@ -79,13 +79,13 @@ const pump = (
  */
 const runSeeded = async (seed: number, slots: boolean): Promise<string[]> => {
   const rng = new Random(seed)
-  const core = await loadSmallCore(() => rng.unit())
-  const handles = [1, 2, 3].map((id) => core.create(group(id, [1, 2, 3])))
+  const core = await loadSmallCore(() => rng.nextFraction())
+  const handles = [1, 2, 3].map((id) => core.create(makeGroupOptions(id, [1, 2, 3])))
   const applied: string[] = []
   for (let t = 0; t < 200; t++) {
     for (const h of handles) core.tick(h)
     for (const h of handles) core.propose(h, new TextEncoder().encode(`${h}@${t}`))
-    pump(core, handles, slots, (h, e) => applied.push(`${h}: ${e}`))
+    deliverUntilIdle(core, handles, slots, (h, e) => applied.push(`${h}: ${e}`))
   }
   return applied
 }
@@ -100,12 +100,14 @@ test('runs are deterministic per seed, with encoded messages and with slots', as
 
 test('groups in one instance are isolated from each other', async () => {
   const core = await loadSmallCore()
-  const clusters = Array.from({ length: 100 }, () => [1, 2, 3].map((id) => core.create(group(id, [1, 2, 3]))))
+  const clusters = Array.from({ length: 100 }, () =>
+    [1, 2, 3].map((id) => core.create(makeGroupOptions(id, [1, 2, 3]))),
+  )
   clusters.forEach((handles, i) => {
     core.campaign(handles[i % 3]!)
-    pump(core, handles, i % 2 === 0)
-    for (let k = 0; k <= i; k++) assert.ok(core.propose(handles[i % 3]!, none).ok)
-    pump(core, handles, i % 2 === 0)
+    deliverUntilIdle(core, handles, i % 2 === 0)
+    for (let k = 0; k <= i; k++) assert.ok(core.propose(handles[i % 3]!, EMPTY_BYTES).ok)
+    deliverUntilIdle(core, handles, i % 2 === 0)
   })
   clusters.forEach((handles, i) => {
     for (const h of handles) {
@@ -115,7 +117,7 @@ test('groups in one instance are isolated from each other', async () => {
   })
   for (const h of clusters[0]!) core.destroy(h)
   assert.equal(core.status(clusters[1]![0]!).applied, 4)
-  const fresh = core.create(group(1, [1]))
+  const fresh = core.create(makeGroupOptions(1, [1]))
   assert.ok(
     clusters.flat().every((h) => h !== fresh),
     'a handle was reused',
@@ -124,7 +126,7 @@ test('groups in one instance are isolated from each other', async () => {
 
 test('an invalid call throws RaftError and leaves the instance usable', async () => {
   const core = await loadSmallCore()
-  const h = core.create(group(1, [1]))
+  const h = core.create(makeGroupOptions(1, [1]))
   const bad: [Partial<GroupOptions>, RegExp][] = [
     [{ id: 0 }, /id must be/],
     [{ electionTicks: 1 }, /electionTicks/],
@@ -133,11 +135,11 @@ test('an invalid call throws RaftError and leaves the instance usable', async ()
     [{ maxInflightBytes: 1 }, /maxInflightBytes/],
     [{ hardState: { term: 3, vote: 1, commit: 9 } }, /9 was committed: entries are lost/],
     [{ applied: 5 }, /applied 5 is beyond/],
-    [{ entries: [{ index: 3, term: 1, type: 0, data: none }] }, /first entry is 3/],
-    [{ entries: [{ index: 2, term: 1, type: 0, data: none }] }, /without a hard state/],
+    [{ entries: [{ index: 3, term: 1, type: 0, data: EMPTY_BYTES }] }, /first entry is 3/],
+    [{ entries: [{ index: 2, term: 1, type: 0, data: EMPTY_BYTES }] }, /without a hard state/],
     [
       {
-        entries: [{ index: 2, term: 4, type: 0, data: none }],
+        entries: [{ index: 2, term: 4, type: 0, data: EMPTY_BYTES }],
         hardState: { term: 3, vote: 0, commit: 1 },
       },
       /term 4, the hard state of term 3/,
@@ -145,24 +147,24 @@ test('an invalid call throws RaftError and leaves the instance usable', async ()
   ]
   for (const [more, why] of bad) {
     assert.throws(
-      () => core.create(group(1, [1], more)),
+      () => core.create(makeGroupOptions(1, [1], more)),
       (e: unknown) => e instanceof RaftError && e.code === 'bad-config' && why.test(e.message),
     )
   }
   assert.throws(() => core.tick(h + 1), /no Raft group has the handle/)
-  assert.throws(() => core.applyConfChange(h, { index: 2, term: 1, type: 0, data: none }), RaftError)
+  assert.throws(() => core.applyConfChange(h, { index: 2, term: 1, type: 0, data: EMPTY_BYTES }), RaftError)
   assert.throws(
     () => core.applyConfChange(h, { index: 2, term: 1, type: 2, data: Buffer.from([255]) }),
     RaftError,
   )
   core.destroy(h)
   assert.throws(() => core.tick(h), RaftError)
-  assert.equal(core.propose(core.create(group(1, [1])), none).ok, false)
+  assert.equal(core.propose(core.create(makeGroupOptions(1, [1])), EMPTY_BYTES).ok, false)
 })
 
 test('step accepts or rejects arbitrary bytes without panicking', async () => {
   const core = await loadSmallCore()
-  const h = core.create(group(1, [1, 2, 3]))
+  const h = core.create(makeGroupOptions(1, [1, 2, 3]))
   const varint = fc.integer({ min: 0, max: 127 })
   // Fields of raftpb.Message with small values, so that many messages parse. The commit field (8) is omitted:
   // a commit index beyond the log indicates a lost disk and must cause a panic.
@@ -194,15 +196,15 @@ test('step accepts or rejects arbitrary bytes without panicking', async () => {
 
 test('a message in a slot can be delivered again after it was forwarded', async () => {
   const core = await loadSmallCore()
-  const handles = [1, 2, 3].map((id) => core.create(group(id, [1, 2, 3])))
+  const handles = [1, 2, 3].map((id) => core.create(makeGroupOptions(id, [1, 2, 3])))
   const [one, two] = handles as [number, number]
   core.campaign(one)
-  pump(core, handles, true)
+  deliverUntilIdle(core, handles, true)
   core.readIndex(two, Uint8Array.of(5))
   const { slot } = core.ready(two, true)!.messages[0]!
   core.advance(two)
   core.transferLeadership(one, 3)
-  pump(core, handles, true)
+  deliverUntilIdle(core, handles, true)
   assert.equal(core.status(one).leader, 3)
   for (let n = 0; n < 2; n++) {
     assert.deepEqual(core.stepSlot(one, slot), { ok: true })
@@ -218,8 +220,8 @@ test('a message in a slot can be delivered again after it was forwarded', async 
 
 test('after a panic, every call on any group throws the same error', async () => {
   const core = await loadSmallCore()
-  const other = core.create(group(1, [1]))
-  const h = core.create(group(1, [1, 2], { snapshot: null, applied: 0 }))
+  const other = core.create(makeGroupOptions(1, [1]))
+  const h = core.create(makeGroupOptions(1, [1, 2], { snapshot: null, applied: 0 }))
   const heartbeat = Uint8Array.of(8, 8, 16, 1, 24, 2, 32, 1, 64, 9) // MsgHeartbeat from 2, commit 9
   const panic = (call: () => unknown): RaftPanic => {
     try {
@@ -232,7 +234,11 @@ test('after a panic, every call on any group throws the same error', async () =>
   const first = panic(() => core.step(h, heartbeat))
   assert.match(first.message, /^tocommit\(9\) is out of range \[lastIndex\(0\)\]/)
   assert.match(first.trace, /goroutine/)
-  for (const call of [() => core.tick(other), () => core.status(h), () => core.create(group(1, [1]))]) {
+  for (const call of [
+    () => core.tick(other),
+    () => core.status(h),
+    () => core.create(makeGroupOptions(1, [1])),
+  ]) {
     assert.equal(panic(call), first)
   }
 })
@@ -240,12 +246,12 @@ test('after a panic, every call on any group throws the same error', async () =>
 test('an error thrown by readEntries becomes the cause of a RaftPanic', async () => {
   const core = await loadSmallCore()
   const cause = new Error('disk on fire')
-  const entries = [{ index: 3, term: 1, type: 0, data: none }]
+  const entries = [{ index: 3, term: 1, type: 0, data: EMPTY_BYTES }]
   const readEntries = (): never => {
     throw cause
   }
   const hardState = { term: 1, vote: 1, commit: 3 }
-  const h = core.create(group(1, [1], { entries, hardState, readEntries }))
+  const h = core.create(makeGroupOptions(1, [1], { entries, hardState, readEntries }))
   assert.throws(
     () => core.ready(h),
     (e: unknown) => e instanceof RaftPanic && e.cause === cause && /disk on fire/.test(e.message),
@@ -255,9 +261,9 @@ test('an error thrown by readEntries becomes the cause of a RaftPanic', async ()
 
 test('entry data is 4-byte aligned regardless of the lengths of adjacent entries', async () => {
   const core = await loadSmallCore()
-  const handles = [1, 2].map((id) => core.create(group(id, [1, 2])))
+  const handles = [1, 2].map((id) => core.create(makeGroupOptions(id, [1, 2])))
   core.campaign(handles[0]!)
-  pump(core, handles, false)
+  deliverUntilIdle(core, handles, false)
   for (let n = 0; n < 40; n++) core.propose(handles[0]!, new Uint8Array(n % 13).fill(n))
   const seen: number[] = []
   const queue: Uint8Array[] = []
@@ -277,17 +283,20 @@ test('entry data is 4-byte aligned regardless of the lengths of adjacent entries
 
 test('memory stays bounded while the log keeps growing', async () => {
   const core = await loadCore({ memoryLimitBytes: 32 << 20 })
-  const handles = [1, 2, 3].map((id) => core.create(group(id, [1, 2, 3], { keepBytes: 1 << 20 })))
+  const handles = [1, 2, 3].map((id) => core.create(makeGroupOptions(id, [1, 2, 3], { keepBytes: 1 << 20 })))
   core.campaign(handles[0]!)
-  pump(core, handles, false)
+  deliverUntilIdle(core, handles, false)
   const data = new Uint8Array(16 * 1024)
   for (let n = 0; n < 4000; n++) {
     core.propose(handles[0]!, data)
-    if (n % 16 === 0) pump(core, handles, false)
+    if (n % 16 === 0) deliverUntilIdle(core, handles, false)
   }
   const memory = core.memory()
   const maxBytes = 64 << 20
-  assert.ok(memory.allocatedInTotal > 4 * maxBytes, 'the test allocated too little to trigger garbage collection')
+  assert.ok(
+    memory.allocatedInTotal > 4 * maxBytes,
+    'the test allocated too little to trigger garbage collection',
+  )
   assert.ok(memory.heap < 40 << 20, `${memory.heap} bytes of heap`)
   assert.ok(memory.linear < maxBytes, `${memory.linear} bytes`)
 })
@@ -295,8 +304,8 @@ test('memory stays bounded while the log keeps growing', async () => {
 test('an instance works normally after warmUp', async () => {
   const core = await loadSmallCore()
   core.warmUp(50)
-  const h = core.create(group(1, [1]))
+  const h = core.create(makeGroupOptions(1, [1]))
   core.campaign(h)
-  pump(core, [h], false)
+  deliverUntilIdle(core, [h], false)
   assert.equal(core.status(h).role, 'leader')
 })

@@ -9,8 +9,8 @@ import {
   ERROR_CODES,
   makeWriter,
   putConfChange,
-  putDescriptor,
   putOptions,
+  putSnapshotDescriptor,
   readConfState,
   readProgress,
   readReady,
@@ -36,7 +36,7 @@ const OK: Result = { ok: true }
 /** Creates an instance. The first call in a thread takes about 50 ms. */
 export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
   const instance = startInstance(options.module ?? (await compileCore()), {
-    random: options.random ?? secureRandom(),
+    random: options.random ?? createSecureRandom(),
     now: options.now ?? ((): number => performance.now()),
   })
   const limit = options.memoryLimitBytes ?? DEFAULT_MEMORY_LIMIT_BYTES
@@ -44,26 +44,26 @@ export const loadCore = async (options: CoreOptions = {}): Promise<Core> => {
   // memory is expensive for the host.
   instance.call('collect_by', -1, limit)
   instance.call('reserve', options.reserveBytes ?? limit)
-  if (options.touch === true) prefault(instance.linear().buffer)
-  const binding = connect(instance)
+  if (options.touch === true) prefaultPages(instance.linear().buffer)
+  const binding = bindInstance(instance)
   const core: Core = {
-    ...groupCalls(binding),
-    ...logCalls(binding),
-    ...readyCalls(binding),
-    ...leaderCalls(binding),
-    ...statusCalls(binding),
+    ...createGroupMethods(binding),
+    ...createLogMethods(binding),
+    ...createReadyMethods(binding),
+    ...createLeaderMethods(binding),
+    ...createStatusMethods(binding),
     warmUp: (proposals = 1000) => warmUp(core, proposals),
   }
   return core
 }
 
 /** Writes to every page without changing it, so that the whole memory becomes resident now. */
-const prefault = (memory: ArrayBuffer): void => {
+const prefaultPages = (memory: ArrayBuffer): void => {
   const bytes = new Uint8Array(memory)
   for (let at = 0; at < bytes.length; at += 4096) Atomics.or(bytes, at, 0)
 }
 
-const secureRandom = (): (() => number) => {
+const createSecureRandom = (): (() => number) => {
   const pool = new Uint32Array(256)
   let left = 0
   return () => {
@@ -92,7 +92,7 @@ type Binding = Instance & {
   readonly outputNumber: (k: number) => number
 }
 
-const connect = (instance: Instance): Binding => {
+const bindInstance = (instance: Instance): Binding => {
   const { call, linear } = instance
   const liveHandles = new Set<number>()
   const numbersAt = call('output_numbers') >>> 0
@@ -113,7 +113,8 @@ const connect = (instance: Instance): Binding => {
     lastError,
     writeInput,
     checkHandle: (handle) => {
-      if (!liveHandles.has(handle)) throw new RaftError('bad-config', `no Raft group has the handle ${handle}`)
+      if (!liveHandles.has(handle))
+        throw new RaftError('bad-config', `no Raft group has the handle ${handle}`)
       return handle
     },
     result: (code) => (code === 0 ? OK : { ok: false, code: ERROR_CODES[code]!, message: lastError() }),
@@ -126,7 +127,15 @@ const connect = (instance: Instance): Binding => {
   }
 }
 
-const groupCalls = ({ call, checkHandle, result, encodeInput, liveHandles, readers, lastError }: Binding) => {
+const createGroupMethods = ({
+  call,
+  checkHandle,
+  result,
+  encodeInput,
+  liveHandles,
+  readers,
+  lastError,
+}: Binding) => {
   let last = 0
   return {
     create: (options) => {
@@ -153,14 +162,18 @@ const groupCalls = ({ call, checkHandle, result, encodeInput, liveHandles, reade
   } satisfies Partial<Core>
 }
 
-const tooLarge = (code: RaftErrorCode, data: Uint8Array): Result => {
-  return { ok: false, code, message: `the input of ${data.length} bytes exceeds the maximum of ${MAX_INPUT_BYTES} bytes` }
+const inputTooLargeResult = (code: RaftErrorCode, data: Uint8Array): Result => {
+  return {
+    ok: false,
+    code,
+    message: `the input of ${data.length} bytes exceeds the maximum of ${MAX_INPUT_BYTES} bytes`,
+  }
 }
 
-const logCalls = ({ call, checkHandle, result, writeInput, encodeInput, output, linear }: Binding) =>
+const createLogMethods = ({ call, checkHandle, result, writeInput, encodeInput, output, linear }: Binding) =>
   ({
     propose: (handle, data) => {
-      if (data.length > MAX_INPUT_BYTES) return tooLarge('proposal-dropped', data)
+      if (data.length > MAX_INPUT_BYTES) return inputTooLargeResult('proposal-dropped', data)
       checkHandle(handle)
       writeInput('fresh', data)
       return result(call('propose', handle))
@@ -182,7 +195,7 @@ const logCalls = ({ call, checkHandle, result, writeInput, encodeInput, output, 
       return readConfState(linear(), at)
     },
     step: (handle, message) => {
-      if (message.length > MAX_INPUT_BYTES) return tooLarge('bad-message', message)
+      if (message.length > MAX_INPUT_BYTES) return inputTooLargeResult('bad-message', message)
       checkHandle(handle)
       writeInput('input', message)
       return result(call('step', handle))
@@ -190,12 +203,12 @@ const logCalls = ({ call, checkHandle, result, writeInput, encodeInput, output, 
     compact: (handle, index) => result(call('compact', checkHandle(handle), index)),
     createSnapshot: (handle, index, confState, descriptor) => {
       checkHandle(handle)
-      encodeInput((w) => putDescriptor(w, confState, descriptor))
+      encodeInput((w) => putSnapshotDescriptor(w, confState, descriptor))
       return result(call('create_snapshot', handle, index))
     },
   }) satisfies Partial<Core>
 
-const readyCalls = ({ call, checkHandle, result, output, linear }: Binding) =>
+const createReadyMethods = ({ call, checkHandle, result, output, linear }: Binding) =>
   ({
     ready: (handle, keepMessages = false) => {
       if (call('ready', checkHandle(handle), keepMessages ? 1 : 0) === 0) return null
@@ -213,7 +226,7 @@ const readyCalls = ({ call, checkHandle, result, output, linear }: Binding) =>
     },
   }) satisfies Partial<Core>
 
-const leaderCalls = ({ call, checkHandle, writeInput }: Binding) =>
+const createLeaderMethods = ({ call, checkHandle, writeInput }: Binding) =>
   ({
     transferLeadership: (handle, to) => void call('transfer_leadership', checkHandle(handle), to),
     forgetLeader: (handle) => void call('forget_leader', checkHandle(handle)),
@@ -226,7 +239,7 @@ const leaderCalls = ({ call, checkHandle, writeInput }: Binding) =>
     reportSnapshot: (handle, id, ok) => void call('report_snapshot', checkHandle(handle), id, ok ? 1 : 0),
   }) satisfies Partial<Core>
 
-const statusCalls = ({ call, checkHandle, output, linear, outputNumber }: Binding) => {
+const createStatusMethods = ({ call, checkHandle, output, linear, outputNumber }: Binding) => {
   const size = (): number => linear().buffer.byteLength
   return {
     status: (handle) => {

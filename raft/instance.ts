@@ -1,7 +1,7 @@
 // Wraps one WebAssembly instance: exported calls, linear memory, imports and panic handling. Contains no Raft
 // logic.
 import { RaftPanic } from './errors.ts'
-import { type Linear, makeWriter, putEntries, type Writer } from './layout.ts'
+import { type MemoryViews, makeWriter, putEntries, type Writer } from './layout.ts'
 import type { ReadEntries } from './types.ts'
 import { type Exit, makeWasi, type WasiEnvironment } from './wasi.ts'
 import { type WasmFunction, type WasmMemory, type WasmModule, webAssembly } from './webassembly.ts'
@@ -10,39 +10,39 @@ export type Instance = {
   /** Calls an exported function. After a panic, this and every later call throws the same `RaftPanic`. */
   readonly call: (name: string, a?: number, b?: number, c?: number) => number
   /** Returns views of the current linear memory. Growing the memory detaches earlier views. */
-  readonly linear: () => Linear
+  readonly linear: () => MemoryViews
   /** The `readEntries` callback of each group, by handle. */
   readonly readers: Map<number, ReadEntries>
 }
 
-const MODULE_WASI = 'wasi_snapshot_preview1'
+const WASI_MODULE_NAME = 'wasi_snapshot_preview1'
 /** Error message for a reentrant call from `readEntries`, which would corrupt the Go stack. */
-const REENTERED = 'readEntries must not call the core'
+const REENTRY_MESSAGE = 'readEntries must not call the core'
 
 export const startInstance = (module: WasmModule, world: WasiEnvironment): Instance => {
-  const needed = webAssembly.Module.imports(module).filter((i) => i.module === MODULE_WASI)
+  const needed = webAssembly.Module.imports(module).filter((i) => i.module === WASI_MODULE_NAME)
   const wasi = makeWasi(
     world,
     needed.map((i) => i.name),
   )
   const readers: Instance['readers'] = new Map()
   const read_entries = makeReadEntriesImport(readers, () => linear())
-  const wasm = new webAssembly.Instance(module, { [MODULE_WASI]: wasi.imports, skep: { read_entries } })
+  const wasm = new webAssembly.Instance(module, { [WASI_MODULE_NAME]: wasi.imports, skep: { read_entries } })
   const exports = wasm.exports as Record<string, WasmFunction>
   const linearMemory = (wasm.exports as { memory: WasmMemory }).memory
   wasi.attach(linearMemory)
 
-  let views: Linear = viewsOf(linearMemory.buffer)
-  const linear = (): Linear => {
+  let views: MemoryViews = createMemoryViews(linearMemory.buffer)
+  const linear = (): MemoryViews => {
     const buffer = linearMemory.buffer
-    if (views.buffer !== buffer) views = viewsOf(buffer)
+    if (views.buffer !== buffer) views = createMemoryViews(buffer)
     return views
   }
   let panic: RaftPanic | null = null
   let inside = false
   const call = (name: string, a = 0, b = 0, c = 0): number => {
     if (panic !== null) throw panic
-    if (inside) throw new Error(REENTERED)
+    if (inside) throw new Error(REENTRY_MESSAGE)
     inside = true
     try {
       return exports[name]!(a, b, c)
@@ -57,7 +57,7 @@ export const startInstance = (module: WasmModule, world: WasiEnvironment): Insta
   return { call, linear, readers }
 }
 
-const viewsOf = (buffer: ArrayBuffer): Linear => ({
+const createMemoryViews = (buffer: ArrayBuffer): MemoryViews => ({
   buffer,
   bytes: new Uint8Array(buffer),
   view: new DataView(buffer),
@@ -76,7 +76,7 @@ const describePanic = (thrown: unknown, printed: string): RaftPanic => {
  * Creates the `read_entries` import. It returns the number of bytes written, 0 if the entries are gone, or
  * the negated required size if the buffer is too small.
  */
-const makeReadEntriesImport = (readers: Instance['readers'], linear: () => Linear): WasmFunction => {
+const makeReadEntriesImport = (readers: Instance['readers'], linear: () => MemoryViews): WasmFunction => {
   let waiting: Writer | null = null
   return (handle, from, to, maxBytes, at, size) => {
     if (waiting === null) {

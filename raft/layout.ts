@@ -29,7 +29,7 @@ export const ERROR_CODES: readonly RaftErrorCode[] = [
 ]
 
 const DEFAULT_KEEP_BYTES = 16 * 1024 * 1024
-const padded = (n: number): number => (n + 7) & ~7
+const roundUpToEight = (n: number): number => (n + 7) & ~7
 
 /** Growable buffer for one request to the core. */
 export type Writer = { view: DataView; bytes: Uint8Array; length: number }
@@ -55,10 +55,10 @@ const putNumber = (w: Writer, n: number): void => {
 
 const putBytes = (w: Writer, data: Uint8Array): void => {
   putNumber(w, data.length)
-  ensureCapacity(w, padded(data.length))
+  ensureCapacity(w, roundUpToEight(data.length))
   w.bytes.set(data, w.length)
-  w.bytes.fill(0, w.length + data.length, w.length + padded(data.length))
-  w.length += padded(data.length)
+  w.bytes.fill(0, w.length + data.length, w.length + roundUpToEight(data.length))
+  w.length += roundUpToEight(data.length)
 }
 
 const putConfState = (w: Writer, cs: ConfState): void => {
@@ -113,60 +113,60 @@ export const putOptions = (w: Writer, o: GroupOptions): void => {
   putEntries(w, o.entries)
 }
 
-const TRANSITIONS = ['auto', 'joint-implicit', 'joint-explicit'] as const
+const CONF_CHANGE_TRANSITIONS = ['auto', 'joint-implicit', 'joint-explicit'] as const
 /** raftpb.ConfChangeType. */
-const STEP_TYPES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
+const CONF_CHANGE_STEP_TYPES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
 
 export const putConfChange = (w: Writer, change: ConfChange): void => {
-  putNumber(w, TRANSITIONS.indexOf(change.transition))
+  putNumber(w, CONF_CHANGE_TRANSITIONS.indexOf(change.transition))
   putNumber(w, change.steps.length)
   for (const step of change.steps) {
-    putNumber(w, STEP_TYPES[step.type])
+    putNumber(w, CONF_CHANGE_STEP_TYPES[step.type])
     putNumber(w, step.id)
   }
   putBytes(w, change.context)
 }
 
-export const putDescriptor = (w: Writer, confState: ConfState, data: Uint8Array): void => {
+export const putSnapshotDescriptor = (w: Writer, confState: ConfState, data: Uint8Array): void => {
   putConfState(w, confState)
   putBytes(w, data)
 }
 
 /** Views of the core's current linear memory. Decoded byte arrays point into it. */
-export type Linear = { buffer: ArrayBuffer; bytes: Uint8Array; view: DataView }
+export type MemoryViews = { buffer: ArrayBuffer; bytes: Uint8Array; view: DataView }
 
 /** Read position in the linear memory, advanced by the decoders. */
 type Cursor = { at: number }
 
-const number = (m: Linear, c: Cursor): number => {
+const decodeNumber = (m: MemoryViews, c: Cursor): number => {
   const n = m.view.getFloat64(c.at, true)
   c.at += 8
   return n
 }
 
 /** Reads an address word and a length word, and returns a view of the bytes that they point to. */
-const indirectBytes = (m: Linear, c: Cursor): Uint8Array => {
+const decodeIndirectBytes = (m: MemoryViews, c: Cursor): Uint8Array => {
   const from = m.view.getUint32(c.at, true)
   const length = m.view.getUint32(c.at + 4, true)
   c.at += 8
   return new Uint8Array(m.buffer, length === 0 ? 0 : from, length)
 }
 
-const entry = (m: Linear, c: Cursor): Entry => {
-  const term = number(m, c)
-  const index = number(m, c)
+const decodeEntry = (m: MemoryViews, c: Cursor): Entry => {
+  const term = decodeNumber(m, c)
+  const index = decodeNumber(m, c)
   const type = m.view.getUint32(c.at, true)
   c.at += 4
-  const data = indirectBytes(m, c)
+  const data = decodeIndirectBytes(m, c)
   c.at += 4
   return { index, term, type, data }
 }
 
-const confState = (m: Linear, c: Cursor): ConfState => {
-  const autoLeave = number(m, c) !== 0
-  const lengths = [number(m, c), number(m, c), number(m, c), number(m, c)]
+const decodeConfState = (m: MemoryViews, c: Cursor): ConfState => {
+  const autoLeave = decodeNumber(m, c) !== 0
+  const lengths = [decodeNumber(m, c), decodeNumber(m, c), decodeNumber(m, c), decodeNumber(m, c)]
   const [voters, learners, votersOutgoing, learnersNext] = lengths.map((n) =>
-    Array.from({ length: n }, () => number(m, c)),
+    Array.from({ length: n }, () => decodeNumber(m, c)),
   )
   return {
     voters: voters!,
@@ -177,12 +177,12 @@ const confState = (m: Linear, c: Cursor): ConfState => {
   }
 }
 
-export const readConfState = (m: Linear, at: number): ConfState => confState(m, { at })
+export const readConfState = (m: MemoryViews, at: number): ConfState => decodeConfState(m, { at })
 
-const message = (m: Linear, c: Cursor): Message => {
+const decodeMessage = (m: MemoryViews, c: Cursor): Message => {
   const at = c.at
   const length = m.view.getUint32(at + 20, true)
-  c.at = at + 24 + padded(length)
+  c.at = at + 24 + roundUpToEight(length)
   return {
     to: m.view.getFloat64(at, true),
     type: m.view.getUint32(at + 8, true),
@@ -192,31 +192,34 @@ const message = (m: Linear, c: Cursor): Message => {
   }
 }
 
-const list = <T>(n: number, one: (m: Linear, c: Cursor) => T, m: Linear, c: Cursor): T[] => {
+const decodeList = <T>(n: number, one: (m: MemoryViews, c: Cursor) => T, m: MemoryViews, c: Cursor): T[] => {
   const items: T[] = []
   for (let i = 0; i < n; i++) items.push(one(m, c))
   return items
 }
 
-const readState = (m: Linear, c: Cursor): ReadState => ({ index: number(m, c), context: indirectBytes(m, c) })
+const decodeReadState = (m: MemoryViews, c: Cursor): ReadState => ({
+  index: decodeNumber(m, c),
+  context: decodeIndirectBytes(m, c),
+})
 
-const snapshot = (m: Linear, c: Cursor): Snapshot => {
-  const index = number(m, c)
-  const term = number(m, c)
-  const data = indirectBytes(m, c)
-  return { index, term, data, confState: confState(m, c) }
+const decodeSnapshot = (m: MemoryViews, c: Cursor): Snapshot => {
+  const index = decodeNumber(m, c)
+  const term = decodeNumber(m, c)
+  const data = decodeIndirectBytes(m, c)
+  return { index, term, data, confState: decodeConfState(m, c) }
 }
 
 /** Decodes a Ready. The layout is documented at `ready` in core/ready.go. */
-export const readReady = (m: Linear, at: number): Ready => {
+export const readReady = (m: MemoryViews, at: number): Ready => {
   const c: Cursor = { at: at + 64 }
   const head = (k: number): number => m.view.getFloat64(at + 8 * k, true)
   const flags = head(4)
-  const entries = list(head(0), entry, m, c)
-  const committed = list(head(1), entry, m, c)
-  const readStates = list(head(3), readState, m, c)
-  const received = (flags & 4) === 0 ? null : snapshot(m, c)
-  const messages = list(head(2), message, m, c)
+  const entries = decodeList(head(0), decodeEntry, m, c)
+  const committed = decodeList(head(1), decodeEntry, m, c)
+  const readStates = decodeList(head(3), decodeReadState, m, c)
+  const received = (flags & 4) === 0 ? null : decodeSnapshot(m, c)
+  const messages = decodeList(head(2), decodeMessage, m, c)
   return {
     hardState: (flags & 1) === 0 ? null : { term: head(5), vote: head(6), commit: head(7) },
     entries,
@@ -230,13 +233,18 @@ export const readReady = (m: Linear, at: number): Ready => {
 
 const PROGRESS_STATES = ['probe', 'replicate', 'snapshot'] as const
 
-export const readProgress = (m: Linear, at: number): Progress[] => {
+export const readProgress = (m: MemoryViews, at: number): Progress[] => {
   const c: Cursor = { at }
-  return list(
-    number(m, c),
+  return decodeList(
+    decodeNumber(m, c),
     () => {
-      const [id, match, next, state] = [number(m, c), number(m, c), number(m, c), number(m, c)]
-      const flags = number(m, c)
+      const [id, match, next, state] = [
+        decodeNumber(m, c),
+        decodeNumber(m, c),
+        decodeNumber(m, c),
+        decodeNumber(m, c),
+      ]
+      const flags = decodeNumber(m, c)
       return {
         id,
         match,
@@ -244,7 +252,7 @@ export const readProgress = (m: Linear, at: number): Progress[] => {
         state: PROGRESS_STATES[state]!,
         recentActive: (flags & 1) !== 0,
         isLearner: (flags & 2) !== 0,
-        pendingSnapshot: number(m, c),
+        pendingSnapshot: decodeNumber(m, c),
       }
     },
     m,

@@ -5,13 +5,19 @@ import fc from 'fast-check'
 import { type ConfChange, type Entry, loadCore } from './core.ts'
 import { confChangeOf, MESSAGE_TYPES, MSG_APP, MSG_SNAP, messageInfo } from './message.ts'
 
-const data = Uint8Array.of(1, 2, 3, 4, 5)
-const ids = [1, 2 ** 52 - 1, 300] as const
-const confState = { voters: [...ids], learners: [7], votersOutgoing: [], learnersNext: [], autoLeave: false }
+const samplePayload = Uint8Array.of(1, 2, 3, 4, 5)
+const nodeIds = [1, 2 ** 52 - 1, 300] as const
+const confState = {
+  voters: [...nodeIds],
+  learners: [7],
+  votersOutgoing: [],
+  learnersNext: [],
+  autoLeave: false,
+}
 
 const startLeader = async () => {
   const core = await loadCore({ reserveBytes: 0 })
-  const [first, second] = [ids[0], ids[1]].map((id) =>
+  const [first, second] = [nodeIds[0], nodeIds[1]].map((id) =>
     core.create({
       id,
       electionTicks: 10,
@@ -21,7 +27,7 @@ const startLeader = async () => {
       maxInflightMessages: 16,
       maxInflightBytes: 1 << 20,
       hardState: null,
-      snapshot: { index: 2 ** 40, term: 2 ** 33, confState, data },
+      snapshot: { index: 2 ** 40, term: 2 ** 33, confState, data: samplePayload },
       entries: [],
       applied: 2 ** 40,
     }),
@@ -40,13 +46,14 @@ const startLeader = async () => {
           const info = messageInfo(m.data)
           assert.ok(info !== null)
           assert.deepEqual([info.to, info.type], [m.to, m.type])
-          assert.equal(info.from, h === first ? ids[0] : ids[1])
+          assert.equal(info.from, h === first ? nodeIds[0] : nodeIds[1])
         }
         for (const e of r.committed) committed.push({ ...e, data: e.data.slice() })
         sent.push(...messages.map((m) => m.data))
         core.advance(h)
         for (const m of messages)
-          if (m.to === ids[0] || m.to === ids[1]) core.step(m.to === ids[0] ? first : second, m.data)
+          if (m.to === nodeIds[0] || m.to === nodeIds[1])
+            core.step(m.to === nodeIds[0] ? first : second, m.data)
       }
     }
   }
@@ -58,14 +65,14 @@ const startLeader = async () => {
 test('messageInfo decodes the header fields of messages sent by the core', async () => {
   const { core, first, sent, pump } = await startLeader()
   sent.length = 0
-  core.propose(first, data)
+  core.propose(first, samplePayload)
   core.propose(first, new Uint8Array(200))
   pump()
   const append = sent.map(messageInfo).find((m) => m?.type === MSG_APP && m.entries > 0)
   const base = 2 ** 40 + 1
   assert.deepEqual(append, {
     type: MSG_APP,
-    to: ids[1],
+    to: nodeIds[1],
     from: 1,
     term: 2 ** 33 + 1,
     logTerm: 2 ** 33 + 1,
@@ -83,7 +90,7 @@ test('messageInfo decodes the snapshot of a MsgSnap', async () => {
   const { core, first, sent, pump } = await startLeader()
   // Member 300 has never responded. It comes back after the entries that it needs have been compacted.
   const { applied } = core.status(first)
-  assert.ok(core.createSnapshot(first, applied, confState, data).ok)
+  assert.ok(core.createSnapshot(first, applied, confState, samplePayload).ok)
   assert.ok(core.compact(first, applied).ok)
   const term = 2 ** 33 + 1
   const varint = (n: number): number[] => (n < 128 ? [n] : [(n % 128) + 128, ...varint(Math.floor(n / 128))])
@@ -97,7 +104,7 @@ test('messageInfo decodes the snapshot of a MsgSnap', async () => {
     index: applied,
     term,
     confState,
-    data: [...data],
+    data: [...samplePayload],
   })
 })
 
@@ -110,13 +117,13 @@ test('confChangeOf decodes a proposed configuration change', async () => {
       { type: 'add-learner', id: 9 },
     ],
     transition: 'joint-explicit',
-    context: data,
+    context: samplePayload,
   }
   assert.ok(core.proposeConfChange(first, change).ok)
   pump()
   const entry = committed.findLast((e) => e.type !== 0)!
   const read = confChangeOf(entry)
-  assert.deepEqual({ ...read, context: [...read!.context] }, { ...change, context: [...data] })
+  assert.deepEqual({ ...read, context: [...read!.context] }, { ...change, context: [...samplePayload] })
   const leave = { ...entry, data: new Uint8Array() }
   assert.deepEqual(confChangeOf(leave)?.steps, [])
   // ConfChange (v1): add-learner 300, context "x".

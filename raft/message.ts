@@ -60,16 +60,21 @@ export type MessageInfo = {
 }
 
 /** One protobuf field. A varint is in `value`; other wire types occupy the bytes from `from` to `to`. */
-type Field = { number: number; value: number; from: number; to: number }
-type Scan = { readonly bytes: Uint8Array; at: number; readonly end: number; readonly field: Field }
+type ProtobufField = { number: number; value: number; from: number; to: number }
+type FieldScanner = {
+  readonly bytes: Uint8Array
+  at: number
+  readonly end: number
+  readonly field: ProtobufField
+}
 
-const scan = (bytes: Uint8Array, from = 0, end = bytes.length): Scan => {
+const createScanner = (bytes: Uint8Array, from = 0, end = bytes.length): FieldScanner => {
   return { bytes, at: from, end, field: { number: 0, value: 0, from: 0, to: 0 } }
 }
 
-class Malformed extends Error {}
+class MalformedMessageError extends Error {}
 
-const varint = (s: Scan): number => {
+const readVarint = (s: FieldScanner): number => {
   let n = 0
   let unit = 1
   for (let i = 0; i < 10; i++) {
@@ -78,61 +83,62 @@ const varint = (s: Scan): number => {
     n += (b & 0x7f) * unit
     unit *= 128
     if (b < 128) {
-      if (!Number.isSafeInteger(n)) throw new Malformed()
+      if (!Number.isSafeInteger(n)) throw new MalformedMessageError()
       return n
     }
   }
-  throw new Malformed()
+  throw new MalformedMessageError()
 }
 
 /** Advances to the next field. Returns false at the end of the message. */
-const nextField = (s: Scan): boolean => {
+const nextField = (s: FieldScanner): boolean => {
   if (s.at === s.end) return false
-  const key = varint(s)
+  const key = readVarint(s)
   const f = s.field
   f.number = Math.floor(key / 8)
   f.value = 0
   f.from = s.at
   const wireType = key % 8
-  if (f.number === 0) throw new Malformed()
-  if (wireType === 0) f.value = varint(s)
+  if (f.number === 0) throw new MalformedMessageError()
+  if (wireType === 0) f.value = readVarint(s)
   else if (wireType === 2) {
-    const length = varint(s)
+    const length = readVarint(s)
     f.from = s.at
     s.at += length
   } else if (wireType === 1) s.at += 8
   else if (wireType === 5) s.at += 4
-  else throw new Malformed()
-  if (s.at > s.end) throw new Malformed()
+  else throw new MalformedMessageError()
+  if (s.at > s.end) throw new MalformedMessageError()
   f.to = s.at
   return true
 }
 
-const inner = (s: Scan): Scan => scan(s.bytes, s.field.from, s.field.to)
+const scanNestedMessage = (s: FieldScanner): FieldScanner => createScanner(s.bytes, s.field.from, s.field.to)
 
-const orNull = <T>(read: () => T): T | null => {
+const nullIfMalformed = <T>(read: () => T): T | null => {
   try {
     return read()
   } catch (e) {
-    if (e instanceof Malformed) return null
+    if (e instanceof MalformedMessageError) return null
     throw e
   }
 }
 
 /** Decodes the header fields of a raftpb.Message, in about a microsecond. Returns null if it is malformed. */
-export const messageInfo = (bytes: Uint8Array): MessageInfo | null => orNull(() => readMessage(bytes))
+export const messageInfo = (bytes: Uint8Array): MessageInfo | null =>
+  nullIfMalformed(() => readMessage(bytes))
 
 const readMessage = (bytes: Uint8Array): MessageInfo => {
   const numbers = new Array<number>(14).fill(0)
   let entries = 0
   let entryBytes = 0
   let snapshot: Snapshot | null = null
-  for (const s = scan(bytes); nextField(s); ) {
+  for (const s = createScanner(bytes); nextField(s); ) {
     const { number, value } = s.field
     if (number === 7) {
       entries++
-      entryBytes += dataLength(inner(s))
-    } else if (number === 9) snapshot = readSnapshot(inner(s))
+      entryBytes += readEntryDataLength(scanNestedMessage(s))
+    } else if (number === 9) snapshot = readSnapshot(scanNestedMessage(s))
     else if (number < numbers.length) numbers[number] = value
   }
   return {
@@ -151,35 +157,35 @@ const readMessage = (bytes: Uint8Array): MessageInfo => {
   }
 }
 
-const dataLength = (s: Scan): number => {
+const readEntryDataLength = (s: FieldScanner): number => {
   let length = 0
   while (nextField(s)) if (s.field.number === 4) length = s.field.to - s.field.from
   return length
 }
 
-const readSnapshot = (s: Scan): Snapshot => {
+const readSnapshot = (s: FieldScanner): Snapshot => {
   let data: Uint8Array = new Uint8Array()
-  let meta: Omit<Snapshot, 'data'> = { index: 0, term: 0, confState: readConfState(scan(data)) }
+  let meta: Omit<Snapshot, 'data'> = { index: 0, term: 0, confState: readConfState(createScanner(data)) }
   while (nextField(s)) {
     if (s.field.number === 1) data = s.bytes.subarray(s.field.from, s.field.to)
-    else if (s.field.number === 2) meta = readSnapshotMetadata(inner(s))
+    else if (s.field.number === 2) meta = readSnapshotMetadata(scanNestedMessage(s))
   }
   return { ...meta, data }
 }
 
-const readSnapshotMetadata = (s: Scan): Omit<Snapshot, 'data'> => {
-  let confState = readConfState(scan(new Uint8Array()))
+const readSnapshotMetadata = (s: FieldScanner): Omit<Snapshot, 'data'> => {
+  let confState = readConfState(createScanner(new Uint8Array()))
   let index = 0
   let term = 0
   while (nextField(s)) {
-    if (s.field.number === 1) confState = readConfState(inner(s))
+    if (s.field.number === 1) confState = readConfState(scanNestedMessage(s))
     else if (s.field.number === 2) index = s.field.value
     else if (s.field.number === 3) term = s.field.value
   }
   return { index, term, confState }
 }
 
-const readConfState = (s: Scan): ConfState => {
+const readConfState = (s: FieldScanner): ConfState => {
   const lists: number[][] = [[], [], [], []]
   let autoLeave = false
   while (nextField(s)) {
@@ -191,24 +197,24 @@ const readConfState = (s: Scan): ConfState => {
   return { voters, learners, votersOutgoing, learnersNext, autoLeave }
 }
 
-const TRANSITIONS = ['auto', 'joint-implicit', 'joint-explicit'] as const
+const CONF_CHANGE_TRANSITIONS = ['auto', 'joint-implicit', 'joint-explicit'] as const
 /**
  * raftpb.ConfChangeType, by number. ConfChangeUpdateNode (null) does not change membership and is skipped.
  */
-const STEP_TYPES = ['add-voter', 'remove', null, 'add-learner'] as const
+const CONF_CHANGE_STEP_TYPES = ['add-voter', 'remove', null, 'add-learner'] as const
 
 /**
  * Decodes a configuration change entry. Returns null if it is malformed. A change without steps leaves a
  * joint configuration. The context is a view of the entry's data.
  */
 export const confChangeOf = (entry: Entry): ConfChange | null =>
-  orNull(() =>
+  nullIfMalformed(() =>
     entry.type === ENTRY_CONF_CHANGE ? readConfChangeV1(entry.data) : readConfChangeV2(entry.data),
   )
 
-const pushStep = (steps: ConfChangeStep[], type: number, id: number): void => {
-  const name = STEP_TYPES[type]
-  if (name === undefined) throw new Malformed()
+const pushConfChangeStep = (steps: ConfChangeStep[], type: number, id: number): void => {
+  const name = CONF_CHANGE_STEP_TYPES[type]
+  if (name === undefined) throw new MalformedMessageError()
   if (name !== null) steps.push({ type: name, id })
 }
 
@@ -216,13 +222,13 @@ const pushStep = (steps: ConfChangeStep[], type: number, id: number): void => {
 const readConfChangeV1 = (bytes: Uint8Array): ConfChange => {
   let [type, id] = [0, 0]
   let context: Uint8Array = new Uint8Array()
-  for (const s = scan(bytes); nextField(s); ) {
+  for (const s = createScanner(bytes); nextField(s); ) {
     if (s.field.number === 2) type = s.field.value
     else if (s.field.number === 3) id = s.field.value
     else if (s.field.number === 4) context = bytes.subarray(s.field.from, s.field.to)
   }
   const steps: ConfChangeStep[] = []
-  pushStep(steps, type, id)
+  pushConfChangeStep(steps, type, id)
   return { steps, transition: 'auto', context }
 }
 
@@ -230,19 +236,19 @@ const readConfChangeV2 = (bytes: Uint8Array): ConfChange => {
   const steps: ConfChangeStep[] = []
   let transition = 0
   let context: Uint8Array = new Uint8Array()
-  for (const s = scan(bytes); nextField(s); ) {
+  for (const s = createScanner(bytes); nextField(s); ) {
     if (s.field.number === 1) transition = s.field.value
     else if (s.field.number === 3) context = bytes.subarray(s.field.from, s.field.to)
     else if (s.field.number === 2) {
       let [type, id] = [0, 0]
-      for (const one = inner(s); nextField(one); ) {
+      for (const one = scanNestedMessage(s); nextField(one); ) {
         if (one.field.number === 1) type = one.field.value
         else if (one.field.number === 2) id = one.field.value
       }
-      pushStep(steps, type, id)
+      pushConfChangeStep(steps, type, id)
     }
   }
-  const name = TRANSITIONS[transition]
-  if (name === undefined) throw new Malformed()
+  const name = CONF_CHANGE_TRANSITIONS[transition]
+  if (name === undefined) throw new MalformedMessageError()
   return { steps, transition: name, context }
 }

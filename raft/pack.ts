@@ -9,26 +9,26 @@ import { createRequire } from 'node:module'
 import { dirname, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
-const here = dirname(fileURLToPath(import.meta.url))
+const packageDir = dirname(fileURLToPath(import.meta.url))
 /** Entry points of the package. Their imports are compiled with them. */
-const ENTRIES = ['core.ts', 'message.ts']
-const COPIED = ['raft.wasm.br', 'README.md', 'LICENSE', 'NOTICE', 'licenses']
+const ENTRY_POINTS = ['core.ts', 'message.ts']
+const COPIED_FILES = ['raft.wasm.br', 'README.md', 'LICENSE', 'NOTICE', 'licenses']
 
-const emit = (folder: string): void => {
+const compileToFolder = (folder: string): void => {
   const compiler = join(dirname(createRequire(import.meta.url).resolve('typescript/package.json')), 'bin/tsc')
   const settings = {
-    extends: join(here, '../tsconfig.json'),
+    extends: join(packageDir, '../tsconfig.json'),
     compilerOptions: {
       noEmit: false,
       declaration: true,
       rewriteRelativeImportExtensions: true,
       allowImportingTsExtensions: false,
       target: 'es2022',
-      rootDir: here,
+      rootDir: packageDir,
       outDir: folder,
-      typeRoots: [join(here, '../node_modules/@types')],
+      typeRoots: [join(packageDir, '../node_modules/@types')],
     },
-    files: ENTRIES.map((file) => join(here, file)),
+    files: ENTRY_POINTS.map((file) => join(packageDir, file)),
     include: [],
   }
   const project = join(folder, 'tsconfig.json')
@@ -40,8 +40,8 @@ const emit = (folder: string): void => {
   }
 }
 
-const manifest = (): object => {
-  const source = JSON.parse(readFileSync(join(here, 'package.json'), 'utf8'))
+const buildPackageJson = (): object => {
+  const source = JSON.parse(readFileSync(join(packageDir, 'package.json'), 'utf8'))
   const { name, version, description, license, type } = source
   return {
     name,
@@ -64,9 +64,9 @@ const main = (target: string | undefined): void => {
   const folder = resolve(target)
   rmSync(folder, { recursive: true, force: true })
   mkdirSync(folder, { recursive: true })
-  emit(folder)
-  for (const file of COPIED) cpSync(join(here, file), join(folder, file), { recursive: true })
-  writeFileSync(join(folder, 'package.json'), `${JSON.stringify(manifest(), null, 2)}\n`)
+  compileToFolder(folder)
+  for (const file of COPIED_FILES) cpSync(join(packageDir, file), join(folder, file), { recursive: true })
+  writeFileSync(join(folder, 'package.json'), `${JSON.stringify(buildPackageJson(), null, 2)}\n`)
 }
 
 main(process.argv[2])

@@ -8,34 +8,34 @@ import { dirname, join } from 'node:path'
 import { after, before, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 
-const here = dirname(fileURLToPath(import.meta.url))
-let folder: string
-let user: string
+const packageDir = dirname(fileURLToPath(import.meta.url))
+let tempDir: string
+let consumerProjectDir: string
 
 /** Runs a command and returns its stdout. On failure, the thrown error contains the output. */
 const run = (command: string, args: string[], cwd: string): string =>
   execFileSync(command, args, { cwd, encoding: 'utf8', stdio: 'pipe' })
 
 before(() => {
-  folder = mkdtempSync(join(tmpdir(), 'package-'))
-  user = join(folder, 'user')
-  const dist = join(folder, 'dist')
-  run(process.execPath, [join(here, 'pack.ts'), dist], here)
-  const [packed] = JSON.parse(run('npm', ['pack', '--json', dist], folder)) as [{ filename: string }]
-  mkdirSync(user)
-  writeFileSync(join(user, 'package.json'), '{ "type": "module", "private": true }')
-  const offline = ['install', '--offline', '--no-audit', '--no-fund', join(folder, packed.filename)]
-  run('npm', offline, user)
+  tempDir = mkdtempSync(join(tmpdir(), 'package-'))
+  consumerProjectDir = join(tempDir, 'user')
+  const dist = join(tempDir, 'dist')
+  run(process.execPath, [join(packageDir, 'pack.ts'), dist], packageDir)
+  const [packed] = JSON.parse(run('npm', ['pack', '--json', dist], tempDir)) as [{ filename: string }]
+  mkdirSync(consumerProjectDir)
+  writeFileSync(join(consumerProjectDir, 'package.json'), '{ "type": "module", "private": true }')
+  const offline = ['install', '--offline', '--no-audit', '--no-fund', join(tempDir, packed.filename)]
+  run('npm', offline, consumerProjectDir)
 })
 
-after(() => rmSync(folder, { recursive: true }))
+after(() => rmSync(tempDir, { recursive: true }))
 
 test('the README example prints the documented output', () => {
-  const readme = readFileSync(join(user, 'node_modules/@skep/raft/README.md'), 'utf8')
+  const readme = readFileSync(join(consumerProjectDir, 'node_modules/@skep/raft/README.md'), 'utf8')
   const block = (language: string): string =>
     new RegExp(`\`\`\`${language}\n([\\s\\S]*?)\`\`\``).exec(readme)![1]!
-  writeFileSync(join(user, 'example.js'), block('js'))
-  assert.equal(run(process.execPath, ['example.js'], user), block('text'))
+  writeFileSync(join(consumerProjectDir, 'example.js'), block('js'))
+  assert.equal(run(process.execPath, ['example.js'], consumerProjectDir), block('text'))
 })
 
 test('the type declarations resolve and type-check', () => {
@@ -51,7 +51,7 @@ test('the type declarations resolve and type-check', () => {
     core.tick('1')
     export default ready
   `
-  writeFileSync(join(user, 'use.ts'), source)
+  writeFileSync(join(consumerProjectDir, 'use.ts'), source)
   const flags = [
     '--noEmit',
     '--strict',
@@ -64,12 +64,12 @@ test('the type declarations resolve and type-check', () => {
     '--types',
     '',
   ]
-  run(process.execPath, [compiler, ...flags, 'use.ts'], user)
+  run(process.execPath, [compiler, ...flags, 'use.ts'], consumerProjectDir)
 })
 
 test('the package includes the license notices of bundled code', () => {
   const installed = (file: string): string =>
-    readFileSync(join(user, 'node_modules/@skep/raft', file), 'utf8')
+    readFileSync(join(consumerProjectDir, 'node_modules/@skep/raft', file), 'utf8')
   assert.match(installed('NOTICE'), /go\.etcd\.io\/raft\/v3[\s\S]*Apache License 2\.0/)
   assert.match(installed('licenses/etcd-raft.txt'), /Apache License\s+Version 2\.0/)
   const names = [...installed('NOTICE').matchAll(/licenses\/\S+\.txt/g)].map(([name]) => name)

@@ -7,7 +7,7 @@ export type WasmMemory = { readonly buffer: ArrayBuffer }
 export type WasmFunction = (...values: number[]) => number
 export type WasmImports = Record<string, WasmFunction>
 
-type Platform = {
+type WebAssemblyApi = {
   readonly compile: (bytes: Uint8Array) => Promise<WasmModule>
   readonly Module: {
     readonly imports: (module: WasmModule) => readonly { readonly module: string; readonly name: string }[]
@@ -18,4 +18,4 @@ type Platform = {
   ) => { readonly exports: unknown }
 }
 
-export const webAssembly = (globalThis as unknown as { readonly WebAssembly: Platform }).WebAssembly
+export const webAssembly = (globalThis as unknown as { readonly WebAssembly: WebAssemblyApi }).WebAssembly

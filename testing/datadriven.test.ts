@@ -6,20 +6,20 @@ import { join } from 'node:path'
 import { afterEach, beforeEach, test } from 'node:test'
 import { type Case, integerOption, integersOption, parseCases, runCases } from './datadriven.ts'
 
-let folder: string
-let path: string
-const rewrite = process.env.REWRITE
+let tempDir: string
+let caseFilePath: string
+const originalRewriteSetting = process.env.REWRITE
 
 beforeEach(() => {
-  folder = mkdtempSync(join(tmpdir(), 'cases-'))
-  path = join(folder, 'cases.txt')
+  tempDir = mkdtempSync(join(tmpdir(), 'cases-'))
+  caseFilePath = join(tempDir, 'cases.txt')
   delete process.env.REWRITE
 })
 
 afterEach(() => {
-  rmSync(folder, { recursive: true })
-  if (rewrite === undefined) delete process.env.REWRITE
-  else process.env.REWRITE = rewrite
+  rmSync(tempDir, { recursive: true })
+  if (originalRewriteSetting === undefined) delete process.env.REWRITE
+  else process.env.REWRITE = originalRewriteSetting
 })
 
 /**
@@ -61,14 +61,14 @@ two
 `
 
 test('runs cases in order with their arguments, options, input and seed', async () => {
-  writeFileSync(path, CASES)
-  await runCases(path, sumHandler())
+  writeFileSync(caseFilePath, CASES)
+  await runCases(caseFilePath, sumHandler())
 })
 
 test('a mismatch reports the file, line, expected and actual output', async () => {
-  writeFileSync(path, CASES.replace(' 20', ' 21'))
-  await assert.rejects(runCases(path, sumHandler()), (e: Error) => {
-    assert.ok(e.message.includes(`${path}:7: add`), e.message)
+  writeFileSync(caseFilePath, CASES.replace(' 20', ' 21'))
+  await assert.rejects(runCases(caseFilePath, sumHandler()), (e: Error) => {
+    assert.ok(e.message.includes(`${caseFilePath}:7: add`), e.message)
     assert.ok(e.message.includes('--- expected\n 21\n--- actual\n 20'), e.message)
     return true
   })
@@ -76,12 +76,12 @@ test('a mismatch reports the file, line, expected and actual output', async () =
 
 test('REWRITE=1 replaces wrong outputs and preserves the rest of the file', async () => {
   writeFileSync(
-    path,
+    caseFilePath,
     CASES.replace('x,y 3', 'wrong\nlines').replace(' 20\n', '').replace('----\none\n\ntwo\n----\n----', '?'),
   )
   process.env.REWRITE = '1'
-  await runCases(path, sumHandler())
-  assert.equal(readFileSync(path, 'utf8'), CASES)
+  await runCases(caseFilePath, sumHandler())
+  assert.equal(readFileSync(caseFilePath, 'utf8'), CASES)
 })
 
 test('rejects a malformed case file', () => {

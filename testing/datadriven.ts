@@ -30,7 +30,7 @@ export type Case = {
 /** Runs one case and returns its output. Trailing line breaks are ignored in the comparison. */
 export type Handler = (c: Case) => string | Promise<string>
 
-type Block = {
+type CaseBlock = {
   readonly comments: string[]
   readonly c: Case
   readonly head: string[]
@@ -51,13 +51,13 @@ export const runCases = async (file: URL | string, handler: Handler): Promise<vo
   const written: string[] = []
   for (const { comments, c, head, expected } of blocks) {
     const actual = (await handler(c)).replace(/\n+$/, '')
-    if (actual !== expected && !rewriting) throw new Error(difference(c, expected, actual))
-    written.push(...comments, ...head, ...fenced(actual), '')
+    if (actual !== expected && !rewriting) throw new Error(describeMismatch(c, expected, actual))
+    written.push(...comments, ...head, ...formatOutputBlock(actual), '')
   }
   if (rewriting) writeFileSync(path, `${[...written, ...tail].join('\n').replace(/\n+$/, '')}\n`)
 }
 
-const difference = (c: Case, expected: string, actual: string): string => {
+const describeMismatch = (c: Case, expected: string, actual: string): string => {
   const [want, got] = [expected.split('\n'), actual.split('\n')]
   const at = want.findIndex((line, i) => line !== got[i])
   const first = at < 0 ? want.length : at
@@ -67,16 +67,16 @@ const difference = (c: Case, expected: string, actual: string): string => {
   ].join('\n')
 }
 
-const fenced = (output: string): string[] => {
+const formatOutputBlock = (output: string): string[] => {
   if (output === '') return [SEPARATOR]
   if (!output.split('\n').includes('')) return [SEPARATOR, output]
   return [SEPARATOR, SEPARATOR, output, SEPARATOR, SEPARATOR]
 }
 
 /** Parses a case file. `tail` holds the lines after the last case. Throws if the file is malformed. */
-export const parseCases = (text: string, path: string): { blocks: Block[]; tail: string[] } => {
+export const parseCases = (text: string, path: string): { blocks: CaseBlock[]; tail: string[] } => {
   const lines = text.replace(/\n+$/, '').split('\n')
-  const blocks: Block[] = []
+  const blocks: CaseBlock[] = []
   let comments: string[] = []
   let seed = 0
   for (let i = 0; i < lines.length; ) {

@@ -7,10 +7,14 @@ import { dirname, join, resolve } from 'node:path'
 import { test } from 'node:test'
 
 const ROOT = resolve(import.meta.dirname, '..')
-const pages = execFileSync('git', ['ls-files', '--cached', '--others', '--exclude-standard', '*.md'], {
-  cwd: ROOT,
-  encoding: 'utf8',
-})
+const markdownPages = execFileSync(
+  'git',
+  ['ls-files', '--cached', '--others', '--exclude-standard', '*.md'],
+  {
+    cwd: ROOT,
+    encoding: 'utf8',
+  },
+)
   .split('\n')
   .filter((path) => path !== '' && existsSync(join(ROOT, path)))
 
@@ -28,7 +32,7 @@ const anchorsOf = (path: string): string[] =>
 
 test('relative links point to existing files', () => {
   const broken: string[] = []
-  for (const page of pages) {
+  for (const page of markdownPages) {
     const text = readFileSync(join(ROOT, page), 'utf8')
     for (const [, path] of text.matchAll(/\]\((?!https?:|#|mailto:)([^)#\s]+)(#[^)]*)?\)/g))
       if (!existsSync(join(ROOT, dirname(page), path!))) broken.push(`${page} links to ${path}`)
@@ -38,7 +42,7 @@ test('relative links point to existing files', () => {
 
 test('links to sections name headings that exist', () => {
   const broken: string[] = []
-  for (const page of pages)
+  for (const page of markdownPages)
     for (const [, path, anchor] of readProse(page).matchAll(/\]\((?!https?:)([^)#\s]+\.md)?#([^)]+)\)/g)) {
       const target = path === undefined ? page : join(dirname(page), path)
       if (!anchorsOf(target).includes(anchor!)) broken.push(`${page} links to ${target}#${anchor}`)

@@ -7,8 +7,9 @@ import { test } from 'node:test'
 
 const ROOT = resolve(import.meta.dirname, '..')
 /** Source files that ship. `NOT_SHIPPED` excludes tests, simulators and benchmarks among them. */
-const SHIPPED = ['skep.ts', 'pwa/files.ts', '{agent,cli,operator,raft,tracker,wire}/**/*.ts']
-const NOT_SHIPPED = /\.(test|case)\.ts$|\/(sim|bench|testdata|node_modules)\/|bench\.ts$|^operator\/sim/
+const SHIPPED_FILE_GLOBS = ['skep.ts', 'pwa/files.ts', '{agent,cli,operator,raft,tracker,wire}/**/*.ts']
+const UNSHIPPED_FILE_PATTERN =
+  /\.(test|case)\.ts$|\/(sim|bench|testdata|node_modules)\/|bench\.ts$|^operator\/sim/
 /** Matches imports of packages, except `import type`, which is erased. */
 const PACKAGE_IMPORT = /^(?:import|export) (?!type )[^'"]*?from '([^.'][^']*)'/gm
 
@@ -18,7 +19,9 @@ test('shipped code imports no development-only package', () => {
   }
   const missing: string[] = []
   let seen = 0
-  for (const path of globSync(SHIPPED, { cwd: ROOT }).filter((each) => !NOT_SHIPPED.test(each)))
+  for (const path of globSync(SHIPPED_FILE_GLOBS, { cwd: ROOT }).filter(
+    (each) => !UNSHIPPED_FILE_PATTERN.test(each),
+  ))
     for (const [, name] of readFileSync(join(ROOT, path), 'utf8').matchAll(PACKAGE_IMPORT)) {
       const parts = name!.split('/').slice(0, name!.startsWith('@') ? 2 : 1)
       const found = packages[`node_modules/${parts.join('/')}`]

@@ -19,7 +19,7 @@ const OPTIONAL_IN_CI: Readonly<Record<string, string>> = {
  *
  * Throws if CI=true and `name` is not in `OPTIONAL_IN_CI`.
  */
-export function missing(name: string, reason: string): void {
+export function reportMissingPrerequisite(name: string, reason: string): void {
   const line = `${name}: ${reason.replace(/\s*\n\s*/g, ' ')}`
   if (process.env.CI === 'true' && !Object.hasOwn(OPTIONAL_IN_CI, name))
     throw new Error(

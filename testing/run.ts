@@ -11,13 +11,14 @@ import { dirname, join, relative, resolve } from 'node:path'
 import { type RunOptions, run } from 'node:test'
 import { spec, type TestEvent } from 'node:test/reporters'
 import { parseArgs } from 'node:util'
-import { missing } from './prerequisites.ts'
+import { reportMissingPrerequisite } from './prerequisites.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const ISOLATING_MODULES =
   /^(node:(net|tls|http|http2|dgram|dns|child_process|worker_threads|cluster)|koffi|classic-level|pino)$/
 /** Matches static and dynamic imports, except `import type`. */
-const IMPORT = /^\s*(?:import|export)\s+(?!type\s)(?:[^'"]*?\sfrom\s+)?'([^']+)'|\bimport\('([^']+)'\)/gm
+const IMPORT_PATTERN =
+  /^\s*(?:import|export)\s+(?!type\s)(?:[^'"]*?\sfrom\s+)?'([^']+)'|\bimport\('([^']+)'\)/gm
 /** Timeout per test. A test that takes longer is assumed to hang. */
 const TEST_TIMEOUT_MS = 400_000
 /** A run is aborted after this long without an event. A timed-out test can keep its process alive. */
@@ -25,13 +26,13 @@ const IDLE_TIMEOUT_MS = TEST_TIMEOUT_MS + 60_000
 
 const totals = { passed: 0, failed: 0, skipped: 0 }
 /** The skip messages, in the form `PREREQUISITE: reason`, with the number of tests for each. */
-const skips = new Map<string, number>()
+const skipCountsByReason = new Map<string, number>()
 const importCache = new Map<string, string[]>()
 
 /** Returns a file's imports: paths relative to the repository root, and package names. */
 const importsOf = (path: string): string[] =>
   importCache.getOrInsertComputed(path, () =>
-    [...readFileSync(resolve(ROOT, path), 'utf8').matchAll(IMPORT)].map(([, named, dynamic]) => {
+    [...readFileSync(resolve(ROOT, path), 'utf8').matchAll(IMPORT_PATTERN)].map(([, named, dynamic]) => {
       const name = named ?? dynamic!
       if (name.startsWith('.')) return join(dirname(path), name)
       return name.replace(/^@skep\/([a-z]+)$/, '$1/core.ts').replace(/^@skep\//, '')
@@ -53,7 +54,7 @@ function testFilesIn(folder: string, slow: boolean): string[] {
   return found.filter((path) => path.endsWith('.slow.test.ts') === slow).sort()
 }
 
-function fail(message: string): void {
+function reportFailure(message: string): void {
   console.log(`✖ ${message}`)
   totals.failed++
 }
@@ -75,9 +76,9 @@ async function runFiles(files: string[], options: RunOptions): Promise<void> {
         const skip = data.skip ?? data.todo
         if (skip !== undefined && skip !== false) {
           const message = typeof skip === 'string' ? skip : `no reason given by "${data.name}"`
-          skips.set(message, (skips.get(message) ?? 0) + 1)
+          skipCountsByReason.set(message, (skipCountsByReason.get(message) ?? 0) + 1)
           // node:test reports a file without tests as one passed test with the name of the file.
-        } else if (files.includes(data.name)) fail(`${data.name} has no tests`)
+        } else if (files.includes(data.name)) reportFailure(`${data.name} has no tests`)
         else if (data.details.type !== 'suite') totals.passed++
       }
       // Diagnostics without a file are the totals of this run.
@@ -95,38 +96,41 @@ const { values, positionals } = parseArgs({
 // Share a compile cache, because the processes load mostly the same modules.
 process.env.NODE_COMPILE_CACHE ??= join(ROOT, 'node_modules/.cache/compiled')
 
-const files = (positionals.length > 0 ? positionals : [ROOT]).flatMap((argument) => {
+const testFiles = (positionals.length > 0 ? positionals : [ROOT]).flatMap((argument) => {
   const path = relative(ROOT, resolve(ROOT, argument))
   const stats = statSync(resolve(ROOT, path), { throwIfNoEntry: false })
   const found = stats?.isFile() ? [path] : testFilesIn(path, values.slow)
-  if (found.length === 0) fail(`no test files match ${argument}`)
+  if (found.length === 0) reportFailure(`no test files match ${argument}`)
   return found
 })
-const shared = files.filter((path) => !positionals.includes(path) && canShareProcess(path))
+const sharedProcessFiles = testFiles.filter((path) => !positionals.includes(path) && canShareProcess(path))
 await Promise.all([
   // Runs all `shared` files in one child process. The child is started for the first file, and receives the
   // other files as arguments.
-  runFiles(shared.slice(0, 1), { execArgv: ['--test', '--test-isolation=none'], argv: shared.slice(1) }),
+  runFiles(sharedProcessFiles.slice(0, 1), {
+    execArgv: ['--test', '--test-isolation=none'],
+    argv: sharedProcessFiles.slice(1),
+  }),
   runFiles(
-    files.filter((path) => !shared.includes(path)),
+    testFiles.filter((path) => !sharedProcessFiles.includes(path)),
     // Fast tests mostly wait for timers and sockets. With more slow tests at once, replicas miss heartbeats.
     { concurrency: availableParallelism() + (values.slow ? 0 : 1) },
   ),
 ])
 
-for (const [message, count] of skips) {
+for (const [message, count] of skipCountsByReason) {
   const [, name = 'prerequisite', reason = message] = /^([\w-]+): (.*)$/s.exec(message) ?? []
   try {
-    missing(name, `${reason} (${count} ${count === 1 ? 'test' : 'tests'})`)
+    reportMissingPrerequisite(name, `${reason} (${count} ${count === 1 ? 'test' : 'tests'})`)
     totals.skipped += count
   } catch (error) {
     console.log(`✖ ${(error as Error).message}`)
     totals.failed += count
   }
 }
-const seconds = (performance.now() / 1000).toFixed(0)
+const elapsedSeconds = (performance.now() / 1000).toFixed(0)
 console.log(
-  `tests: ${totals.passed} passed, ${totals.failed} failed, ${totals.skipped} skipped in ${seconds} s`,
+  `tests: ${totals.passed} passed, ${totals.failed} failed, ${totals.skipped} skipped in ${elapsedSeconds} s`,
 )
 // Exit only after the output is flushed. A child process that ignored the abort must not keep the runner
 // alive.

@@ -9,10 +9,11 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
-const IMPORT = /(?:\bfrom\s+|\bimport\s*\(\s*|^import\s+)'((?:\.|@skep\/)[^'\n]+)'/gm
-const PURE = /^(wire|tracker\/(swarm|ratelimit)|agent\/torrent|operator\/(api|plan|resources)|pwa\/model)\//
+const IMPORT_PATTERN = /(?:\bfrom\s+|\bimport\s*\(\s*|^import\s+)'((?:\.|@skep\/)[^'\n]+)'/gm
+const PURE_MODULE_PATTERN =
+  /^(wire|tracker\/(swarm|ratelimit)|agent\/torrent|operator\/(api|plan|resources)|pwa\/model)\//
 
-const sources = execFileSync('git', ['ls-files', '-co', '--exclude-standard', '*.ts', '*.tsx'], {
+const sourceFiles = execFileSync('git', ['ls-files', '-co', '--exclude-standard', '*.ts', '*.tsx'], {
   cwd: ROOT,
   encoding: 'utf8',
 })
@@ -21,10 +22,10 @@ const sources = execFileSync('git', ['ls-files', '-co', '--exclude-standard', '*
   .map((path) => ({ path, text: readFileSync(join(ROOT, path), 'utf8') }))
 
 /** The imports between our own files, including type imports. Imports by test files are left out. */
-const imports = sources
+const importEdges = sourceFiles
   .filter(({ path }) => !/\.(test|case|kube|spec)\.tsx?$/.test(path))
   .flatMap(({ path: from, text }) =>
-    [...text.matchAll(IMPORT)].map(([, specifier]) => {
+    [...text.matchAll(IMPORT_PATTERN)].map(([, specifier]) => {
       const to = specifier!.startsWith('.')
         ? join(dirname(from), specifier!)
         : specifier!.replace(/^@skep\/raft$/, 'raft/core.ts').replace('@skep/', '')
@@ -34,7 +35,7 @@ const imports = sources
 
 const topFolder = (path: string): string => path.split('/')[0]!
 
-const FORBIDDEN: Record<string, (edge: (typeof imports)[number]) => boolean> = {
+const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]) => boolean> = {
   'the libraries import no other workspace': ({ from, to }) =>
     /^(wire|raft|cli)\/(?!sim\/)/.test(from) && topFolder(to) !== topFolder(from),
   'the programs do not import each other by relative path': ({ from, to }) =>
@@ -43,26 +44,26 @@ const FORBIDDEN: Record<string, (edge: (typeof imports)[number]) => boolean> = {
     topFolder(to) !== topFolder(from) &&
     !/^(load\/bench|pwa\/e2e)\//.test(from),
   'pure code imports only pure code': ({ from, to }) =>
-    PURE.test(from) && !PURE.test(to) && to !== 'cli/options/aliases.ts',
+    PURE_MODULE_PATTERN.test(from) && !PURE_MODULE_PATTERN.test(to) && to !== 'cli/options/aliases.ts',
   'replication does not import the swarm table': ({ from, to }) =>
     /^tracker\/replica\/(?!thread\/)/.test(from) && to.startsWith('tracker/swarm/'),
   'front ends do not import replication': ({ from, to }) =>
     from.startsWith('tracker/frontend/') && to.startsWith('tracker/replica/'),
 }
 
-for (const [rule, isForbidden] of Object.entries(FORBIDDEN))
+for (const [rule, isForbidden] of Object.entries(FORBIDDEN_IMPORT_RULES))
   test(rule, () => {
-    assert.deepEqual(imports.filter(isForbidden), [])
+    assert.deepEqual(importEdges.filter(isForbidden), [])
   })
 
 test('there are no import cycles between folders', () => {
-  assert.ok(imports.length > 1000, `only ${imports.length} imports were found`)
+  assert.ok(importEdges.length > 1000, `only ${importEdges.length} imports were found`)
   const byFolder = Map.groupBy(
-    imports.filter(({ from, to }) => dirname(from) !== dirname(to)),
+    importEdges.filter(({ from, to }) => dirname(from) !== dirname(to)),
     ({ from }) => dirname(from),
   )
   const done = new Set<string>()
-  const visit = (folder: string, trail: typeof imports): void => {
+  const visit = (folder: string, trail: typeof importEdges): void => {
     const start = trail.findIndex(({ from }) => dirname(from) === folder)
     if (start >= 0)
       assert.fail(
@@ -82,7 +83,7 @@ for (const [rule, violation] of [
 ] as const)
   test(rule, () => {
     assert.deepEqual(
-      sources.filter(({ text }) => violation.test(text)).map(({ path }) => path),
+      sourceFiles.filter(({ text }) => violation.test(text)).map(({ path }) => path),
       [],
     )
   })

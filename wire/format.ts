@@ -1,15 +1,15 @@
 // Formats numbers for English messages.
 
 /** Formats a count with its noun: `1 entry`, `2,000 entries`. */
-export const counted = (n: number | bigint, singular: string, plural = `${singular}s`): string =>
+export const formatCount = (n: number | bigint, singular: string, plural = `${singular}s`): string =>
   `${n.toLocaleString('en')} ${Number(n) === 1 ? singular : plural}`
 
 /** Rounds to an integer from 100 upward, and to one decimal below that. */
-export const rounded = (n: number): string =>
+export const formatRounded = (n: number): string =>
   n.toLocaleString('en', { maximumFractionDigits: Math.abs(n) >= 100 ? 0 : 1 })
 
 /** Formats a size in binary units with one decimal, such as `1.5 MiB`. */
-export function size(bytes: number | bigint): string {
+export function formatSize(bytes: number | bigint): string {
   const n = Number(bytes)
   for (const [unit, singular] of [
     ['GiB', 1024 ** 3],

@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { ClusterProxy } from './cluster-proxy.ts'
 
-async function serve(t: TestContext, listener: RequestListener): Promise<string> {
+async function startHttpServer(t: TestContext, listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => server.close().closeAllConnections())
@@ -15,17 +15,21 @@ async function serve(t: TestContext, listener: RequestListener): Promise<string>
 }
 
 /** Sends one call through a proxy whose second replica works. Returns the HTTP status. */
-async function callVia(t: TestContext, first: string): Promise<number> {
-  const proxy = new ClusterProxy([first, await serve(t, (_, response) => response.end('{}'))], 'token')
-  const origin = await serve(t, (request, response) => void proxy.proxyCall(request, response))
+async function callThroughProxy(t: TestContext, first: string): Promise<number> {
+  const proxy = new ClusterProxy(
+    [first, await startHttpServer(t, (_, response) => response.end('{}'))],
+    'token',
+  )
+  const origin = await startHttpServer(t, (request, response) => void proxy.proxyCall(request, response))
   return (await fetch(origin, { method: 'POST', body: '{}' })).status
 }
 
 test('a call goes to the next replica if the first one is unreachable', async (t) => {
   // The kernel rejects a TCP connection to a multicast address without sending a packet.
-  for (const first of ['http://127.0.0.1:1', 'http://224.0.0.1:1']) assert.equal(await callVia(t, first), 200)
+  for (const first of ['http://127.0.0.1:1', 'http://224.0.0.1:1'])
+    assert.equal(await callThroughProxy(t, first), 200)
 })
 
 test('a call that a replica has received is not repeated', async (t) => {
-  assert.equal(await callVia(t, await serve(t, ({ socket }) => socket.destroy())), 504)
+  assert.equal(await callThroughProxy(t, await startHttpServer(t, ({ socket }) => socket.destroy())), 504)
 })

@@ -30,14 +30,14 @@ const RESPONSE_TIMEOUT_MS = 15_000
 export const isProxiedCall = (path: string): boolean => PROXIED_PATHS.test(path)
 
 export class ClusterProxy {
-  private readonly origins: readonly string[]
+  private readonly replicaOrigins: readonly string[]
   private readonly token: string
   /** Index of the replica to try first, normally the last one that responded. */
   private preferredIndex = 0
 
   /** `origins` are the replicas' HTTP origins, such as `http://127.0.0.1:8168`. */
   constructor(origins: readonly string[], token: string) {
-    this.origins = origins
+    this.replicaOrigins = origins
     this.token = token
   }
 
@@ -47,13 +47,13 @@ export class ClusterProxy {
       return sendConnectError(response, 413, 'resource_exhausted', 'the request is too large')
     const clientClosed = new AbortController()
     response.once('close', () => clientClosed.abort())
-    const { origins, preferredIndex } = this
-    for (let tried = 0; tried < origins.length; tried++) {
-      const at = (preferredIndex + tried) % origins.length
-      const upstreamResponse = await this.callReplica(origins[at]!, request, body, clientClosed.signal)
+    const { replicaOrigins, preferredIndex } = this
+    for (let tried = 0; tried < replicaOrigins.length; tried++) {
+      const at = (preferredIndex + tried) % replicaOrigins.length
+      const upstreamResponse = await this.callReplica(replicaOrigins[at]!, request, body, clientClosed.signal)
       if (upstreamResponse === null) continue
       // After a timeout, start with the next replica, even if the client has already disconnected.
-      this.preferredIndex = upstreamResponse === 'silent' ? (at + 1) % origins.length : at
+      this.preferredIndex = upstreamResponse === 'silent' ? (at + 1) % replicaOrigins.length : at
       if (clientClosed.signal.aborted) return
       if (upstreamResponse === 'silent')
         return sendConnectError(response, 504, 'deadline_exceeded', 'the tracker did not respond in time')
@@ -75,18 +75,21 @@ export class ClusterProxy {
    * reconnects.
    */
   proxyWebSocket({ headers }: IncomingMessage, socket: Duplex, head: Buffer, tried = 0): void {
-    const { origins, preferredIndex } = this
+    const { replicaOrigins, preferredIndex } = this
     const names = ['sec-websocket-key', 'sec-websocket-version'] as const
     const handshakeHeaders = Object.fromEntries(names.map((name) => [name, headers[name] ?? '']))
-    const upstreamRequest = ask(`${origins[(preferredIndex + tried) % origins.length]}${RELAY_PATH}`, {
-      headers: {
-        ...handshakeHeaders,
-        connection: 'upgrade',
-        upgrade: 'websocket',
-        'sec-websocket-protocol': WEB_UI_PROTOCOL,
+    const upstreamRequest = ask(
+      `${replicaOrigins[(preferredIndex + tried) % replicaOrigins.length]}${RELAY_PATH}`,
+      {
+        headers: {
+          ...handshakeHeaders,
+          connection: 'upgrade',
+          upgrade: 'websocket',
+          'sec-websocket-protocol': WEB_UI_PROTOCOL,
+        },
+        timeout: RESPONSE_TIMEOUT_MS,
       },
-      timeout: RESPONSE_TIMEOUT_MS,
-    })
+    )
     const clientClosed = (): void => void upstreamRequest.destroy()
     socket.once('close', clientClosed)
     upstreamRequest.on('upgrade', ({ headers: upstreamResponse }, upstream, upstreamHead) => {
@@ -107,7 +110,7 @@ export class ClusterProxy {
     upstreamRequest.on('response', () => socket.destroy())
     upstreamRequest.on('error', () => {
       socket.off('close', clientClosed)
-      if (tried + 1 < origins.length && !socket.destroyed)
+      if (tried + 1 < replicaOrigins.length && !socket.destroyed)
         this.proxyWebSocket({ headers } as IncomingMessage, socket, head, tried + 1)
       else socket.destroy()
     })

@@ -9,8 +9,8 @@ import {
   type DeviceRow,
   type FileChunk,
   type FileRow,
-  type FromAgent,
   type Media,
+  type MessageFromAgent,
   type PairingOffer,
   type Reply,
   type Results,
@@ -28,12 +28,12 @@ const MAX_COMMANDS_IN_FLIGHT = 64
 /** Patches are withheld while more than this many bytes are buffered for the client. */
 const BACKPRESSURE_BYTES = 1024 * 1024
 /** Polling interval for the watched torrent's details, in milliseconds. */
-const WATCH_MS = 1000
+const DETAILS_POLL_INTERVAL_MS = 1000
 /** RFC 6455, section 7.4.1. */
 const CLOSE_INTERNAL_ERROR = 1011
 
 const DATA_SAVER_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
-const ALL_PARTS: readonly DetailsPart[] = [...DATA_SAVER_PARTS, 'pieces']
+const ALL_DETAILS_PARTS: readonly DetailsPart[] = [...DATA_SAVER_PARTS, 'pieces']
 
 /** Commands that bypass the idempotency cache. Repeating them is harmless and returns current data. */
 const READ_ONLY_COMMANDS: readonly Command['command'][] = [
@@ -41,7 +41,7 @@ const READ_ONLY_COMMANDS: readonly Command['command'][] = [
   ...(['list', 'show', 'export', 'browse', 'devices', 'push-key'] as const),
 ]
 
-export type Result = Results[keyof Results] | null
+export type CommandResult = Results[keyof Results] | null
 
 export type Socket = {
   send(text: string): void
@@ -63,7 +63,7 @@ export type ControlConnectionOptions = {
   readonly feed: Feed
   /** Slower feed for clients in data-saver mode. */
   readonly dataSaverFeed: Feed
-  readonly resultCache: IdempotencyCache<Result>
+  readonly resultCache: IdempotencyCache<CommandResult>
   readonly media: (infoHash: string, file: number) => Media
   readonly read: (wanted: MediaReadRequest, signal: AbortSignal) => Promise<FileChunk>
   /** Device management on behalf of this connection. Its own device is marked in the rows. */
@@ -79,9 +79,9 @@ export type ControlConnectionOptions = {
 export class ControlConnection implements FeedSubscriber {
   private readonly options: ControlConnectionOptions
   private commandsInFlight = 0
-  private watched: Watched | null = null
+  private watchedTorrent: WatchedTorrent | null = null
   private isClosed = false
-  private readonly closing = new AbortController()
+  private readonly closeController = new AbortController()
 
   constructor(options: ControlConnectionOptions) {
     this.options = options
@@ -90,7 +90,7 @@ export class ControlConnection implements FeedSubscriber {
 
   /** Never throws: a bug in parsing a command or in sending its reply closes only this connection. */
   receive(text: string): void {
-    this.handle(text).catch((error: unknown) => this.abort(error, 'message'))
+    this.handleMessage(text).catch((error: unknown) => this.abort(error, 'message'))
   }
 
   private abort(error: unknown, operation: string): void {
@@ -98,7 +98,7 @@ export class ControlConnection implements FeedSubscriber {
     this.options.socket.close(CLOSE_INTERNAL_ERROR, 'internal error; see the agent log')
   }
 
-  private async handle(text: string): Promise<void> {
+  private async handleMessage(text: string): Promise<void> {
     const read = readCommand(text)
     if (read.ok) await this.respond(read.command)
     else if (read.id !== null)
@@ -116,12 +116,12 @@ export class ControlConnection implements FeedSubscriber {
 
   onClose(): void {
     this.isClosed = true
-    this.closing.abort()
+    this.closeController.abort()
     this.unsubscribe()
-    this.watch(null, [], false)
+    this.watchTorrent(null, [], false)
   }
 
-  private sendMessage(message: FromAgent): void {
+  private sendMessage(message: MessageFromAgent): void {
     this.send(JSON.stringify(message))
   }
 
@@ -163,14 +163,14 @@ export class ControlConnection implements FeedSubscriber {
     this.options.dataSaverFeed.unsubscribe(this)
   }
 
-  private runIdempotent(command: Command): Promise<Result> {
+  private runIdempotent(command: Command): Promise<CommandResult> {
     const { id, key, ...request } = command
-    if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.run(command)
+    if (key === undefined || READ_ONLY_COMMANDS.includes(command.command)) return this.runCommand(command)
     const { resultCache, now } = this.options
-    return resultCache.runOnce(key, JSON.stringify(request), now(), () => this.run(command))
+    return resultCache.runOnce(key, JSON.stringify(request), now(), () => this.runCommand(command))
   }
 
-  private async run(command: Command): Promise<Result> {
+  private async runCommand(command: Command): Promise<CommandResult> {
     const { agent, media, read, devices, push, device } = this.options
     switch (command.command) {
       case 'subscribe':
@@ -179,16 +179,16 @@ export class ControlConnection implements FeedSubscriber {
         this.unsubscribe()
         return null
       case 'watch':
-        this.watch(
+        this.watchTorrent(
           command.torrent,
-          command.parts ?? (command.dataSaver ? DATA_SAVER_PARTS : ALL_PARTS),
+          command.parts ?? (command.dataSaver ? DATA_SAVER_PARTS : ALL_DETAILS_PARTS),
           command.dataSaver,
         )
         return null
       case 'media':
         return media(command.torrent, command.file)
       case 'read':
-        return await read(command, this.closing.signal)
+        return await read(command, this.closeController.signal)
       case 'pair':
         return devices.offer()
       case 'devices':
@@ -213,14 +213,14 @@ export class ControlConnection implements FeedSubscriber {
     }
   }
 
-  private watch(infoHash: string | null, parts: readonly DetailsPart[], dataSaver: boolean): void {
-    clearInterval(this.watched?.timer)
-    this.watched = null
+  private watchTorrent(infoHash: string | null, parts: readonly DetailsPart[], dataSaver: boolean): void {
+    clearInterval(this.watchedTorrent?.timer)
+    this.watchedTorrent = null
     if (infoHash === null || this.isClosed) return
     if (this.options.agent.details(infoHash, []) === null)
       throw new CommandError('unknown', `unknown torrent ${infoHash}`)
-    const watched: Watched = { infoHash, parts, files: [], lastSent: new Map(), timer: undefined }
-    this.watched = watched
+    const watched: WatchedTorrent = { infoHash, parts, files: [], lastSent: new Map(), timer: undefined }
+    this.watchedTorrent = watched
     this.pollDetails(watched)
     watched.timer = setInterval(
       () => {
@@ -230,12 +230,12 @@ export class ControlConnection implements FeedSubscriber {
           this.abort(error, 'watch')
         }
       },
-      dataSaver ? DATA_SAVER_INTERVAL_MS : WATCH_MS,
+      dataSaver ? DATA_SAVER_INTERVAL_MS : DETAILS_POLL_INTERVAL_MS,
     )
   }
 
   /** Sends the details that have changed since the last poll. */
-  private pollDetails(watched: Watched): void {
+  private pollDetails(watched: WatchedTorrent): void {
     if (this.isBehind()) return
     const found = this.options.agent.details(watched.infoHash, watched.parts)
     if (found === null) return
@@ -257,7 +257,7 @@ export class ControlConnection implements FeedSubscriber {
   }
 }
 
-type Watched = {
+type WatchedTorrent = {
   readonly infoHash: string
   readonly parts: readonly DetailsPart[]
   /** The file rows that were last sent. */

@@ -7,23 +7,23 @@ import { Feed, type FeedSubscriber } from './feed.ts'
 
 class FakeSubscriber implements FeedSubscriber {
   readonly torrents = new Map<string, TorrentRow>()
-  number = 0
+  sequenceNumber = 0
   behind = false
-  snapshots = 0
+  snapshotCount = 0
 
   send(message: string): void {
     const parsed = JSON.parse(message) as State | Patch
     if (parsed.kind === 'state') {
-      this.snapshots++
+      this.snapshotCount++
       this.torrents.clear()
       for (const row of parsed.torrents) this.torrents.set(row.infoHash, row)
     } else {
-      assert.equal(parsed.number, this.number + 1, 'a patch is missing')
+      assert.equal(parsed.number, this.sequenceNumber + 1, 'a patch is missing')
       for (const row of parsed.torrents ?? [])
         this.torrents.set(row.infoHash, { ...this.torrents.get(row.infoHash), ...row } as TorrentRow)
       for (const infoHash of parsed.removed ?? []) this.torrents.delete(infoHash)
     }
-    this.number = parsed.number
+    this.sequenceNumber = parsed.number
   }
 
   isBehind(): boolean {
@@ -31,30 +31,30 @@ class FakeSubscriber implements FeedSubscriber {
   }
 }
 
-const row = (infoHash: string, peers: number): TorrentRow =>
+const makeTorrentRow = (infoHash: string, peers: number): TorrentRow =>
   ({ infoHash, name: infoHash, peers }) as TorrentRow
 
 test('subscribers converge on the current state even after missing patches', (t) => {
   t.mock.timers.enable({ apis: ['setInterval'] })
-  const rows = new Map([['a', row('a', 0)]])
+  const rows = new Map([['a', makeTorrentRow('a', 0)]])
   const feed = new Feed({ agentRow: () => ({}) as AgentRow, torrentRows: () => rows.values() })
   const [quick, slow] = [new FakeSubscriber(), new FakeSubscriber()]
   feed.subscribe(quick)
   feed.subscribe(slow)
   slow.behind = true
-  rows.set('a', row('a', 1)).set('b', row('b', 2))
-  feed.tick()
+  rows.set('a', makeTorrentRow('a', 1)).set('b', makeTorrentRow('b', 2))
+  feed.broadcastChanges()
   assert.equal(slow.torrents.get('a')?.peers, 0)
   rows.delete('a')
-  feed.tick()
+  feed.broadcastChanges()
   slow.behind = false
-  feed.tick()
+  feed.broadcastChanges()
   // Remove one torrent and add another, so that the count is unchanged.
   rows.delete('b')
-  rows.set('c', row('c', 3))
-  feed.tick()
-  for (const page of [quick, slow]) assert.deepEqual([...page.torrents.values()], [row('c', 3)])
-  assert.deepEqual([quick.snapshots, slow.snapshots], [1, 2])
+  rows.set('c', makeTorrentRow('c', 3))
+  feed.broadcastChanges()
+  for (const page of [quick, slow]) assert.deepEqual([...page.torrents.values()], [makeTorrentRow('c', 3)])
+  assert.deepEqual([quick.snapshotCount, slow.snapshotCount], [1, 2])
   // The feed does not poll without subscribers. The next subscriber must still get the current state.
   feed.unsubscribe(quick)
   feed.unsubscribe(slow)

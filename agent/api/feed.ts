@@ -6,7 +6,7 @@ import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/agent/contro
 import type { ControlledAgent } from './agent.ts'
 
 /** Interval between patches, in milliseconds. */
-const TICK_MS = 250
+const PATCH_INTERVAL_MS = 250
 /** Interval between patches in data-saver mode, in milliseconds. */
 export const DATA_SAVER_INTERVAL_MS = 5000
 
@@ -22,12 +22,12 @@ export class Feed {
   /** Subscribers that missed a patch. They get a full snapshot once their buffer has drained. */
   private readonly needSnapshot = new Set<FeedSubscriber>()
   private readonly torrents = new Map<string, TorrentRow>()
-  private row: AgentRow | null = null
-  private number = 0
+  private lastAgentRow: AgentRow | null = null
+  private sequenceNumber = 0
   private timer: NodeJS.Timeout | undefined
   private readonly tickMs: number
 
-  constructor(agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>, tickMs = TICK_MS) {
+  constructor(agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>, tickMs = PATCH_INTERVAL_MS) {
     this.agent = agent
     this.tickMs = tickMs
   }
@@ -36,9 +36,9 @@ export class Feed {
   subscribe(subscriber: FeedSubscriber): void {
     if (this.subscribers.size === 0) {
       this.torrents.clear()
-      this.row = null
+      this.lastAgentRow = null
       this.computePatch()
-      this.timer = setInterval(() => this.tick(), this.tickMs)
+      this.timer = setInterval(() => this.broadcastChanges(), this.tickMs)
     }
     this.subscribers.add(subscriber)
     if (subscriber.isBehind()) this.needSnapshot.add(subscriber)
@@ -52,7 +52,7 @@ export class Feed {
   }
 
   /** Sends the changes since the last tick to all subscribers. */
-  tick(): void {
+  broadcastChanges(): void {
     const patch = this.computePatch()
     const message = patch === null ? '' : JSON.stringify(patch)
     for (const subscriber of this.subscribers)
@@ -66,8 +66,8 @@ export class Feed {
     this.needSnapshot.delete(subscriber)
     const state: State = {
       kind: 'state',
-      number: this.number,
-      agent: this.row!,
+      number: this.sequenceNumber,
+      agent: this.lastAgentRow!,
       torrents: [...this.torrents.values()],
     }
     subscriber.send(JSON.stringify(state))
@@ -81,17 +81,17 @@ export class Feed {
       const before = this.torrents.get(row.infoHash)
       if (before === row) continue
       this.torrents.set(row.infoHash, row)
-      const difference = before === undefined ? row : changes(before, row)
+      const difference = before === undefined ? row : changedProperties(before, row)
       if (difference !== null) changed.push({ ...difference, infoHash: row.infoHash })
     }
     const removed = this.torrents.size === seen ? [] : this.pruneRemoved()
     const agentRow = this.agent.agentRow()
-    const agent = this.row === null ? agentRow : changes(this.row, agentRow)
-    this.row = agentRow
+    const agent = this.lastAgentRow === null ? agentRow : changedProperties(this.lastAgentRow, agentRow)
+    this.lastAgentRow = agentRow
     if (agent === null && changed.length === 0 && removed.length === 0) return null
     return {
       kind: 'patch',
-      number: ++this.number,
+      number: ++this.sequenceNumber,
       ...(agent !== null && { agent }),
       ...(changed.length > 0 && { torrents: changed }),
       ...(removed.length > 0 && { removed }),
@@ -108,7 +108,7 @@ export class Feed {
 }
 
 /** Returns the properties of `after` that differ from `before`, or null if none do. */
-function changes<T extends object>(before: T, after: T): Partial<T> | null {
+function changedProperties<T extends object>(before: T, after: T): Partial<T> | null {
   const found: Partial<T> = {}
   let any = false
   for (const key in after)

@@ -12,7 +12,7 @@ import { CommandError } from './auth/command-error.ts'
 import type { Principal } from './auth/devices.ts'
 
 /** Media types by file extension. SVG, HTML and PDF are excluded because they can contain scripts. */
-const TYPES: Readonly<Record<string, string>> = {
+const MEDIA_TYPES_BY_EXTENSION: Readonly<Record<string, string>> = {
   avif: 'image/avif',
   bmp: 'image/bmp',
   gif: 'image/gif',
@@ -54,7 +54,7 @@ const ATTACHMENT_CSP = "sandbox; default-src 'none'"
 const INLINE_CSP = "sandbox allow-same-origin; default-src 'none'; img-src 'self'; media-src 'self'"
 /** Maximum number of concurrent file streams. A player opens two or three. */
 const MAX_CONCURRENT_READS = 32
-const PATH = /^\/media\/([0-9a-f]{40})\/(\d{1,9})\/(\d{1,16})\/([\w-]{43})\/[^/]*$/
+const MEDIA_PATH_PATTERN = /^\/media\/([0-9a-f]{40})\/(\d{1,9})\/(\d{1,16})\/([\w-]{43})\/[^/]*$/
 
 export type MediaReadRequest = { readonly torrent: string; readonly file: number; readonly from: number }
 
@@ -62,8 +62,8 @@ export class Media {
   private readonly agent: ControlledAgent
   private readonly access: Access
   private readonly now: () => number
-  private readonly stopping = new AbortController()
-  private reads = 0
+  private readonly stopController = new AbortController()
+  private activeReadCount = 0
 
   constructor(agent: ControlledAgent, access: Access, now: () => number) {
     this.agent = agent
@@ -82,7 +82,7 @@ export class Media {
     const name = encodeURIComponent(found.name.toWellFormed())
     return {
       path: `/media/${infoHash}/${file}/${expiresAt}/${signature}/${name}`,
-      type: typeOf(found.name) ?? ATTACHMENT_TYPE,
+      type: mediaTypeOf(found.name) ?? ATTACHMENT_TYPE,
       expiresAt,
     }
   }
@@ -90,26 +90,26 @@ export class Media {
   /**
    * Reads one chunk of a file. Rejects with a command error if the file is unknown or the torrent is paused.
    */
-  async read({ torrent, file, from }: MediaReadRequest, signal: AbortSignal): Promise<FileChunk> {
+  async readChunk({ torrent, file, from }: MediaReadRequest, signal: AbortSignal): Promise<FileChunk> {
     const found = this.agent.mediaFile(torrent, file)
     if (found === null) throw new CommandError('unknown', `file ${file} not found in torrent ${torrent}`)
     const { name, sizeBytes } = found
     const to = Math.min(sizeBytes, from + READ_CHUNK_BYTES)
     const parts: Uint8Array[] = []
     if (from < to)
-      for await (const part of found.read(from, to, AbortSignal.any([signal, this.stopping.signal])))
+      for await (const part of found.read(from, to, AbortSignal.any([signal, this.stopController.signal])))
         parts.push(part)
     const bytes = Buffer.concat(parts)
     if (from + bytes.length < to)
       throw new CommandError('impossible', 'the torrent is paused; resume it first')
-    return { bytes: bytes.toString('base64'), sizeBytes, type: typeOf(name) ?? ATTACHMENT_TYPE }
+    return { bytes: bytes.toString('base64'), sizeBytes, type: mediaTypeOf(name) ?? ATTACHMENT_TYPE }
   }
 
   /** Handles a request under `/media/`. Returns false for any other path. */
   async handleRequest(request: IncomingMessage, response: ServerResponse): Promise<boolean> {
     const path = request.url ?? ''
     if (!path.startsWith('/media/')) return false
-    const [, infoHash = '', file = '', expiresAt = '', signature = ''] = PATH.exec(path) ?? []
+    const [, infoHash = '', file = '', expiresAt = '', signature = ''] = MEDIA_PATH_PATTERN.exec(path) ?? []
     const fileRef = { infoHash, file: Number(file) }
     const principal = this.access.verifyMediaSignature(fileRef, Number(expiresAt), signature, this.now())
     if (principal === null)
@@ -118,11 +118,11 @@ export class Media {
         403,
         'the signature of this URL is invalid or has expired; request a new URL',
       )
-    const found = this.find(infoHash, Number(file))
+    const found = this.findMediaFile(infoHash, Number(file))
     if (found instanceof CommandError) return sendError(response, 409, found.message)
     if (found === null) return sendError(response, 404, 'the torrent was removed')
     const range = parseRange(request.headers.range, found.sizeBytes)
-    const type = typeOf(found.name)
+    const type = mediaTypeOf(found.name)
     response.setHeader('accept-ranges', 'bytes')
     response.setHeader('cache-control', 'private, no-store')
     response.setHeader('content-security-policy', type === null ? ATTACHMENT_CSP : INLINE_CSP)
@@ -141,12 +141,12 @@ export class Media {
     response.setHeader('content-length', to - from)
     response.writeHead(range.partial ? 206 : 200, { 'content-type': type ?? ATTACHMENT_TYPE })
     if (request.method === 'HEAD' || from === to) response.end()
-    else if (this.reads >= MAX_CONCURRENT_READS) response.destroy()
-    else await this.send(found.read(from, to, this.signalOf(response, principal)), response)
+    else if (this.activeReadCount >= MAX_CONCURRENT_READS) response.destroy()
+    else await this.streamBody(found.read(from, to, this.signalOf(response, principal)), response)
     return true
   }
 
-  private find(infoHash: string, file: number): MediaFile | CommandError | null {
+  private findMediaFile(infoHash: string, file: number): MediaFile | CommandError | null {
     try {
       return this.agent.mediaFile(infoHash, file)
     } catch (error) {
@@ -156,17 +156,17 @@ export class Media {
   }
 
   stop(): void {
-    this.stopping.abort()
+    this.stopController.abort()
   }
 
   private signalOf(response: ServerResponse, { revoked }: Principal): AbortSignal {
     const clientClosed = new AbortController()
     response.once('close', () => clientClosed.abort())
-    return AbortSignal.any([clientClosed.signal, this.stopping.signal, revoked])
+    return AbortSignal.any([clientClosed.signal, this.stopController.signal, revoked])
   }
 
-  private async send(bytes: AsyncIterable<Uint8Array>, response: ServerResponse): Promise<void> {
-    this.reads++
+  private async streamBody(bytes: AsyncIterable<Uint8Array>, response: ServerResponse): Promise<void> {
+    this.activeReadCount++
     try {
       await pipeline(Readable.from(bytes, { objectMode: false }), response)
     } catch {
@@ -174,14 +174,14 @@ export class Media {
       // `Content-Length`.
       response.destroy()
     } finally {
-      this.reads--
+      this.activeReadCount--
     }
   }
 }
 
-const typeOf = (name: string): string | null => {
+const mediaTypeOf = (name: string): string | null => {
   const end = name.slice(name.lastIndexOf('.') + 1).toLowerCase()
-  return Object.hasOwn(TYPES, end) ? TYPES[end]! : null
+  return Object.hasOwn(MEDIA_TYPES_BY_EXTENSION, end) ? MEDIA_TYPES_BY_EXTENSION[end]! : null
 }
 
 function sendError(response: ServerResponse, code: number, text: string): true {
@@ -190,13 +190,13 @@ function sendError(response: ServerResponse, code: number, text: string): true {
   return true
 }
 
-type Range = { readonly from: number; readonly to: number; readonly partial: boolean }
+type ByteRange = { readonly from: number; readonly to: number; readonly partial: boolean }
 
 /**
  * Parses a `Range` header into [from, to). Returns null if the range is unsatisfiable. A missing, invalid or
  * multi-range header selects the whole file.
  */
-function parseRange(header: string | undefined, sizeBytes: number): Range | null {
+function parseRange(header: string | undefined, sizeBytes: number): ByteRange | null {
   const fullRange = { from: 0, to: sizeBytes, partial: false }
   const [, first = '', last = ''] = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '') ?? []
   if (first === '' && last === '') return fullRange

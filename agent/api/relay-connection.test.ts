@@ -5,22 +5,22 @@ import { once } from 'node:events'
 import { createServer, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type TestContext, test } from 'node:test'
-import { encodeFrame, FRAME, REGISTER_PROLOGUE } from '@skep/wire/agent/agent-relay.ts'
+import { encodeFrame, FRAME_KIND, REGISTER_PROLOGUE } from '@skep/wire/agent/agent-relay.ts'
 import { newSecret, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { Devices } from './auth/devices.ts'
 import { RelayClient } from './relay-connection.ts'
 
 /** Fake replica that accepts the agent once it has proven possession of its key. */
-class Replica {
-  readonly held: Promise<WebSocket>
+class FakeReplica {
+  readonly registeredSocket: Promise<WebSocket>
   readonly nameplates: string[] = []
   private readonly server: Server = createServer()
   private readonly sockets = new WebSocketServer({ server: this.server })
 
   constructor() {
     const { promise, resolve } = Promise.withResolvers<WebSocket>()
-    this.held = promise
+    this.registeredSocket = promise
     this.sockets.on('connection', async (socket) => {
       const [key] = (await once(socket, 'message')) as [Buffer]
       const { message, finish } = noiseInitiate(key, REGISTER_PROLOGUE)
@@ -28,12 +28,12 @@ class Replica {
       const [proof] = (await once(socket, 'message')) as [Buffer]
       if (finish(proof) === null) return socket.close()
       socket.on('message', (data: Buffer) => this.nameplates.push(String(data.subarray(5))))
-      socket.send(encodeFrame(FRAME.heartbeat, 0, new Uint8Array(0)))
+      socket.send(encodeFrame(FRAME_KIND.heartbeat, 0, new Uint8Array(0)))
       resolve(socket)
     })
   }
 
-  async open(t: TestContext): Promise<string> {
+  async openSession(t: TestContext): Promise<string> {
     await once(this.server.listen(0, '127.0.0.1'), 'listening')
     t.after(() => this.end())
     return `ws://127.0.0.1:${(this.server.address() as AddressInfo).port}`
@@ -46,8 +46,8 @@ class Replica {
 }
 
 test('connects to the next replica when the current one fails, and re-registers the pairing code', async (t) => {
-  const [first, second] = [new Replica(), new Replica()]
-  const urls = [await first.open(t), await second.open(t)]
+  const [first, second] = [new FakeReplica(), new FakeReplica()]
+  const urls = [await first.openSession(t), await second.openSession(t)]
   const notes: boolean[] = []
   const devices = new Devices({ stored: [], save: async () => {}, onChange: () => {} })
   const line = new RelayClient({
@@ -62,11 +62,11 @@ test('connects to the next replica when the current one fails, and re-registers 
     onStatus: (isConnected) => notes.push(isConnected),
   })
   t.after(() => line.stop())
-  const socket = await first.held
+  const socket = await first.registeredSocket
   line.registerCode('K3QX9M2P')
   first.end()
   await once(socket, 'close')
-  const next = await second.held
+  const next = await second.registeredSocket
   await once(next, 'message')
   assert.deepEqual(second.nameplates, ['K3'])
   assert.deepEqual(notes, [true, false, true])

@@ -6,7 +6,7 @@ import {
   AGENT_PROTOCOL,
   decodeFrame,
   encodeFrame,
-  FRAME,
+  FRAME_KIND,
   NAMEPLATE_LENGTH,
   REGISTER_PROLOGUE,
   RELAY_HEARTBEAT_MS,
@@ -48,11 +48,11 @@ export class RelayClient {
   private retryMs = 0
   private timer: NodeJS.Timeout | undefined
   private isConnected = false
-  private ended = false
+  private isStopped = false
 
   constructor(options: RelayOptions) {
     this.options = options
-    this.dial()
+    this.connectToRelay()
   }
 
   /** Registers the code's prefix with the relay, so that clients with the code can reach this agent. */
@@ -68,14 +68,14 @@ export class RelayClient {
   }
 
   private sendNameplate(): void {
-    if (this.isConnected) this.sendFrame(FRAME.nameplate, 0, new TextEncoder().encode(this.nameplate))
+    if (this.isConnected) this.sendFrame(FRAME_KIND.nameplate, 0, new TextEncoder().encode(this.nameplate))
   }
 
   private sendFrame(kind: number, channel: number, body: Uint8Array): void {
     if (this.socket?.readyState === WebSocket.OPEN) this.socket.send(encodeFrame(kind, channel, body))
   }
 
-  private dial(): void {
+  private connectToRelay(): void {
     const { urls, sessionOptions } = this.options
     const socket = new WebSocket(urls[this.nextUrlIndex++ % urls.length]!(), AGENT_PROTOCOL)
     this.socket = socket
@@ -111,30 +111,30 @@ export class RelayClient {
     const frame = decodeFrame(bytes)
     if (frame === null) return
     const { kind, channel, body } = frame
-    if (kind === FRAME.heartbeat && !this.isConnected) {
+    if (kind === FRAME_KIND.heartbeat && !this.isConnected) {
       this.isConnected = true
       this.retryMs = 0
       this.options.onStatus(true, '')
       this.sendNameplate()
     }
     const session = this.sessions.get(channel)
-    if (kind === FRAME.open && session === undefined && this.sessions.size < MAX_SESSIONS)
-      this.open(channel, body)
+    if (kind === FRAME_KIND.open && session === undefined && this.sessions.size < MAX_SESSIONS)
+      this.openSession(channel, body)
     else session?.handleFrame(kind, body)
-    if (kind === FRAME.end) this.sessions.delete(channel)
+    if (kind === FRAME_KIND.end) this.sessions.delete(channel)
   }
 
-  private open(channel: number, first: Uint8Array): void {
+  private openSession(channel: number, first: Uint8Array): void {
     const sendFrame = (kind: number, body: Uint8Array): void => {
       this.sendFrame(kind, channel, body)
-      if (kind === FRAME.end) this.sessions.delete(channel)
+      if (kind === FRAME_KIND.end) this.sessions.delete(channel)
     }
     const session = new RelaySession(first, this.options.sessionOptions, sendFrame)
     if (!session.isEnded) this.sessions.set(channel, session)
   }
 
   private onDisconnect(socket: WebSocket, code: number, reason: string): void {
-    if (socket !== this.socket || this.ended) return
+    if (socket !== this.socket || this.isStopped) return
     this.socket = null
     clearTimeout(this.timer)
     clearTimeout(this.nameplateTimer)
@@ -145,11 +145,11 @@ export class RelayClient {
     this.retryMs = Math.min(Math.max(this.retryMs * 2, MIN_RETRY_MS), MAX_RETRY_MS)
     this.isConnected = false
     this.options.onStatus(false, reason || 'the relay is unreachable')
-    this.timer = setTimeout(() => this.dial(), wait * (0.75 + Math.random() / 2))
+    this.timer = setTimeout(() => this.connectToRelay(), wait * (0.75 + Math.random() / 2))
   }
 
   stop(): void {
-    this.ended = true
+    this.isStopped = true
     clearTimeout(this.timer)
     for (const session of this.sessions.values()) session.closeSilently()
     this.socket?.close()

@@ -3,18 +3,18 @@
 // Only device tokens are accepted: the local user's token must never leave the machine.
 
 import {
-  encodeEnd,
+  encodeEndBody,
   encodeKey,
-  FRAME,
+  FRAME_KIND,
   PAIRING_CHANNEL,
   RELAY_CLOSE,
   SESSION_PROLOGUE,
-  TARGET,
+  TARGET_KIND,
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE, MAX_CONTROL_MESSAGE_BYTES } from '@skep/wire/agent/control-socket.ts'
 import { type PairingReply, readPairingRequest } from '@skep/wire/agent/pairing.ts'
-import { SESSION_BYTES, SHARE_BYTES, share } from '@skep/wire/crypto/cpace.ts'
-import { type Ciphers, ciphersOf, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
+import { PUBLIC_SHARE_BYTES, SESSION_ID_BYTES, startExchange } from '@skep/wire/crypto/cpace.ts'
+import { type Ciphers, deriveCiphers, noiseRespond, publicKeyOf } from '@skep/wire/crypto/noise.ts'
 import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/crypto/secure-channel.ts'
 import { CommandError } from './auth/command-error.ts'
 import type { Devices, Principal } from './auth/devices.ts'
@@ -50,7 +50,7 @@ export class RelaySession {
   private channel: EncryptedChannel | null = null
   private handlers: ConnectionHandlers | null = null
   /** The pairing code used for the handshake, or null if the agent's key was used. */
-  private code: string | null = null
+  private pairingCode: string | null = null
   private gotFirstMessage = false
   /** True once the session has ended. */
   isEnded = false
@@ -68,7 +68,7 @@ export class RelaySession {
       () => this.end(CLOSE.unauthorized, 'handshake timed out'),
       FIRST_MESSAGE_TIMEOUT_MS,
     )
-    if (first[0] === TARGET.key) this.handshakeWithKey(first.subarray(1))
+    if (first[0] === TARGET_KIND.key) this.handshakeWithKey(first.subarray(1))
     else this.handshakeWithCode(first.subarray(1))
   }
 
@@ -78,8 +78,8 @@ export class RelaySession {
       this.end(CLOSE.malformed, 'invalid handshake')
       return
     }
-    this.send(FRAME.data, handshake.message)
-    this.open(handshake.ciphers)
+    this.send(FRAME_KIND.data, handshake.message)
+    this.openChannel(handshake.ciphers)
   }
 
   private handshakeWithCode(payload: Uint8Array): void {
@@ -88,29 +88,29 @@ export class RelaySession {
       this.end(RELAY_CLOSE.code, offered.refused)
       return
     }
-    this.code = offered.code
-    const [session, peerShare] = [payload.slice(0, SESSION_BYTES), payload.slice(SESSION_BYTES)]
+    this.pairingCode = offered.code
+    const [session, peerShare] = [payload.slice(0, SESSION_ID_BYTES), payload.slice(SESSION_ID_BYTES)]
     const channel = new TextEncoder().encode(PAIRING_CHANNEL)
-    const shared = share({ password: offered.code, channel, session, isInitiator: false })
-    const secret = peerShare.length === SHARE_BYTES ? shared.finish(peerShare) : null
+    const shared = startExchange({ password: offered.code, channel, session, isInitiator: false })
+    const secret = peerShare.length === PUBLIC_SHARE_BYTES ? shared.finish(peerShare) : null
     if (secret === null) {
       this.end(CLOSE.malformed, 'invalid handshake')
       return
     }
-    this.send(FRAME.data, shared.share)
-    this.open(ciphersOf(secret, channel, false))
+    this.send(FRAME_KIND.data, shared.share)
+    this.openChannel(deriveCiphers(secret, channel, false))
   }
 
-  private open(ciphers: Ciphers): void {
+  private openChannel(ciphers: Ciphers): void {
     const sealed = new EncryptedChannel({
       ciphers,
       maxMessageBytes: MAX_CONTROL_MESSAGE_BYTES,
-      send: (record) => this.send(FRAME.data, record),
+      send: (record) => this.send(FRAME_KIND.data, record),
       onMessage: (text) => this.onMessage(text),
       onClose: (code, reason) => {
         // A wrong code yields a different key, so the first record fails to decrypt.
         const isWrongCode =
-          code === CLOSE_ABNORMAL && this.code !== null && !this.gotFirstMessage && !this.isEnded
+          code === CLOSE_ABNORMAL && this.pairingCode !== null && !this.gotFirstMessage && !this.isEnded
         if (isWrongCode)
           this.end(RELAY_CLOSE.code, this.options.devices.recordFailedAttempt(this.options.now()))
         else this.end(code === CLOSE_ABNORMAL ? CLOSE.malformed : code, reason)
@@ -121,8 +121,8 @@ export class RelaySession {
 
   /** Handles a frame received on this session's channel. */
   handleFrame(kind: number, body: Uint8Array): void {
-    if (kind === FRAME.data) this.channel?.receive(body)
-    else if (kind === FRAME.end) this.closeSilently()
+    if (kind === FRAME_KIND.data) this.channel?.receive(body)
+    else if (kind === FRAME_KIND.end) this.closeSilently()
   }
 
   private onMessage(text: string): void {
@@ -134,8 +134,8 @@ export class RelaySession {
     this.gotFirstMessage = true
     clearTimeout(this.firstMessageTimer)
     const request = text.length > MAX_FIRST_MESSAGE_BYTES ? null : readPairingRequest(text)
-    if (request !== null) void this.pair({ ...request, code: this.code ?? request.code })
-    else if (this.code === null) this.attach(text)
+    if (request !== null) void this.pair({ ...request, code: this.pairingCode ?? request.code })
+    else if (this.pairingCode === null) this.attachWithToken(text)
     else this.channel!.close(CLOSE.malformed, 'a pairing request must be JSON with code and name')
   }
 
@@ -151,8 +151,8 @@ export class RelaySession {
     }
   }
 
-  private attach(token: string): void {
-    const principal = this.options.devices.find(token)
+  private attachWithToken(token: string): void {
+    const principal = this.options.devices.findPrincipal(token)
     const sealed = this.channel!
     if (principal === null) {
       sealed.close(CLOSE.unauthorized, 'this device is not paired')
@@ -173,7 +173,7 @@ export class RelaySession {
   /** Sends an end frame and closes the session. */
   private end(code: number, reason: string): void {
     if (this.isEnded) return
-    this.send(FRAME.end, encodeEnd(code, reason))
+    this.send(FRAME_KIND.end, encodeEndBody(code, reason))
     this.closeSilently()
   }
 

@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto'
 import { CommandError } from './auth/command-error.ts'
 
 /** Time for which a result is cached after the command arrived, in milliseconds. */
-const TTL_MS = 3600_000
+const RESULT_TTL_MS = 3600_000
 const MAX_ENTRIES = 10_000
 
 type CacheEntry<T> = { readonly requestHash: string; readonly atMs: number; readonly result: Promise<T> }
@@ -24,14 +24,14 @@ export class IdempotencyCache<T> {
   runOnce(key: string, request: string, nowMs: number, execute: () => Promise<T>): Promise<T> {
     const requestHash = createHash('sha256').update(request).digest('base64')
     const known = this.entries.get(key)
-    if (known !== undefined && nowMs - known.atMs < TTL_MS) {
+    if (known !== undefined && nowMs - known.atMs < RESULT_TTL_MS) {
       if (known.requestHash === requestHash) return known.result
       return Promise.reject(new CommandError('malformed', 'key: already used for a different command'))
     }
     this.entries.delete(key)
     // The map iterates in insertion order, so the oldest entries are evicted first.
     for (const [old, { atMs }] of this.entries) {
-      if (this.entries.size < MAX_ENTRIES && nowMs - atMs < TTL_MS) break
+      if (this.entries.size < MAX_ENTRIES && nowMs - atMs < RESULT_TTL_MS) break
       this.entries.delete(old)
     }
     const result = execute()

@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { request } from 'node:http'
 import { type TestContext, test } from 'node:test'
-import type { DeviceRow, FromAgent, Media, PairingOffer, Reply } from '@skep/wire/agent/control.ts'
-import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import type { DeviceRow, Media, MessageFromAgent, PairingOffer, Reply } from '@skep/wire/agent/control.ts'
+import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
 import type { ControlledAgent } from './agent.ts'
 import { Access } from './auth/access.ts'
@@ -15,8 +15,8 @@ import { Devices, type StoredDevice } from './auth/devices.ts'
 import { type ControlOptions, ControlServer } from './server.ts'
 
 const TOKEN = 'a-token-of-more-than-32-characters-0'
-const HASH = 'a'.repeat(40)
-const AGENT = {
+const INFO_HASH = 'a'.repeat(40)
+const AGENT_ROW = {
   name: 'a',
   version: '1',
   listenPort: 1,
@@ -37,9 +37,9 @@ function fakeAgent(): ControlledAgent & { runs: string[] } {
   const runs: string[] = []
   return {
     runs,
-    agentRow: () => AGENT,
+    agentRow: () => AGENT_ROW,
     torrentRows: () => [],
-    details: (infoHash) => (infoHash === HASH ? { infoHash } : null),
+    details: (infoHash) => (infoHash === INFO_HASH ? { infoHash } : null),
     async run({ command }) {
       runs.push(command)
       if (command === 'verify') throw new CommandError('unknown', 'there is no such torrent')
@@ -47,7 +47,7 @@ function fakeAgent(): ControlledAgent & { runs: string[] } {
       return null
     },
     mediaFile(infoHash, file) {
-      const name = infoHash === HASH ? FILES[file] : undefined
+      const name = infoHash === INFO_HASH ? FILES[file] : undefined
       if (name === undefined) return null
       const bytes = Buffer.from('0123456789')
       async function* read(from: number, to: number): AsyncGenerator<Uint8Array> {
@@ -58,7 +58,7 @@ function fakeAgent(): ControlledAgent & { runs: string[] } {
   }
 }
 
-async function open(t: TestContext, enableTls: ControlOptions['enableTls'] = null) {
+async function startControlServer(t: TestContext, enableTls: ControlOptions['enableTls'] = null) {
   const agent = fakeAgent()
   const bugs: string[] = []
   const clock = { now: 1000 }
@@ -91,12 +91,12 @@ async function open(t: TestContext, enableTls: ControlOptions['enableTls'] = nul
   return { agent, bugs, clock, saved, port }
 }
 
-const connect = (port: number, token = TOKEN): WebSocket =>
-  new WebSocket(`ws://127.0.0.1:${port}${CONTROL_PATH}`, [PROTOCOL, tokenProtocol(token)])
+const openControlSocket = (port: number, token = TOKEN): WebSocket =>
+  new WebSocket(`ws://127.0.0.1:${port}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
 
 /** Returns a function that resolves to the socket's next message on each call. */
-function messageReader(socket: WebSocket): () => Promise<FromAgent> {
-  const received: FromAgent[] = []
+function messageReader(socket: WebSocket): () => Promise<MessageFromAgent> {
+  const received: MessageFromAgent[] = []
   let wake = (): void => {}
   socket.addEventListener('message', ({ data }) => {
     received.push(JSON.parse(data))
@@ -113,7 +113,11 @@ function messageReader(socket: WebSocket): () => Promise<FromAgent> {
 
 type HttpResult = { code: number; headers: Record<string, string | string[] | undefined>; text: string }
 
-async function get(port: number, path: string, headers: Record<string, string> = {}): Promise<HttpResult> {
+async function httpGet(
+  port: number,
+  path: string,
+  headers: Record<string, string> = {},
+): Promise<HttpResult> {
   const requestInfo = request({ host: '127.0.0.1', port, path, headers })
   requestInfo.end()
   const [response] = await once(requestInfo, 'response')
@@ -123,8 +127,8 @@ async function get(port: number, path: string, headers: Record<string, string> =
 }
 
 test('closes a connection with a wrong token as unauthorized and runs no commands', async (t) => {
-  const { port, agent } = await open(t)
-  const socket = connect(port, TOKEN.replace('0', '1'))
+  const { port, agent } = await startControlServer(t)
+  const socket = openControlSocket(port, TOKEN.replace('0', '1'))
   socket.onopen = () => socket.send(JSON.stringify({ id: 1, command: 'list' }))
   const [{ code }] = await once(socket, 'close')
   assert.equal(code, CLOSE.unauthorized)
@@ -132,9 +136,9 @@ test('closes a connection with a wrong token as unauthorized and runs no command
 })
 
 test('rejects requests with an unknown Host or a foreign Origin', async (t) => {
-  const { port } = await open(t)
+  const { port } = await startControlServer(t)
   const statusFor = async (headers: Record<string, string>): Promise<number> =>
-    (await get(port, '/livez', headers)).code
+    (await httpGet(port, '/livez', headers)).code
   assert.equal(await statusFor({}), 200)
   assert.equal(await statusFor({ host: `localhost:${port}` }), 200)
   assert.equal(await statusFor({ host: `evil.example:${port}` }), 403)
@@ -146,27 +150,27 @@ test('rejects requests with an unknown Host or a foreign Origin', async (t) => {
 })
 
 test('replies by command id for success, failure, a malformed command and an internal error', async (t) => {
-  const { port, bugs } = await open(t)
-  const socket = connect(port)
+  const { port, bugs } = await startControlServer(t)
+  const socket = openControlSocket(port)
   const next = messageReader(socket)
   assert.equal((await next()).kind, 'welcome')
   const send = async (command: object): Promise<Reply> => {
     socket.send(JSON.stringify(command))
     return (await next()) as Reply
   }
-  assert.deepEqual(await send({ id: 7, command: 'pause', torrents: [HASH] }), {
+  assert.deepEqual(await send({ id: 7, command: 'pause', torrents: [INFO_HASH] }), {
     kind: 'reply',
     id: 7,
     result: null,
   })
-  const refused = await send({ id: 8, command: 'verify', torrents: [HASH] })
+  const refused = await send({ id: 8, command: 'verify', torrents: [INFO_HASH] })
   assert.deepEqual('error' in refused && refused.error, {
     code: 'unknown',
     message: 'there is no such torrent',
   })
   const malformed = await send({ id: 9, command: 'pause', torrents: [] })
   assert.equal('error' in malformed && malformed.error.code, 'malformed')
-  const bug = await send({ id: 10, command: 'move', torrent: HASH, folder: '/x' })
+  const bug = await send({ id: 10, command: 'move', torrent: INFO_HASH, folder: '/x' })
   assert.ok('error' in bug && bug.error.code === 'internal' && !bug.error.message.includes('a bug'))
   assert.deepEqual(bugs, ['move'])
   socket.send('no command')
@@ -175,8 +179,8 @@ test('replies by command id for success, failure, a malformed command and an int
 })
 
 test('truncates a long non-ASCII malformed message to fit the close reason', async (t) => {
-  const { port } = await open(t)
-  const socket = connect(port)
+  const { port } = await startControlServer(t)
+  const socket = openControlSocket(port)
   await once(socket, 'open')
   socket.send(JSON.stringify('何'.repeat(300)))
   const [{ code, reason }] = await once(socket, 'close')
@@ -185,10 +189,10 @@ test('truncates a long non-ASCII malformed message to fit the close reason', asy
 })
 
 test('runs a command once when it is resent with the same key on another connection', async (t) => {
-  const { port, agent } = await open(t)
-  const remove = { command: 'remove', torrents: [HASH], key: 'a-random-key' }
+  const { port, agent } = await startControlServer(t)
+  const remove = { command: 'remove', torrents: [INFO_HASH], key: 'a-random-key' }
   for (const id of [1, 2]) {
-    const socket = connect(port)
+    const socket = openControlSocket(port)
     const next = messageReader(socket)
     await next()
     socket.send(JSON.stringify({ id, ...remove }))
@@ -202,44 +206,44 @@ test('runs a command once when it is resent with the same key on another connect
 })
 
 async function runTorrentCommand(port: number, requestInfo: object, token = TOKEN): Promise<unknown> {
-  const socket = connect(port, token)
+  const socket = openControlSocket(port, token)
   const next = messageReader(socket)
   await next()
-  socket.send(JSON.stringify({ id: 1, torrent: HASH, ...requestInfo }))
+  socket.send(JSON.stringify({ id: 1, torrent: INFO_HASH, ...requestInfo }))
   const reply = (await next()) as Extract<Reply, { result: unknown }>
   socket.close()
   return reply.result
 }
 
-const mediaOf = async (port: number, file: number, token = TOKEN): Promise<Media> =>
+const requestMediaUrl = async (port: number, file: number, token = TOKEN): Promise<Media> =>
   (await runTorrentCommand(port, { command: 'media', file }, token)) as Media
 
 test('reads a file over the control connection', async (t) => {
-  const { port } = await open(t)
+  const { port } = await startControlServer(t)
   const read = (from: number): Promise<unknown> => runTorrentCommand(port, { command: 'read', file: 0, from })
   assert.deepEqual(await read(4), { bytes: btoa('456789'), sizeBytes: 10, type: 'video/mp4' })
   assert.deepEqual(await read(10), { bytes: '', sizeBytes: 10, type: 'video/mp4' })
 })
 
 test('serves byte ranges for a signed media URL until it expires', async (t) => {
-  const { port, clock } = await open(t)
-  const { path, type, expiresAt } = await mediaOf(port, 0)
+  const { port, clock } = await startControlServer(t)
+  const { path, type, expiresAt } = await requestMediaUrl(port, 0)
   assert.equal(type, 'video/mp4')
-  assert.equal((await get(port, path)).text, '0123456789')
-  const part = await get(port, path, { range: 'bytes=2-4' })
+  assert.equal((await httpGet(port, path)).text, '0123456789')
+  const part = await httpGet(port, path, { range: 'bytes=2-4' })
   assert.deepEqual([part.code, part.text, part.headers['content-range']], [206, '234', 'bytes 2-4/10'])
-  assert.equal((await get(port, path, { range: 'bytes=-3' })).text, '789')
-  assert.equal((await get(port, path, { range: 'bytes=10-' })).code, 416)
+  assert.equal((await httpGet(port, path, { range: 'bytes=-3' })).text, '789')
+  assert.equal((await httpGet(port, path, { range: 'bytes=10-' })).code, 416)
   // A signature is valid for one file only.
-  assert.equal((await get(port, path.replace(`${HASH}/0`, `${HASH}/1`))).code, 403)
+  assert.equal((await httpGet(port, path.replace(`${INFO_HASH}/0`, `${INFO_HASH}/1`))).code, 403)
   clock.now = expiresAt
-  assert.equal((await get(port, path)).code, 403)
+  assert.equal((await httpGet(port, path)).code, 403)
 })
 
 test('serves HTML and SVG as sandboxed attachments', async (t) => {
-  const { port } = await open(t)
+  const { port } = await startControlServer(t)
   for (const file of [1, 2]) {
-    const { headers } = await get(port, (await mediaOf(port, file)).path)
+    const { headers } = await httpGet(port, (await requestMediaUrl(port, file)).path)
     assert.equal(headers['content-type'], 'application/octet-stream')
     assert.match(String(headers['content-disposition']), /^attachment; /)
     assert.equal(headers['x-content-type-options'], 'nosniff')
@@ -248,7 +252,7 @@ test('serves HTML and SVG as sandboxed attachments', async (t) => {
 })
 
 test('with a certificate, redirects remote clients to HTTPS and rejects their plaintext WebSockets', async (t) => {
-  const { port } = await open(t, (server) => {
+  const { port } = await startControlServer(t, (server) => {
     // Simulate a remote client.
     server.prependListener('connection', (socket) =>
       Object.defineProperty(socket, 'remoteAddress', { value: '192.0.2.1' }),
@@ -258,13 +262,13 @@ test('with a certificate, redirects remote clients to HTTPS and rejects their pl
   const fileResponse = await fetch(`http://127.0.0.1:${port}/a?b`, { redirect: 'manual' })
   assert.equal(fileResponse.status, 308)
   assert.equal(fileResponse.headers.get('location'), `https://127.0.0.1:${port}/a?b`)
-  const socket = connect(port)
+  const socket = openControlSocket(port)
   await once(socket, 'error')
 })
 
 /** Sends a command with the given token and returns its result. */
-async function statusFor<T>(port: number, command: object, token = TOKEN): Promise<T> {
-  const socket = connect(port, token)
+async function sendCommand<T>(port: number, command: object, token = TOKEN): Promise<T> {
+  const socket = openControlSocket(port, token)
   const next = messageReader(socket)
   await next()
   socket.send(JSON.stringify({ id: 1, ...command }))
@@ -273,65 +277,75 @@ async function statusFor<T>(port: number, command: object, token = TOKEN): Promi
   return reply.result as T
 }
 
-const offered = async (port: number, token = TOKEN): Promise<string> =>
-  (await statusFor<PairingOffer>(port, { command: 'pair' }, token)).code
+const requestPairingCode = async (port: number, token = TOKEN): Promise<string> =>
+  (await sendCommand<PairingOffer>(port, { command: 'pair' }, token)).code
 
-async function redeem(port: number, code: string, more: object = {}): Promise<PairingReply> {
+async function redeemPairingCode(port: number, code: string, more: object = {}): Promise<PairingReply> {
   const body = JSON.stringify({ code, name: 'Phone', ...more })
   const fileResponse = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, { method: 'POST', body })
   return (await fileResponse.json()) as PairingReply
 }
 
-const paired = async (port: number, issuerToken = TOKEN): Promise<{ token: string; name: string }> =>
-  (await redeem(port, await offered(port, issuerToken))) as { token: string; name: string }
+const pairDevice = async (port: number, issuerToken = TOKEN): Promise<{ token: string; name: string }> =>
+  (await redeemPairingCode(port, await requestPairingCode(port, issuerToken))) as {
+    token: string
+    name: string
+  }
 
 test('a pairing code pairs one device once, and the token is not stored', async (t) => {
-  const { port, saved } = await open(t)
-  const code = await offered(port)
+  const { port, saved } = await startControlServer(t)
+  const code = await requestPairingCode(port)
   // Enter the code as a user might type it: grouped and in lowercase.
-  const phone = (await redeem(port, formatPairingCode(code).toLowerCase())) as { token: string; name: string }
+  const phone = (await redeemPairingCode(port, formatPairingCode(code).toLowerCase())) as {
+    token: string
+    name: string
+  }
   assert.equal(phone.name, 'Phone')
-  assert.deepEqual(await redeem(port, code), { refused: 'used' })
-  const { devices } = await statusFor<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
+  assert.deepEqual(await redeemPairingCode(port, code), { refused: 'used' })
+  const { devices } = await sendCommand<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
   assert.deepEqual(
     devices.map(({ name, current, connected: connectionCount }) => ({ name, current, connectionCount })),
     [{ name: 'Phone', current: true, connectionCount: true }],
   )
   assert.ok(!JSON.stringify(saved).includes(phone.token))
   // Pairing again with an existing token keeps the same device.
-  assert.deepEqual(await redeem(port, await offered(port), { token: phone.token }), phone)
-  assert.equal((await paired(port)).name, 'Phone 2')
+  assert.deepEqual(
+    await redeemPairingCode(port, await requestPairingCode(port), { token: phone.token }),
+    phone,
+  )
+  assert.equal((await pairDevice(port)).name, 'Phone 2')
 })
 
 test('a pairing code expires after two minutes or five wrong attempts', async (t) => {
-  const { port, clock } = await open(t)
-  assert.deepEqual(await redeem(port, '00000000'), { refused: 'wrong' })
-  const expired = await offered(port)
+  const { port, clock } = await startControlServer(t)
+  assert.deepEqual(await redeemPairingCode(port, '00000000'), { refused: 'wrong' })
+  const expired = await requestPairingCode(port)
   clock.now += 2 * 60_000
-  assert.deepEqual(await redeem(port, expired), { refused: 'late' })
-  const code = await offered(port)
-  for (let i = 0; i < 5; i++) assert.deepEqual(await redeem(port, 'WRONGWRONG'), { refused: 'wrong' })
-  assert.deepEqual(await redeem(port, code), { refused: 'tries' })
-  assert.ok('token' in (await redeem(port, await offered(port))))
+  assert.deepEqual(await redeemPairingCode(port, expired), { refused: 'late' })
+  const code = await requestPairingCode(port)
+  for (let i = 0; i < 5; i++)
+    assert.deepEqual(await redeemPairingCode(port, 'WRONGWRONG'), { refused: 'wrong' })
+  assert.deepEqual(await redeemPairingCode(port, code), { refused: 'tries' })
+  assert.ok('token' in (await redeemPairingCode(port, await requestPairingCode(port))))
 })
 
 test('revoking a device immediately ends its connections, media URLs and the devices it paired', async (t) => {
-  const { port, saved } = await open(t)
-  const phone = await paired(port)
-  const thief = await paired(port, phone.token)
-  const other = await paired(port)
-  const onDisconnect = await offered(port, thief.token)
-  const media = await mediaOf(port, 0, thief.token)
-  assert.equal((await get(port, media.path)).code, 200)
-  const sockets = [phone, thief].map(({ token }) => connect(port, token))
+  const { port, saved } = await startControlServer(t)
+  const phone = await pairDevice(port)
+  const thief = await pairDevice(port, phone.token)
+  const other = await pairDevice(port)
+  const onDisconnect = await requestPairingCode(port, thief.token)
+  const media = await requestMediaUrl(port, 0, thief.token)
+  assert.equal((await httpGet(port, media.path)).code, 200)
+  const sockets = [phone, thief].map(({ token }) => openControlSocket(port, token))
   await Promise.all(sockets.map((socket) => once(socket, 'open')))
   const closed = Promise.all(sockets.map((socket) => once(socket, 'close')))
-  const { revoked } = await statusFor<{ revoked: string[] }>(port, { command: 'revoke', device: 'Phone' })
+  const { revoked } = await sendCommand<{ revoked: string[] }>(port, { command: 'revoke', device: 'Phone' })
   assert.deepEqual(revoked, ['Phone', 'Phone 2'])
   for (const [{ code }] of await closed) assert.equal(code, CLOSE.unauthorized)
-  assert.equal((await get(port, media.path)).code, 403)
-  assert.deepEqual(await redeem(port, onDisconnect), { refused: 'wrong' })
-  const [{ code }] = await once(connect(port, thief.token), 'close')
+  assert.equal((await httpGet(port, media.path)).code, 403)
+  assert.deepEqual(await redeemPairingCode(port, onDisconnect), { refused: 'wrong' })
+  const [{ code }] = await once(openControlSocket(port, thief.token), 'close')
   assert.equal(code, CLOSE.unauthorized)
   assert.deepEqual(
     saved.at(-1)!.map(({ name }) => name),
@@ -340,13 +354,13 @@ test('revoking a device immediately ends its connections, media URLs and the dev
 })
 
 test('rejects cross-origin pairing requests without consuming the code', async (t) => {
-  const { port } = await open(t)
-  const code = await offered(port)
+  const { port } = await startControlServer(t)
+  const code = await requestPairingCode(port)
   const fileResponse = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, {
     method: 'POST',
     headers: { origin: 'http://evil.example' },
     body: JSON.stringify({ code, name: '' }),
   })
   assert.equal(fileResponse.status, 403)
-  assert.ok('token' in (await redeem(port, code)))
+  assert.ok('token' in (await redeemPairingCode(port, code)))
 })

@@ -10,10 +10,10 @@ import type { Media as MediaPlaced, PairingOffer } from '@skep/wire/agent/contro
 import {
   CLOSE,
   CONTROL_PATH,
+  encodeCloseReason,
   MAX_CONTROL_MESSAGE_BYTES,
   PROTOCOL,
   RELAY_PATH,
-  reasonOf,
 } from '@skep/wire/agent/control-socket.ts'
 import { PAIRING_PATH } from '@skep/wire/agent/pairing.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
@@ -23,7 +23,7 @@ import type { Access } from './auth/access.ts'
 import { CommandError } from './auth/command-error.ts'
 import type { Devices, Principal } from './auth/devices.ts'
 import { type ClusterProxy, isProxiedCall, sendConnectError } from './cluster-proxy.ts'
-import { ControlConnection, type DeviceApi, type Result, type Socket } from './connection.ts'
+import { type CommandResult, ControlConnection, type DeviceApi, type Socket } from './connection.ts'
 import { DATA_SAVER_INTERVAL_MS, Feed } from './feed.ts'
 import { Media } from './media.ts'
 import { handlePairingRequest } from './pairing-endpoint.ts'
@@ -39,10 +39,10 @@ const MAX_CONNECTIONS = 256
  */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
 /** Ping interval in milliseconds. A connection that has not responded by the next ping is terminated. */
-const PING_MS = 20_000
+const PING_INTERVAL_MS = 20_000
 /** Time to wait for the client to complete the close handshake, in milliseconds. */
 const CLOSE_TIMEOUT_MS = 1000
-const LOOPBACK = /^(::ffff:)?127\.|^::1$/
+const LOOPBACK_ADDRESS_PATTERN = /^(::ffff:)?127\.|^::1$/
 const TLS_REQUIRED_MESSAGE = 'remote clients must use https:// or wss:// on this port'
 
 export type ControlResponse = { readonly code: number; readonly text: string; readonly type?: string }
@@ -73,7 +73,7 @@ export type ConnectionHandlers = { receive(text: string): void; onClose(): void 
 
 export class ControlServer {
   private readonly options: ControlOptions
-  private readonly http: Server
+  private readonly httpServer: Server
   private readonly webSockets = new WebSocketServer({
     noServer: true,
     clientTracking: false,
@@ -92,7 +92,7 @@ export class ControlServer {
   private readonly feed: Feed
   private readonly dataSaverFeed: Feed
   private readonly media: Media
-  private readonly resultCache = new IdempotencyCache<Result>()
+  private readonly resultCache = new IdempotencyCache<CommandResult>()
   private readonly webUiFiles = new WebUiFiles()
   private pingTimer: NodeJS.Timeout | undefined
   private readonly closeAllSockets: () => void
@@ -102,22 +102,23 @@ export class ControlServer {
     this.feed = new Feed(options.agent)
     this.dataSaverFeed = new Feed(options.agent, DATA_SAVER_INTERVAL_MS)
     this.media = new Media(options.agent, options.access, options.now)
-    this.http = createServer((request, response) => void this.handleRequest(request, response))
-    this.http.maxConnections = MAX_CONNECTIONS
-    this.http.headersTimeout = 10_000
-    this.http.requestTimeout = 10_000
-    this.closeAllSockets = options.enableTls?.(this.http) ?? (() => this.http.closeAllConnections())
-    this.http.on('upgrade', (request, socket, head) => this.upgrade(request, socket, head))
+    this.httpServer = createServer((request, response) => void this.handleRequest(request, response))
+    this.httpServer.maxConnections = MAX_CONNECTIONS
+    this.httpServer.headersTimeout = 10_000
+    this.httpServer.requestTimeout = 10_000
+    this.closeAllSockets =
+      options.enableTls?.(this.httpServer) ?? (() => this.httpServer.closeAllConnections())
+    this.httpServer.on('upgrade', (request, socket, head) => this.handleUpgrade(request, socket, head))
   }
 
   /** Resolves to the bound port, or rejects if binding fails. */
   listen(host: string, port: number): Promise<number> {
     return new Promise((resolve, reject) => {
-      this.http.once('error', reject)
-      this.http.listen(port, host, () => {
-        this.http.off('error', reject)
-        this.pingTimer = setInterval(() => this.ping(), PING_MS)
-        resolve((this.http.address() as AddressInfo).port)
+      this.httpServer.once('error', reject)
+      this.httpServer.listen(port, host, () => {
+        this.httpServer.off('error', reject)
+        this.pingTimer = setInterval(() => this.pingConnections(), PING_INTERVAL_MS)
+        resolve((this.httpServer.address() as AddressInfo).port)
       })
     })
   }
@@ -129,11 +130,11 @@ export class ControlServer {
 
   async stop(): Promise<void> {
     clearInterval(this.pingTimer)
-    const closed = new Promise((resolve) => this.http.close(resolve))
+    const closed = new Promise((resolve) => this.httpServer.close(resolve))
     for (const webSocket of this.connections.keys())
       closeWebSocket(webSocket, CLOSE.stopping, 'the agent is shutting down')
     this.media.stop()
-    this.http.closeIdleConnections()
+    this.httpServer.closeIdleConnections()
     const timeout = setTimeout(this.closeAllSockets, CLOSE_TIMEOUT_MS)
     await closed
     clearTimeout(timeout)
@@ -201,11 +202,11 @@ export class ControlServer {
   /** True if a remote client uses plaintext although this port supports TLS. */
   private isRemotePlaintext({ socket }: IncomingMessage): boolean {
     const { remoteAddress = '', localAddress } = socket
-    const isHere = remoteAddress === localAddress || LOOPBACK.test(remoteAddress)
+    const isHere = remoteAddress === localAddress || LOOPBACK_ADDRESS_PATTERN.test(remoteAddress)
     return this.options.enableTls !== null && !('encrypted' in socket) && !isHere
   }
 
-  private upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
+  private handleUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     const { headers, url } = request
     socket.on('error', () => socket.destroy())
     const { access } = this.options
@@ -235,7 +236,7 @@ export class ControlServer {
     const server = code === null ? this.webSockets : this.rejectingServer
     server.handleUpgrade(request, socket, head, (webSocket) => {
       webSocket.on('error', () => webSocket.terminate())
-      if (code === null) this.open(webSocket, principal!, socket)
+      if (code === null) this.acceptWebSocket(webSocket, principal!, socket)
       else closeWebSocket(webSocket, code, reason)
     })
   }
@@ -256,8 +257,8 @@ export class ControlServer {
     cluster.proxyWebSocket(request, socket, head)
   }
 
-  private open(webSocket: WebSocket, principal: Principal, socket: Duplex): void {
-    const handlers = this.attach(principal, {
+  private acceptWebSocket(webSocket: WebSocket, principal: Principal, socket: Duplex): void {
+    const handlers = this.attachConnection(principal, {
       send: (text: string) => {
         if (webSocket.bufferedAmount > MAX_BUFFERED_BYTES) webSocket.terminate()
         else webSocket.send(text)
@@ -287,7 +288,7 @@ export class ControlServer {
    * Attaches an authenticated connection, either direct or through a cluster's relay. Returns its message and
    * close handlers.
    */
-  attach(principal: Principal, socket: Socket, isRelayed = false): ConnectionHandlers {
+  attachConnection(principal: Principal, socket: Socket, isRelayed = false): ConnectionHandlers {
     const { agent, devices, push, now, onInternalError } = this.options
     const media = (infoHash: string, file: number): MediaPlaced => {
       if (isRelayed)
@@ -295,8 +296,8 @@ export class ControlServer {
       return this.media.urlOf(infoHash, file, principal)
     }
     const deviceApi: DeviceApi = {
-      offer: () => this.offer(principal),
-      rows: () => devices.rows(principal),
+      offer: () => this.issuePairingOffer(principal),
+      rows: () => devices.listDeviceRows(principal),
       revoke: (device) => devices.revoke(device),
     }
     const { feed, dataSaverFeed, resultCache } = this
@@ -312,7 +313,7 @@ export class ControlServer {
       push,
       dataSaverFeed,
       device: principal.device,
-      read: (wanted, signal) => this.media.read(wanted, signal),
+      read: (wanted, signal) => this.media.readChunk(wanted, signal),
     })
     const revoked = (): void => socket.close(CLOSE.unauthorized, 'this device was revoked')
     principal.revoked.addEventListener('abort', revoked)
@@ -328,13 +329,13 @@ export class ControlServer {
   }
 
   /** Issues a pairing code on behalf of the given user or device. */
-  offer(principal: Principal): PairingOffer {
+  issuePairingOffer(principal: Principal): PairingOffer {
     const issued = this.options.devices.issueCode(principal, this.options.now())
     this.options.onCodeIssued(issued.code)
     return { ...issued, ...this.options.webUiAddresses() }
   }
 
-  private ping(): void {
+  private pingConnections(): void {
     for (const [webSocket, connected] of this.connections)
       if (!connected.gotPong) webSocket.terminate()
       else {
@@ -346,7 +347,7 @@ export class ControlServer {
 
 /** Closes a WebSocket with a code and reason, and terminates it if the client does not respond in time. */
 function closeWebSocket(webSocket: WebSocket, code: number, reason: string): void {
-  webSocket.close(code, Buffer.from(reasonOf(reason)))
+  webSocket.close(code, Buffer.from(encodeCloseReason(reason)))
   const timeout = setTimeout(() => webSocket.terminate(), CLOSE_TIMEOUT_MS)
   webSocket.once('close', () => clearTimeout(timeout))
 }

@@ -9,14 +9,19 @@ import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
-import { agent, folder } from '../running-agent.case.ts'
+import { makeTempDir, startTestAgent } from '../running-agent.case.ts'
 import { ADD_COMMANDS } from './add.ts'
 import type { AgentClient } from './connection.ts'
 
-const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
-const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}`
+const SKEP_ENTRY_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
+const makeMagnetLink = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}`
 
-async function run(client: AgentClient, name: string, options: Record<string, unknown>, ...args: string[]) {
+async function runSubcommand(
+  client: AgentClient,
+  name: string,
+  options: Record<string, unknown>,
+  ...args: string[]
+) {
   const [out, errors]: [string[], string[]] = [[], []]
   const { signal } = new AbortController()
   const print = (line: string): void => void out.push(line)
@@ -27,18 +32,18 @@ async function run(client: AgentClient, name: string, options: Record<string, un
 }
 
 test('add continues after an invalid source and reports every result', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir)
   const [missing, broken, list] = [
     join(baseDir, 'missing'),
     join(baseDir, 'b.torrent'),
     join(baseDir, 'c.magnet'),
   ]
   await writeFile(broken, 'junk')
-  await writeFile(list, `${magnet('4')}\n`)
-  const pasted = `${magnet('2')}\nmagnet:?dn=x\n${'3'.repeat(40)}`
-  const args = [magnet('1'), missing, pasted, broken, 'http://127.0.0.1:1/a?key=secret', list]
-  const { code, out, errors } = await run(client, 'add', { json: true }, ...args)
+  await writeFile(list, `${makeMagnetLink('4')}\n`)
+  const pasted = `${makeMagnetLink('2')}\nmagnet:?dn=x\n${'3'.repeat(40)}`
+  const args = [makeMagnetLink('1'), missing, pasted, broken, 'http://127.0.0.1:1/a?key=secret', list]
+  const { code, out, errors } = await runSubcommand(client, 'add', { json: true }, ...args)
   const results = out.map((line) => JSON.parse(line)).map((one) => one.infoHash?.[0] ?? one.source)
   assert.deepEqual(results, ['1', missing, '2', 'magnet:?dn=x', '3', broken, 'http://127.0.0.1:1/a', '4'])
   assert.deepEqual([code, errors.length], [USAGE, 4])
@@ -46,53 +51,60 @@ test('add continues after an invalid source and reports every result', async (t)
 })
 
 test('add gives a known torrent its labels, and says that --folder does not move it', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir)
-  await run(client, 'add', { label: ['old'] }, magnet('1'))
-  const other = await run(
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir)
+  await runSubcommand(client, 'add', { label: ['old'] }, makeMagnetLink('1'))
+  const other = await runSubcommand(
     client,
     'add',
     { label: ['new'], folder: join(baseDir, 'files/other') },
-    magnet('1'),
+    makeMagnetLink('1'),
   )
   const [row] = (await client.request({ command: 'list' })).torrents
   assert.deepEqual(row!.labels, ['old', 'new'])
   assert.match(other.errors.join(), /stays in \S+files; .*skep agent move/)
   for (const options of [{}, { folder: row!.folder }])
-    assert.deepEqual((await run(client, 'add', options, magnet('1'))).errors, [])
+    assert.deepEqual((await runSubcommand(client, 'add', options, makeMagnetLink('1'))).errors, [])
 })
 
 test('add --wait waits for the valid sources, also for duplicates, and keeps the exit code', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const { torrent } = await client.request({ command: 'publish', path })
-  assert.equal((await run(client, 'add', { wait: true }, torrent, torrent)).code, OK)
-  const { code, out } = await run(client, 'add', { wait: true }, 'http://127.0.0.1:1/', torrent)
+  assert.equal((await runSubcommand(client, 'add', { wait: true }, torrent, torrent)).code, OK)
+  const { code, out } = await runSubcommand(client, 'add', { wait: true }, 'http://127.0.0.1:1/', torrent)
   assert.equal(code, FAILURE)
   assert.match(out.at(-1)!, /seeding/)
 })
 
 test('add - reads links from standard input', async (t) => {
-  const baseDir = await folder(t)
-  await agent(baseDir)
-  const child = spawn(process.execPath, [SKEP, 'agent', 'add', '-', '--data-dir', join(baseDir, 'data')])
-  child.stdin.end(`${magnet('1')}\n${magnet('2')}\n`)
+  const baseDir = await makeTempDir(t)
+  await startTestAgent(baseDir)
+  const child = spawn(process.execPath, [
+    SKEP_ENTRY_PATH,
+    'agent',
+    'add',
+    '-',
+    '--data-dir',
+    join(baseDir, 'data'),
+  ])
+  child.stdin.end(`${makeMagnetLink('1')}\n${makeMagnetLink('2')}\n`)
   const [out, [code]] = await Promise.all([text(child.stdout), once(child, 'exit')])
   assert.deepEqual([code, out], [OK, `${'1'.repeat(40)}\n${'2'.repeat(40)}\n`])
 })
 
 test('--with-passkeys exports the passkey, and so does --with-tickets, with a warning', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const trackers = ['http://127.0.0.1:1/SECRET/announce']
   const { infoHash } = await client.request({ command: 'publish', path, trackers })
   const exportWith = (flag: string): Promise<string[]> => {
     const args = ['agent', 'export', infoHash, '-', flag, '--data-dir', join(baseDir, 'data')]
-    const child = spawn(process.execPath, [SKEP, ...args])
+    const child = spawn(process.execPath, [SKEP_ENTRY_PATH, ...args])
     return Promise.all([text(child.stdout), text(child.stderr)])
   }
   const [current, deprecated] = await Promise.all(['--with-passkeys', '--with-tickets'].map(exportWith))
@@ -103,14 +115,17 @@ test('--with-passkeys exports the passkey, and so does --with-tickets, with a wa
 })
 
 test('export overwrites a different file only with --force', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'film')
   const { infoHash, torrent } = await client.request({ command: 'publish', path })
-  await assert.rejects(run(client, 'export', {}, infoHash, path), /a different file has this name.*--force/)
+  await assert.rejects(
+    runSubcommand(client, 'export', {}, infoHash, path),
+    /a different file has this name.*--force/,
+  )
   assert.equal(await readFile(path, 'utf8'), 'film')
   for (const options of [{ force: true }, {}])
-    assert.equal((await run(client, 'export', options, infoHash, path)).code, OK)
+    assert.equal((await runSubcommand(client, 'export', options, infoHash, path)).code, OK)
   assert.deepEqual(await readFile(path), await readFile(torrent))
 })

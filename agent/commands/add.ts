@@ -9,23 +9,23 @@ import { UsageError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { parseBytes } from '@skep/cli/options/values.ts'
-import { usersUmask } from '@skep/cli/process-setup.ts'
+import { originalUmask } from '@skep/cli/process-setup.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
-import type { Added, CommandInput, Exported, Published } from '@skep/wire/agent/control.ts'
+import type { AddResult, CommandInput, ExportResult, PublishResult } from '@skep/wire/agent/control.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { isLink, linkLabel, splitLinks } from '@skep/wire/bittorrent/source-list.ts'
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import { AgentError } from './connection.ts'
 import { selectTorrent } from './selectors.ts'
-import { type CommandContext, pathFor, printJson, type Subcommand } from './subcommand.ts'
-import { waitFor } from './watch.ts'
+import { type CommandContext, printJson, resolvePathForAgent, type Subcommand } from './subcommand.ts'
+import { waitForTorrents } from './watch.ts'
 
 /** Delay before hashing progress is first printed, in milliseconds. */
 const PROGRESS_DELAY_MS = 1500
 /** Matches the agent's limit in `METAINFO_LIMITS`. */
 const MAX_TORRENT_FILE_BYTES = 32 * 1024 * 1024
 
-const WITH_PASSKEYS = [
+const WITH_PASSKEYS_OPTION = [
   '--with-passkeys',
   'Include all tracker URLs, web seeds and comments. Anyone who gets them can use your passkey.',
 ] as const
@@ -53,7 +53,7 @@ export const ADD_COMMANDS: readonly Subcommand[] = [
     help:
       'An argument or standard input can list several sources, one per line. A source that fails does not\n' +
       'stop the others; the exit code is that of the first failure. --json prints one line per source.',
-    run: add,
+    run: runAddCommand,
   },
   {
     name: 'publish',
@@ -66,9 +66,9 @@ export const ADD_COMMANDS: readonly Subcommand[] = [
       ['--version <version>', 'v1 (default), v2 or hybrid. Transmission 3, aria2 and rtorrent need v1.'],
       ['--comment <text>', 'Comment to store in the .torrent file.'],
       ['--piece-length <size>', 'Piece size, such as 1MiB. Default: automatic.'],
-      WITH_PASSKEYS,
+      WITH_PASSKEYS_OPTION,
     ],
-    run: publish,
+    run: runPublishCommand,
   },
   {
     name: 'export',
@@ -77,7 +77,7 @@ export const ADD_COMMANDS: readonly Subcommand[] = [
       ['<torrent>', 'info-hash, info-hash prefix or name'],
       ['[file]', 'output file (default: NAME.torrent); - is standard output'],
     ],
-    options: [WITH_PASSKEYS, ['--force', 'Overwrite a different file that has the same name.']],
+    options: [WITH_PASSKEYS_OPTION, ['--force', 'Overwrite a different file that has the same name.']],
     run: exportTorrent,
   },
 ]
@@ -85,35 +85,38 @@ export const ADD_COMMANDS: readonly Subcommand[] = [
 type Source = Extract<CommandInput, { command: 'add' }>['source']
 
 /** One thing to add. `label` names it in errors. `source` is an error if the input cannot be read. */
-type Input = { readonly label: string; readonly source: Source | AgentError }
+type AddInput = { readonly label: string; readonly source: Source | AgentError }
 
-const invalid = (label: string, reason: string): Input => ({ label, source: new AgentError(reason, USAGE) })
+const invalidInput = (label: string, reason: string): AddInput => ({
+  label,
+  source: new AgentError(reason, USAGE),
+})
 
 /** The inputs that one argument stands for. Files are read one at a time, when they are needed. */
-async function* inputsOf(arg: string): AsyncIterable<Input> {
+async function* expandArgument(arg: string): AsyncIterable<AddInput> {
   if (arg === '-') yield* readInputs('standard input', process.stdin, true)
-  else if (/[\r\n]/.test(arg) || isLink(arg.trim().split(/\s/)[0]!)) yield* listedInputs('argument', arg)
+  else if (/[\r\n]/.test(arg) || isLink(arg.trim().split(/\s/)[0]!)) yield* parseInputList('argument', arg)
   else yield* inputsOfEntry(arg)
 }
 
-async function* listedInputs(label: string, text: string): AsyncIterable<Input> {
+async function* parseInputList(label: string, text: string): AsyncIterable<AddInput> {
   const entries = splitLinks(text)
-  if (entries.length === 0) yield invalid(label, 'it contains no link')
+  if (entries.length === 0) yield invalidInput(label, 'it contains no link')
   for (const entry of entries) yield* inputsOfEntry(entry)
 }
 
-async function* inputsOfEntry(entry: string): AsyncIterable<Input> {
+async function* inputsOfEntry(entry: string): AsyncIterable<AddInput> {
   if (/^(magnet:|https?:\/\/)/i.test(entry)) {
-    yield linkInput(entry)
+    yield parseLinkInput(entry)
     return
   }
   const missing = await stat(entry).then(() => null, describeFileError)
   if (missing === null) yield* readInputs(entry, createReadStream(entry), false)
-  else if (readInfoHash(entry) !== null) yield linkInput(entry)
-  else yield invalid(entry, `${missing}, and it is not a magnet link, info-hash or URL`)
+  else if (readInfoHash(entry) !== null) yield parseLinkInput(entry)
+  else yield invalidInput(entry, `${missing}, and it is not a magnet link, info-hash or URL`)
 }
 
-function linkInput(link: string): Input {
+function parseLinkInput(link: string): AddInput {
   const label = linkLabel(link)
   if (/^https?:/i.test(link)) return { label, source: { kind: 'url', url: link } }
   const infoHash = readInfoHash(link)
@@ -122,19 +125,19 @@ function linkInput(link: string): Input {
 }
 
 /** Reads a .torrent file, a .magnet file, or standard input, which holds a .torrent file or a list. */
-async function* readInputs(label: string, stream: Readable, isStdin: boolean): AsyncIterable<Input> {
-  const bytes = await readBounded(stream).catch(describeFileError)
-  if (typeof bytes === 'string') yield invalid(label, bytes)
+async function* readInputs(label: string, stream: Readable, isStdin: boolean): AsyncIterable<AddInput> {
+  const bytes = await readWithSizeLimit(stream).catch(describeFileError)
+  if (typeof bytes === 'string') yield invalidInput(label, bytes)
   else if (isStdin && !/^d\d+:/.test(bytes.toString('latin1', 0, 16)))
-    yield* listedInputs(label, String(bytes))
+    yield* parseInputList(label, String(bytes))
   else if (/\.magnet$/i.test(label)) {
     const links = splitLinks(String(bytes))
-    if (links.length === 0) yield invalid(label, 'it contains no link')
-    yield* links.map((link) => ({ ...linkInput(link), label: `${label}: ${linkLabel(link)}` }))
+    if (links.length === 0) yield invalidInput(label, 'it contains no link')
+    yield* links.map((link) => ({ ...parseLinkInput(link), label: `${label}: ${linkLabel(link)}` }))
   } else yield { label, source: { kind: 'torrent', torrent: bytes.toString('base64') } }
 }
 
-async function readBounded(stream: Readable): Promise<Buffer> {
+async function readWithSizeLimit(stream: Readable): Promise<Buffer> {
   const chunks: Buffer[] = []
   let length = 0
   for await (const chunk of stream as AsyncIterable<Buffer>) {
@@ -149,12 +152,12 @@ async function readBounded(stream: Readable): Promise<Buffer> {
 }
 
 /** Adds every input, also after a failure. The exit code is that of the first failure. */
-async function add(context: CommandContext, ...args: string[]): Promise<number> {
+async function runAddCommand(context: CommandContext, ...args: string[]): Promise<number> {
   const { json, print, printStatus, options, signal } = context
   const added = new Set<string>()
   let code = OK
   for (const arg of args)
-    for await (const { label, source } of inputsOf(arg)) {
+    for await (const { label, source } of expandArgument(arg)) {
       if (signal.aborted) return FAILURE
       const result = source instanceof AgentError ? source : await addSource(context, source)
       if (result instanceof AgentError) {
@@ -172,18 +175,19 @@ async function add(context: CommandContext, ...args: string[]): Promise<number> 
           `${infoHash} stays in ${sanitizeForTerminal(existingFolder)}; to change its folder, use skep agent move`,
         )
     }
-  const waitExitCode = options.wait === true && added.size > 0 ? await waitFor(context, [...added]) : OK
+  const waitExitCode =
+    options.wait === true && added.size > 0 ? await waitForTorrents(context, [...added]) : OK
   return code === OK ? waitExitCode : code
 }
 
-async function addSource(context: CommandContext, source: Source): Promise<Added | AgentError> {
+async function addSource(context: CommandContext, source: Source): Promise<AddResult | AgentError> {
   const { folder, tracker, label, paused, choose, sequential, overwrite } = context.options
   return await context.client
     .request({
       command: 'add',
       source,
       start: paused === true ? 'paused' : choose === true ? 'metadata' : 'now',
-      ...(folder === undefined ? {} : { folder: pathFor(context, String(folder)) }),
+      ...(folder === undefined ? {} : { folder: resolvePathForAgent(context, String(folder)) }),
       ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
       ...(label === undefined ? {} : { labels: label as string[] }),
       sequential: sequential === true,
@@ -192,20 +196,20 @@ async function addSource(context: CommandContext, source: Source): Promise<Added
     .catch((error: AgentError) => error)
 }
 
-async function publish(context: CommandContext, path = ''): Promise<number> {
+async function runPublishCommand(context: CommandContext, path = ''): Promise<number> {
   const { client, json, print, printStatus, options } = context
   const { name, tracker, version, comment, pieceLength } = options
   const pieceLengthBytes = pieceLength === undefined ? undefined : parseBytes(String(pieceLength))
   if (pieceLengthBytes === null)
     throw new UsageError(`--piece-length ${pieceLength}: expected a size such as 1MiB`)
-  if (version !== undefined && !isVersion(version))
+  if (version !== undefined && !isTorrentVersion(version))
     throw new UsageError(`--version ${version}: expected v1, v2 or hybrid`)
   let lastReported = 0
   const startedAt = performance.now()
   const published = await client.request(
     {
       command: 'publish',
-      path: pathFor(context, path),
+      path: resolvePathForAgent(context, path),
       private: options.private === true,
       ...(name === undefined ? {} : { name: String(name) }),
       ...(tracker === undefined ? {} : { trackers: tracker as string[] }),
@@ -229,10 +233,10 @@ async function publish(context: CommandContext, path = ''): Promise<number> {
 
 function reportLeftOut(
   { printStatus }: CommandContext,
-  { omittedTrackersCount, omittedFields }: Published | Exported,
+  { omittedTrackersCount, omittedFields }: PublishResult | ExportResult,
 ): void {
   const parts = [
-    ...(omittedTrackersCount > 0 ? [counted(omittedTrackersCount, 'tracker URL')] : []),
+    ...(omittedTrackersCount > 0 ? [formatCount(omittedTrackersCount, 'tracker URL')] : []),
     ...omittedFields.map((field) => (field === 'url-list' ? 'web seeds' : `"${sanitizeForTerminal(field)}"`)),
   ]
   if (parts.length === 0) return
@@ -242,7 +246,7 @@ function reportLeftOut(
   )
 }
 
-const isVersion = (arg: unknown): arg is 'v1' | 'v2' | 'hybrid' =>
+const isTorrentVersion = (arg: unknown): arg is 'v1' | 'v2' | 'hybrid' =>
   arg === 'v1' || arg === 'v2' || arg === 'hybrid'
 
 async function exportTorrent(context: CommandContext, arg = '', file?: string): Promise<number> {
@@ -257,9 +261,9 @@ async function exportTorrent(context: CommandContext, arg = '', file?: string): 
     process.stdout.write(bytes)
     return OK
   }
-  const path = file ?? `${fileName(name)}.torrent`
+  const path = file ?? `${toSafeFileName(name)}.torrent`
   try {
-    if (!passkeys) process.umask(usersUmask)
+    if (!passkeys) process.umask(originalUmask)
     await writeExport(path, bytes, options.force === true)
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException
@@ -283,7 +287,7 @@ async function writeExport(path: string, bytes: Buffer, force: boolean): Promise
 }
 
 /** Converts an untrusted torrent name into a safe file name. */
-const fileName = (name: string): string =>
+const toSafeFileName = (name: string): string =>
   sanitizeForTerminal(name)
     .replaceAll(/[/\\:*?"<>|\ufffd]/g, '_')
     .replace(/^\.+/, '_')

@@ -1,6 +1,6 @@
 // A subscriber's copy of the agent's state, built from one full snapshot and a numbered sequence of patches.
 
-import type { FromAgent, Listed, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { ListResult, MessageFromAgent, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
 
 export class WatchedState {
   private state: State | null = null
@@ -10,16 +10,16 @@ export class WatchedState {
    * Applies a message. Returns false if a patch was missed; the caller must then request the full state
    * again.
    */
-  apply(message: FromAgent): boolean {
+  applyMessage(message: MessageFromAgent): boolean {
     if (message.kind === 'state') {
       this.state = message
       this.torrents.clear()
       for (const torrent of message.torrents) this.torrents.set(torrent.infoHash, torrent)
-    } else if (message.kind === 'patch') return this.patch(message)
+    } else if (message.kind === 'patch') return this.applyPatch(message)
     return true
   }
 
-  private patch({ number, agent, torrents = [], removed = [] }: Patch): boolean {
+  private applyPatch({ number, agent, torrents = [], removed = [] }: Patch): boolean {
     if (this.state === null) return true
     if (number !== this.state.number + 1) return false
     this.state = { ...this.state, number, agent: { ...this.state.agent, ...agent } }
@@ -30,7 +30,7 @@ export class WatchedState {
   }
 
   /** The current state, or null until the first snapshot arrives. */
-  get current(): Listed | null {
+  get current(): ListResult | null {
     return this.state === null ? null : { agent: this.state.agent, torrents: [...this.torrents.values()] }
   }
 }

@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { FileRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { WatchedState } from './agent-state.ts'
-import { hoursText, percent, torrentTable } from './format.ts'
-import { scheduleOf } from './limit.ts'
+import { formatPercent, formatSchedule, formatTorrentTable } from './format.ts'
+import { parseSchedule } from './limit.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
 
-const torrent = (infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow => ({
+const makeTorrentRow = (infoHash: string, name: string, more: Partial<TorrentRow> = {}): TorrentRow => ({
   infoHash: infoHash.padEnd(40, '0'),
   name,
   state: 'downloading',
@@ -34,7 +34,7 @@ const torrent = (infoHash: string, name: string, more: Partial<TorrentRow> = {})
   labels: [],
   ...more,
 })
-const file = (number: number, path: string): FileRow => ({
+const makeFileRow = (number: number, path: string): FileRow => ({
   file: number,
   path,
   sizeBytes: 1,
@@ -43,7 +43,11 @@ const file = (number: number, path: string): FileRow => ({
 })
 
 test('resolves a torrent by info-hash prefix, magnet link or name, and rejects ambiguous input', () => {
-  const [a, b, c] = [torrent('abcd1', 'one'), torrent('abcd2', 'two'), torrent('ffff', 'abcd')]
+  const [a, b, c] = [
+    makeTorrentRow('abcd1', 'one'),
+    makeTorrentRow('abcd2', 'two'),
+    makeTorrentRow('ffff', 'abcd'),
+  ]
   const all = [a, b, c]
   assert.equal(selectTorrent('ABCD1', all), a)
   assert.equal(selectTorrent(`magnet:?xt=urn:btih:${b.infoHash}&dn=x`, all), b)
@@ -55,7 +59,11 @@ test('resolves a torrent by info-hash prefix, magnet link or name, and rejects a
 })
 
 test('resolves a file by a path suffix if the suffix is unique', () => {
-  const files = [file(0, 'one/song.mp3'), file(1, 'two/song.mp3'), file(2, 'two/art/song.jpg')]
+  const files = [
+    makeFileRow(0, 'one/song.mp3'),
+    makeFileRow(1, 'two/song.mp3'),
+    makeFileRow(2, 'two/art/song.jpg'),
+  ]
   assert.deepEqual(selectFiles('song.jpg', files), [files[2]])
   assert.deepEqual(selectFiles('one/song.mp3', files), [files[0]])
   assert.throws(
@@ -66,7 +74,7 @@ test('resolves a file by a path suffix if the suffix is unique', () => {
 })
 
 test('resolves files by index, path or directory, and prefers a path to an index', () => {
-  const files = [file(0, 'a/1'), file(1, 'a/2'), file(2, '0'), file(3, 'ab')]
+  const files = [makeFileRow(0, 'a/1'), makeFileRow(1, 'a/2'), makeFileRow(2, '0'), makeFileRow(3, 'ab')]
   const selected = (selector: string): number[] =>
     selectFiles(selector, files).map((selectFile) => selectFile.file)
   assert.deepEqual(selected('1'), [1])
@@ -79,44 +87,49 @@ test('resolves files by index, path or directory, and prefers a path to an index
 })
 
 test('parses schedules with and without days, including ranges that span midnight or the end of the week', () => {
-  assert.deepEqual(scheduleOf('22:00-06:30/fri-mon'), {
+  assert.deepEqual(parseSchedule('22:00-06:30/fri-mon'), {
     fromMinute: 1320,
     toMinute: 390,
     days: [5, 6, 0, 1],
   })
-  assert.equal(scheduleOf('8:00-18:00')?.days.length, 7)
-  assert.equal(scheduleOf('off'), null)
+  assert.equal(parseSchedule('8:00-18:00')?.days.length, 7)
+  assert.equal(parseSchedule('off'), null)
   for (const hours of ['08:00-18:00', '22:00-06:30/fri,sat'])
-    assert.equal(hoursText(scheduleOf(hours)!), hours)
+    assert.equal(formatSchedule(parseSchedule(hours)!), hours)
   for (const invalid of ['', '8-18', '24:00-06:00', '08:60-09:00', '08:00-09:00/tomorrow'])
-    assert.throws(() => scheduleOf(invalid), /--schedule/, invalid)
+    assert.throws(() => parseSchedule(invalid), /--schedule/, invalid)
 })
 
 test('rounds progress down, escapes control characters in names, and fits rows to the terminal', () => {
-  assert.equal(percent(0.99999), '99.9 %')
-  assert.equal(percent(1), '100.0 %')
-  const [, line = ''] = torrentTable([torrent('ab', 'x\x1b[2Jy', { problem: 'disk is full' })], 999)
+  assert.equal(formatPercent(0.99999), '99.9 %')
+  assert.equal(formatPercent(1), '100.0 %')
+  const [, line = ''] = formatTorrentTable(
+    [makeTorrentRow('ab', 'x\x1b[2Jy', { problem: 'disk is full' })],
+    999,
+  )
   assert.match(line, /x\ufffd\[2Jy: disk is full$/)
   for (const columns of [20, 80, 200])
-    for (const row of torrentTable([torrent('ab', 'long '.repeat(50))], columns))
+    for (const row of formatTorrentTable([makeTorrentRow('ab', 'long '.repeat(50))], columns))
       assert.ok(row.length <= columns, `${row.length} of ${columns}`)
   // The name must fit on a standard 80-column terminal.
-  assert.match(torrentTable([torrent('ab', 'debian-13.iso')], 80)[1]!, /debian-13\.iso$/)
+  assert.match(formatTorrentTable([makeTorrentRow('ab', 'debian-13.iso')], 80)[1]!, /debian-13\.iso$/)
 })
 
 test('merges patches and reports a gap in their sequence', () => {
   const watched = new WatchedState()
   const agent = { name: 'a' } as never
-  const first = torrent('ab', 'one')
-  assert.ok(watched.apply({ kind: 'state', number: 7, agent, torrents: [first, torrent('cd', 'two')] }))
+  const first = makeTorrentRow('ab', 'one')
   assert.ok(
-    watched.apply({
+    watched.applyMessage({ kind: 'state', number: 7, agent, torrents: [first, makeTorrentRow('cd', 'two')] }),
+  )
+  assert.ok(
+    watched.applyMessage({
       kind: 'patch',
       number: 8,
-      removed: [torrent('cd', '').infoHash],
+      removed: [makeTorrentRow('cd', '').infoHash],
       torrents: [{ infoHash: first.infoHash, progress: 1 }],
     }),
   )
   assert.deepEqual(watched.current?.torrents, [{ ...first, progress: 1 }])
-  assert.equal(watched.apply({ kind: 'patch', number: 10 }), false)
+  assert.equal(watched.applyMessage({ kind: 'patch', number: 10 }), false)
 })

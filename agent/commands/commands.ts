@@ -26,17 +26,17 @@ export const SUBCOMMANDS: readonly Subcommand[] = [
 /** Names of the `skep agent` subcommands. Used for shell completion and to distinguish them from options. */
 export const AGENT_COMMAND_NAMES: readonly string[] = SUBCOMMANDS.map(({ name }) => name)
 
-export async function agentCommands(args: string[]): Promise<number> {
+export async function runAgentCommands(args: string[]): Promise<number> {
   let code = OK
   const program = newCommand('skep agent', 'Control a running agent.')
   program.usage('[options] <command>').enablePositionalOptions(false)
   for (const subcommand of SUBCOMMANDS) {
-    const command = commandOf(program, subcommand)
+    const command = registerSubcommand(program, subcommand)
     command.action(async (...actionArgs: unknown[]) => {
       // Commander appends the options and the command. The rest are positional arguments, some of them
       // arrays.
       const positionals = actionArgs.slice(0, -2).flat() as (string | undefined)[]
-      code = await run(
+      code = await runSubcommand(
         subcommand,
         command,
         positionals.filter((arg) => arg !== undefined),
@@ -47,13 +47,14 @@ export async function agentCommands(args: string[]): Promise<number> {
   return code
 }
 
-function commandOf(program: Command, subcommand: Subcommand): Command {
+function registerSubcommand(program: Command, subcommand: Subcommand): Command {
   const command = program.command(subcommand.name).description(subcommand.summary)
   for (const [syntax, text] of subcommand.positionals ?? []) command.argument(syntax, text)
   // Make list options repeatable instead of variadic. A variadic option would consume the torrent arguments
   // after it.
   for (const [flags, text] of subcommand.options ?? [])
-    if (flags.endsWith('...>')) command.option(flags.replace('...', ''), `${text} Can be repeated.`, collect)
+    if (flags.endsWith('...>'))
+      command.option(flags.replace('...', ''), `${text} Can be repeated.`, collectRepeatedOption)
     else command.option(flags, text)
   if (subcommand.help !== undefined) command.addHelpText('after', `\n${subcommand.help}`)
   addFlagAliases(command, ALIASES.agent)
@@ -65,9 +66,12 @@ function commandOf(program: Command, subcommand: Subcommand): Command {
     .allowExcessArguments(false)
 }
 
-const collect = (value: string, before: readonly string[] = []): readonly string[] => [...before, value]
+const collectRepeatedOption = (value: string, before: readonly string[] = []): readonly string[] => [
+  ...before,
+  value,
+]
 
-async function run(
+async function runSubcommand(
   subcommand: Subcommand,
   command: Command,
   positionals: readonly string[],

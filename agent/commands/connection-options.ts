@@ -10,11 +10,11 @@ import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { CONTROL_PORT } from '@skep/wire/agent/control-socket.ts'
 import { AgentClient, AgentError } from './connection.ts'
 
-const DATA_DIR = './skep-data/agent'
+const DEFAULT_DATA_DIR = './skep-data/agent'
 /** Files in the agent's data directory that contain the control token and the control address. */
 const TOKEN_FILE = 'control-token'
 const ADDRESS_FILE = 'control-place'
-const TOKEN = /^[\w.~+/=-]{16,256}$/
+const TOKEN_PATTERN = /^[\w.~+/=-]{16,256}$/
 
 export const addConnectionOptions = (command: Command): Command =>
   command
@@ -25,7 +25,7 @@ export const addConnectionOptions = (command: Command): Command =>
     .option('--ca <file>', 'Additional CA certificates to trust (PEM).')
     .option(
       '--data-dir <folder>',
-      `Data directory of the agent, which contains its token. Default: ${DATA_DIR}. [SKEP_AGENT_DATA_DIR]`,
+      `Data directory of the agent, which contains its token. Default: ${DEFAULT_DATA_DIR}. [SKEP_AGENT_DATA_DIR]`,
     )
     .option('--token-file <file>', 'Token file to use instead of the one in --data-dir. [SKEP_AGENT_TOKEN]')
 
@@ -40,11 +40,12 @@ type ConnectionOptions = {
 export async function connectToAgent(command: Command, environment: NodeJS.ProcessEnv): Promise<AgentClient> {
   const { agent, ca, dataDir, tokenFile } = command.opts<ConnectionOptions>()
   await trustCaFile(ca ?? null)
-  const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || DATA_DIR)
-  const address = agent ?? (await read(join(folder, ADDRESS_FILE)).catch(() => `127.0.0.1:${CONTROL_PORT}`))
+  const folder = dataDir ?? (environment.SKEP_AGENT_DATA_DIR || DEFAULT_DATA_DIR)
+  const address =
+    agent ?? (await readTrimmedFile(join(folder, ADDRESS_FILE)).catch(() => `127.0.0.1:${CONTROL_PORT}`))
   return await AgentClient.open(
     parseAddress(address),
-    await tokenOf(folder, tokenFile, environment.SKEP_AGENT_TOKEN),
+    await loadControlToken(folder, tokenFile, environment.SKEP_AGENT_TOKEN),
   )
 }
 
@@ -57,11 +58,13 @@ function parseAddress(text: string): string {
   return `${secure.toLowerCase()}${url.hostname}:${url.port || CONTROL_PORT}`
 }
 
-async function tokenOf(folder: string, file: string | undefined, variable = ''): Promise<string> {
+async function loadControlToken(folder: string, file: string | undefined, variable = ''): Promise<string> {
   const path = file ?? join(folder, TOKEN_FILE)
   const fromFile = file !== undefined || variable === ''
-  const token = fromFile ? await read(path).catch((error: unknown) => throwTokenError(path, error)) : variable
-  if (TOKEN.test(token)) return token
+  const token = fromFile
+    ? await readTrimmedFile(path).catch((error: unknown) => throwTokenError(path, error))
+    : variable
+  if (TOKEN_PATTERN.test(token)) return token
   throw new UsageError(`${fromFile ? path : 'SKEP_AGENT_TOKEN'} contains no valid token`)
 }
 
@@ -76,4 +79,4 @@ function throwTokenError(path: string, error: unknown): never {
   )
 }
 
-const read = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()
+const readTrimmedFile = async (path: string): Promise<string> => (await readFile(path, 'utf8')).trim()

@@ -2,12 +2,12 @@
 // updates. Reconnecting is left to the caller.
 
 import { FAILURE, NO_PERMISSION, TEMPORARY, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
-import type { CommandInput, ErrorCode, FromAgent, Results } from '@skep/wire/agent/control.ts'
-import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import type { CommandInput, ErrorCode, MessageFromAgent, Results } from '@skep/wire/agent/control.ts'
+import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 
 /** Time to wait for the agent's `welcome` message. */
 const CONNECT_TIMEOUT_MS = 10_000
-const SECURE = /^https:\/\//
+const HTTPS_PREFIX_PATTERN = /^https:\/\//
 
 /** A command failure, with a message for the user and the process exit code. */
 export class AgentError extends Error {
@@ -19,7 +19,7 @@ export class AgentError extends Error {
   }
 }
 
-const EXIT_CODE: { readonly [code in ErrorCode]: number } = {
+const EXIT_CODE_BY_ERROR: { readonly [code in ErrorCode]: number } = {
   malformed: USAGE,
   unknown: FAILURE,
   forbidden: NO_PERMISSION,
@@ -29,8 +29,8 @@ const EXIT_CODE: { readonly [code in ErrorCode]: number } = {
 }
 
 /** `Omit`, distributed over the members of a union. */
-type Without<T, K extends string> = T extends unknown ? Omit<T, K> : never
-export type AgentRequest = Without<CommandInput, 'id' | 'key'>
+type DistributiveOmit<T, K extends string> = T extends unknown ? Omit<T, K> : never
+export type AgentRequest = DistributiveOmit<CommandInput, 'id' | 'key'>
 type ResultOf<A> = A extends { command: infer C extends keyof Results } ? Results[C] : null
 
 type PendingRequest = {
@@ -41,7 +41,7 @@ type PendingRequest = {
 
 export class AgentClient {
   private readonly socket: WebSocket
-  private readonly pending = new Map<number, PendingRequest>()
+  private readonly pendingRequests = new Map<number, PendingRequest>()
   private lastId = 0
   private closeError: AgentError | null = null
   /** The agent's address, as HOST:PORT. */
@@ -49,7 +49,7 @@ export class AgentClient {
   /** Origin of the agent's HTTP URLs for browsers and media players. */
   readonly origin: string
   /** Called for each message that is not a reply or progress report, such as states, patches and details. */
-  onMessage: (message: FromAgent) => void = () => {}
+  onMessage: (message: MessageFromAgent) => void = () => {}
   /** Called once when the agent or the network closes the connection. */
   onDisconnect: (error: AgentError) => void = () => {}
 
@@ -66,14 +66,14 @@ export class AgentClient {
 
   /** Connects to `HOST:PORT`, or with TLS to `https://HOST:PORT`. Rejects with an `AgentError`. */
   static async open(address: string, token: string): Promise<AgentClient> {
-    const hostPort = address.replace(SECURE, '')
+    const hostPort = address.replace(HTTPS_PREFIX_PATTERN, '')
     const secure = hostPort !== address
     const url = `${secure ? 'wss' : 'ws'}://${hostPort}${CONTROL_PATH}`
-    const socket = new WebSocket(url, [PROTOCOL, tokenProtocol(token)])
+    const socket = new WebSocket(url, [PROTOCOL, tokenSubprotocol(token)])
     const client = new AgentClient(hostPort, secure, socket)
     const timeout = setTimeout(
       () =>
-        client.end(
+        client.closeWithError(
           new AgentError(`${hostPort} did not respond within ${CONNECT_TIMEOUT_MS / 1000} s`, UNAVAILABLE),
         ),
       CONNECT_TIMEOUT_MS,
@@ -83,8 +83,8 @@ export class AgentClient {
         client.onDisconnect = reject
         client.onMessage = (message) => message.kind === 'welcome' && resolve()
         socket.onmessage = ({ data }) => client.handleMessage(JSON.parse(data as string))
-        socket.onerror = () => client.end(unreachableError(hostPort, secure))
-        socket.onclose = ({ code }) => client.end(closeError(code, hostPort))
+        socket.onerror = () => client.closeWithError(unreachableError(hostPort, secure))
+        socket.onclose = ({ code }) => client.closeWithError(closeError(code, hostPort))
       })
     } finally {
       clearTimeout(timeout)
@@ -107,7 +107,7 @@ export class AgentClient {
     return new Promise((resolve, reject) => {
       if (this.closeError !== null) return reject(this.closeError)
       const id = ++this.lastId
-      this.pending.set(id, { resolve, reject, progress })
+      this.pendingRequests.set(id, { resolve, reject, progress })
       this.socket.send(JSON.stringify({ ...command, id }))
     })
   }
@@ -117,23 +117,25 @@ export class AgentClient {
     this.socket.close()
   }
 
-  private handleMessage(message: FromAgent): void {
-    if (message.kind === 'progress') this.pending.get(message.id)?.progress(message.progress)
+  private handleMessage(message: MessageFromAgent): void {
+    if (message.kind === 'progress') this.pendingRequests.get(message.id)?.progress(message.progress)
     else if (message.kind !== 'reply') this.onMessage(message)
     else {
-      const waiting = this.pending.get(message.id)
-      this.pending.delete(message.id)
+      const waiting = this.pendingRequests.get(message.id)
+      this.pendingRequests.delete(message.id)
       if ('error' in message)
-        waiting?.reject(new AgentError(message.error.message, EXIT_CODE[message.error.code] ?? FAILURE))
+        waiting?.reject(
+          new AgentError(message.error.message, EXIT_CODE_BY_ERROR[message.error.code] ?? FAILURE),
+        )
       else waiting?.resolve(message.result as never)
     }
   }
 
-  private end(error: AgentError): void {
+  private closeWithError(error: AgentError): void {
     if (this.closeError !== null) return
     this.closeError = error
-    for (const { reject } of this.pending.values()) reject(error)
-    this.pending.clear()
+    for (const { reject } of this.pendingRequests.values()) reject(error)
+    this.pendingRequests.clear()
     this.onDisconnect(error)
     this.socket.close()
   }

@@ -1,12 +1,12 @@
 // Formats torrents, files and peers for the terminal. Lines are aligned and truncated to the terminal width,
 // and untrusted names are sanitized.
 
-import { showMilliseconds } from '@skep/cli/options/values.ts'
+import { formatMilliseconds } from '@skep/cli/options/values.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import type {
   AgentRow,
   Details,
-  Listed,
+  ListResult,
   LogRow,
   PeerRow,
   Settings,
@@ -14,12 +14,12 @@ import type {
   WebSeedRow,
 } from '@skep/wire/agent/control.ts'
 import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
-import { counted, size } from '@skep/wire/format.ts'
+import { formatCount, formatSize } from '@skep/wire/format.ts'
 
 /** Narrower terminals show only a prefix of the info-hash. All commands accept such a prefix. */
-const WIDE_COLUMNS = 120
+const WIDE_TERMINAL_COLUMNS = 120
 /** Narrower terminals omit the size and info-hash columns to leave space for names. */
-const MIDDLE_COLUMNS = 104
+const MEDIUM_TERMINAL_COLUMNS = 104
 const SHORT_HASH_DIGITS = 8
 
 type Column = {
@@ -30,24 +30,28 @@ type Column = {
   readonly text: (torrent: TorrentRow) => string
 }
 
-const rate = (bytesPerSecond: number): string =>
-  bytesPerSecond < 1 ? '-' : `${size(Math.round(bytesPerSecond))}/s`
+const formatRate = (bytesPerSecond: number): string =>
+  bytesPerSecond < 1 ? '-' : `${formatSize(Math.round(bytesPerSecond))}/s`
 
 /** Formats a fraction as a percentage. Rounds down, so that 100% always means complete. */
-export const percent = (share: number): string => `${(Math.floor(share * 1000) / 10).toFixed(1)} %`
+export const formatPercent = (share: number): string => `${(Math.floor(share * 1000) / 10).toFixed(1)} %`
 
-const columnsOf = (digits: number): readonly Column[] => [
+const torrentTableColumns = (digits: number): readonly Column[] => [
   { title: 'state', width: 12, text: ({ state }) => state },
-  { title: 'done', width: 8, text: ({ progress }) => percent(progress) },
+  { title: 'done', width: 8, text: ({ progress }) => formatPercent(progress) },
   {
     title: 'size',
     width: 11,
     optional: true,
-    text: ({ sizeBytes }) => (sizeBytes === 0 ? '-' : size(sizeBytes)),
+    text: ({ sizeBytes }) => (sizeBytes === 0 ? '-' : formatSize(sizeBytes)),
   },
-  { title: 'down', width: 13, text: ({ downBytesPerSecond }) => rate(downBytesPerSecond) },
-  { title: 'up', width: 13, text: ({ upBytesPerSecond }) => rate(upBytesPerSecond) },
-  { title: 'left', width: 8, text: ({ secondsLeft }) => (secondsLeft === null ? '-' : time(secondsLeft)) },
+  { title: 'down', width: 13, text: ({ downBytesPerSecond }) => formatRate(downBytesPerSecond) },
+  { title: 'up', width: 13, text: ({ upBytesPerSecond }) => formatRate(upBytesPerSecond) },
+  {
+    title: 'left',
+    width: 8,
+    text: ({ secondsLeft }) => (secondsLeft === null ? '-' : formatDuration(secondsLeft)),
+  },
   { title: 'peers', width: 6, text: ({ peers }) => peers.toLocaleString('en') },
   {
     title: 'info-hash',
@@ -58,17 +62,17 @@ const columnsOf = (digits: number): readonly Column[] => [
 ]
 
 /** Formats a duration with at most two units, such as `3h20m` or `45s`. */
-function time(seconds: number): string {
+function formatDuration(seconds: number): string {
   const s = Math.ceil(seconds)
-  return showMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
+  return formatMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
 }
 
 /**
  * Returns the lines of the torrent table. `columns` is the terminal width, or Infinity to disable truncation.
  */
-export function torrentTable(torrents: readonly TorrentRow[], columns: number): readonly string[] {
-  const visibleColumns = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40).filter(
-    ({ optional }) => optional !== true || columns >= MIDDLE_COLUMNS,
+export function formatTorrentTable(torrents: readonly TorrentRow[], columns: number): readonly string[] {
+  const visibleColumns = torrentTableColumns(columns < WIDE_TERMINAL_COLUMNS ? SHORT_HASH_DIGITS : 40).filter(
+    ({ optional }) => optional !== true || columns >= MEDIUM_TERMINAL_COLUMNS,
   )
   const line = (cells: readonly string[], name: string): string =>
     truncateToColumns(
@@ -90,31 +94,31 @@ export function torrentTable(torrents: readonly TorrentRow[], columns: number): 
 }
 
 /** Returns a one-line summary of the agent's totals. */
-export function agentLine({ agent, torrents }: Listed): string {
+export function formatAgentSummary({ agent, torrents }: ListResult): string {
   const { name, downBytesPerSecond, upBytesPerSecond, freeBytes, alternative, downLimit, upLimit } = agent
   const limit = (bytesPerSecond: number | null): string =>
-    bytesPerSecond === null ? '' : ` (limit ${rate(bytesPerSecond)})`
+    bytesPerSecond === null ? '' : ` (limit ${formatRate(bytesPerSecond)})`
   return [
-    `${sanitizeForTerminal(name) || 'agent'}: ${counted(torrents.length, 'torrent')}`,
-    `down ${rate(downBytesPerSecond)}${limit(downLimit)}, up ${rate(upBytesPerSecond)}${limit(upLimit)}`,
+    `${sanitizeForTerminal(name) || 'agent'}: ${formatCount(torrents.length, 'torrent')}`,
+    `down ${formatRate(downBytesPerSecond)}${limit(downLimit)}, up ${formatRate(upBytesPerSecond)}${limit(upLimit)}`,
     ...(alternative ? ['alternative limits'] : []),
-    ...(freeBytes === null ? [] : [`${size(freeBytes)} free`]),
+    ...(freeBytes === null ? [] : [`${formatSize(freeBytes)} free`]),
   ].join('; ')
 }
 
 /** Returns a one-line progress report. `--wait` also uses it when the output is not a terminal. */
-export function progressLine(torrent: TorrentRow): string {
+export function formatProgressLine(torrent: TorrentRow): string {
   const { name, state, progress, sizeBytes, downBytesPerSecond, secondsLeft, peers, problem } = torrent
   return [
-    `${sanitizeForTerminal(name)}: ${state} ${percent(progress)}${sizeBytes === 0 ? '' : ` of ${size(sizeBytes)}`}`,
-    `${rate(downBytesPerSecond)} from ${counted(peers, 'peer')}`,
-    ...(secondsLeft === null ? [] : [`${time(secondsLeft)} left`]),
+    `${sanitizeForTerminal(name)}: ${state} ${formatPercent(progress)}${sizeBytes === 0 ? '' : ` of ${formatSize(sizeBytes)}`}`,
+    `${formatRate(downBytesPerSecond)} from ${formatCount(peers, 'peer')}`,
+    ...(secondsLeft === null ? [] : [`${formatDuration(secondsLeft)} left`]),
     ...(problem === null ? [] : [sanitizeForTerminal(problem)]),
   ].join(', ')
 }
 
 /** Returns the detailed, multi-line description of a torrent. */
-export function torrentText(
+export function formatTorrentDetails(
   torrent: TorrentRow,
   { files, peers, trackers, pieces, log, webSeeds }: Details,
 ): string {
@@ -122,20 +126,22 @@ export function torrentText(
   const swarm =
     seeders === null && leechers === null
       ? 'swarm size unknown'
-      : `${counted(seeders ?? 0, 'seeder')} and ${counted(leechers ?? 0, 'leecher')} in the swarm`
+      : `${formatCount(seeders ?? 0, 'seeder')} and ${formatCount(leechers ?? 0, 'leecher')} in the swarm`
   return [
-    progressLine(torrent),
+    formatProgressLine(torrent),
     `  info-hash ${infoHash}${torrent.private ? ', private' : ''}`,
     `  in ${sanitizeForTerminal(folder)}`,
-    `  downloaded ${size(downloadedBytes)}, uploaded ${size(uploadedBytes)}; ${swarm}`,
+    `  downloaded ${formatSize(downloadedBytes)}, uploaded ${formatSize(uploadedBytes)}; ${swarm}`,
     ...(isOnlySeed(torrent) ? ['  only seed: other peers need this agent to finish'] : []),
-    ...(torrent.downLimit === null && torrent.upLimit === null ? [] : [`  limits ${ratesText(torrent)}`]),
+    ...(torrent.downLimit === null && torrent.upLimit === null
+      ? []
+      : [`  limits ${formatRateLimits(torrent)}`]),
     ...(torrent.slowed ? ['  share ratio reached, upload is limited (skep agent limit --slow-after)'] : []),
     ...(torrent.labels.length === 0 ? [] : [`  labels ${sanitizeForTerminal(torrent.labels.join(', '))}`]),
     ...(pieces === undefined
       ? []
       : [
-          `  ${counted(pieces.count, 'piece')} of ${size(pieces.lengthBytes)}, ${pieces.partial.length} in progress`,
+          `  ${formatCount(pieces.count, 'piece')} of ${formatSize(pieces.lengthBytes)}, ${pieces.partial.length} in progress`,
         ]),
     ...(trackers ?? []).map(
       ({ url, tier, state, problem, lastEndpoint }) =>
@@ -145,19 +151,19 @@ export function torrentText(
     ...(webSeeds ?? []).flatMap(webSeedLines),
     ...(files ?? []).map(
       ({ file, path, sizeBytes, progress, priority, savedAs }) =>
-        `  file ${String(file).padEnd(4)} ${percent(progress).padStart(7)} ${size(sizeBytes).padStart(10)}  ` +
+        `  file ${String(file).padEnd(4)} ${formatPercent(progress).padStart(7)} ${formatSize(sizeBytes).padStart(10)}  ` +
         `${priority === 'normal' ? '' : `(${priority}) `}${sanitizeForTerminal(path)}` +
         (savedAs === undefined ? '' : `, saved as ${sanitizeForTerminal(savedAs)}`),
     ),
-    ...(peers ?? []).map(peerLine),
-    ...(log ?? []).map(logLine),
+    ...(peers ?? []).map(formatPeerLine),
+    ...(log ?? []).map(formatLogLine),
   ].join('\n')
 }
 
-const limitText = (limit: number | null): string => (limit === null ? 'none' : rate(limit))
+const formatRateLimit = (limit: number | null): string => (limit === null ? 'none' : formatRate(limit))
 
-export const ratesText = (limits: Pick<TorrentRow, 'downLimit' | 'upLimit'>): string =>
-  `down ${limitText(limits.downLimit)}, up ${limitText(limits.upLimit)}`
+export const formatRateLimits = (limits: Pick<TorrentRow, 'downLimit' | 'upLimit'>): string =>
+  `down ${formatRateLimit(limits.downLimit)}, up ${formatRateLimit(limits.upLimit)}`
 
 function webSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRow): string[] {
   const more = failedFilesCount - failedFiles.length
@@ -166,13 +172,13 @@ function webSeedLines({ url, problem, failedFiles, failedFilesCount }: WebSeedRo
     ...failedFiles.map(
       (file) => `    failed  ${sanitizeForTerminal(file.path)}: ${sanitizeForTerminal(file.problem)}`,
     ),
-    ...(more > 0 ? [`    and ${counted(more, 'more file')}`] : []),
+    ...(more > 0 ? [`    and ${formatCount(more, 'more file')}`] : []),
   ]
 }
 
-const peerLine = ({ peer, name, client, progress, priority, ...peerRow }: PeerRow): string =>
-  `  peer ${peer.padEnd(22)} ${percent(progress).padStart(7)}  down ${rate(peerRow.downBytesPerSecond)}, ` +
-  `up ${rate(peerRow.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
+const formatPeerLine = ({ peer, name, client, progress, priority, ...peerRow }: PeerRow): string =>
+  `  peer ${peer.padEnd(22)} ${formatPercent(progress).padStart(7)}  down ${formatRate(peerRow.downBytesPerSecond)}, ` +
+  `up ${formatRate(peerRow.upBytesPerSecond)}  ${sanitizeForTerminal(name === null ? client : `${name} (${client})`)}` +
   `${priority === 'normal' ? '' : `, ${priority}`}`
 
 const EVENT_LABELS: Readonly<Record<LogRow['kind'], string>> = {
@@ -192,31 +198,34 @@ const EVENT_LABELS: Readonly<Record<LogRow['kind'], string>> = {
   'source-error': 'cannot get the .torrent file of the magnet link:',
 }
 
-const logLine = ({ at, kind, detail }: LogRow): string =>
+const formatLogLine = ({ at, kind, detail }: LogRow): string =>
   `  ${new Date(at).toISOString().slice(0, 19)}Z  ${EVENT_LABELS[kind]} ${sanitizeForTerminal(detail)}`.trimEnd()
 
 /** Day names, indexed by the day numbers of `Settings`. */
-export const DAYS = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
+export const DAY_NAMES = ['sun', 'mon', 'tue', 'wed', 'thu', 'fri', 'sat']
 type Schedule = NonNullable<Settings['alternative']['schedule']>
 
-export function limitsText({ down, up, alternative, slowSeeding }: Settings, active: AgentRow): string {
+export function formatLimitSettings(
+  { down, up, alternative, slowSeeding }: Settings,
+  active: AgentRow,
+): string {
   const { schedule, on } = alternative
-  const hours = schedule === null ? 'off' : `at ${hoursText(schedule)}`
+  const hours = schedule === null ? 'off' : `at ${formatSchedule(schedule)}`
   return [
-    `limits       ${ratesText({ downLimit: down, upLimit: up })}`,
-    `alternative  ${ratesText({ downLimit: alternative.down, upLimit: alternative.up })}; ${on ? 'on' : hours}`,
+    `limits       ${formatRateLimits({ downLimit: down, upLimit: up })}`,
+    `alternative  ${formatRateLimits({ downLimit: alternative.down, upLimit: alternative.up })}; ${on ? 'on' : hours}`,
     ...(slowSeeding === null
       ? []
-      : [`seeding      up ${limitText(slowSeeding.up)} per torrent after ratio ${slowSeeding.ratio}`]),
-    `active       ${ratesText(active)}`,
+      : [`seeding      up ${formatRateLimit(slowSeeding.up)} per torrent after ratio ${slowSeeding.ratio}`]),
+    `active       ${formatRateLimits(active)}`,
   ].join('\n')
 }
 
 /** Formats a schedule in the syntax of `--schedule`. */
-export function hoursText({ fromMinute, toMinute, days }: Schedule): string {
-  const hours = `${clock(fromMinute)}-${clock(toMinute)}`
-  return days.length === DAYS.length ? hours : `${hours}/${days.map((day) => DAYS[day]).join(',')}`
+export function formatSchedule({ fromMinute, toMinute, days }: Schedule): string {
+  const hours = `${formatTimeOfDay(fromMinute)}-${formatTimeOfDay(toMinute)}`
+  return days.length === DAY_NAMES.length ? hours : `${hours}/${days.map((day) => DAY_NAMES[day]).join(',')}`
 }
 
-const clock = (minute: number): string =>
+const formatTimeOfDay = (minute: number): string =>
   `${String(Math.floor(minute / 60)).padStart(2, '0')}:${String(minute % 60).padStart(2, '0')}`

@@ -6,7 +6,7 @@ import { OK } from '@skep/cli/exit-codes.ts'
 import { parseBytes } from '@skep/cli/options/values.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Settings, TorrentRow } from '@skep/wire/agent/control.ts'
-import { DAYS, limitsText, ratesText } from './format.ts'
+import { DAY_NAMES, formatLimitSettings, formatRateLimits } from './format.ts'
 import { selectTorrents } from './selectors.ts'
 import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 
@@ -29,7 +29,7 @@ export const LIMIT_COMMANDS: readonly Subcommand[] = [
       ['--slow-after <ratio>', 'Share ratio from which --slow-up applies, or none.'],
       ['--slow-up <rate>', `Upload limit per torrent after that ratio. Default: ${DEFAULT_SLOW_RATE}.`],
     ],
-    run: limit,
+    run: runLimitCommand,
   },
 ]
 
@@ -37,7 +37,7 @@ export const LIMIT_COMMANDS: readonly Subcommand[] = [
  * Parses a rate option into bytes per second. Returns null for `none` (unlimited), and undefined if the
  * option was not given.
  */
-function rateOf(flag: string, text: unknown): number | null | undefined {
+function parseRateOption(flag: string, text: unknown): number | null | undefined {
   if (text === undefined) return undefined
   if (text === 'none') return null
   const bytes = parseBytes(String(text))
@@ -47,11 +47,11 @@ function rateOf(flag: string, text: unknown): number | null | undefined {
   )
 }
 
-async function limit(context: CommandContext, ...args: string[]): Promise<number> {
+async function runLimitCommand(context: CommandContext, ...args: string[]): Promise<number> {
   const { client, options } = context
   const { peer, alternative: on, schedule } = options
-  const down = rateOf('down', options.down)
-  const up = rateOf('up', options.up)
+  const down = parseRateOption('down', options.down)
+  const up = parseRateOption('up', options.up)
   const rates = { ...(down === undefined ? {} : { down }), ...(up === undefined ? {} : { up }) }
   if (args.length > 0) {
     if (Object.keys(options).some((name) => /^(alternative|schedule|slow)/.test(name)))
@@ -79,13 +79,17 @@ async function limit(context: CommandContext, ...args: string[]): Promise<number
   if (peer !== undefined) throw new UsageError('--peer needs a torrent')
   // Validate all options before changing anything.
   let settings = await client.request({ command: 'settings' })
-  const alternative = alternativeOf(settings, {
-    down: rateOf('alternative-down', options.alternativeDown),
-    up: rateOf('alternative-up', options.alternativeUp),
+  const alternative = mergeAlternativeLimits(settings, {
+    down: parseRateOption('alternative-down', options.alternativeDown),
+    up: parseRateOption('alternative-up', options.alternativeUp),
     on,
     schedule,
   })
-  const slowSeeding = slowOf(settings, options.slowAfter, rateOf('slow-up', options.slowUp))
+  const slowSeeding = parseSlowSeedingOptions(
+    settings,
+    options.slowAfter,
+    parseRateOption('slow-up', options.slowUp),
+  )
   if (alternative !== null || slowSeeding !== undefined || down !== undefined || up !== undefined)
     settings = await client.request({
       command: 'settings',
@@ -94,7 +98,7 @@ async function limit(context: CommandContext, ...args: string[]): Promise<number
       ...(slowSeeding === undefined ? {} : { slowSeeding }),
     })
   if (context.json) printJson(context, settings)
-  else context.print(limitsText(settings, (await client.request({ command: 'list' })).agent))
+  else context.print(formatLimitSettings(settings, (await client.request({ command: 'list' })).agent))
   return OK
 }
 
@@ -104,11 +108,12 @@ function showLimits(context: CommandContext, torrents: readonly TorrentRow[]): v
   })
   if (context.json) printJson(context, limits)
   else
-    for (const torrent of limits) context.print(`${sanitizeForTerminal(torrent.name)}: ${ratesText(torrent)}`)
+    for (const torrent of limits)
+      context.print(`${sanitizeForTerminal(torrent.name)}: ${formatRateLimits(torrent)}`)
 }
 
 /** Returns the new slow seeding setting: null to disable it, or undefined if neither option was given. */
-function slowOf(
+function parseSlowSeedingOptions(
   { slowSeeding }: Settings,
   after: unknown,
   up: number | null | undefined,
@@ -130,7 +135,7 @@ type AlternativeOptions = {
 }
 
 /** Merges the options into the current alternative limits. Returns null if none of the options was given. */
-function alternativeOf(
+function mergeAlternativeLimits(
   { alternative }: Settings,
   { down, up, on, schedule }: AlternativeOptions,
 ): Settings['alternative'] | null {
@@ -141,7 +146,7 @@ function alternativeOf(
     down: down === undefined ? alternative.down : down,
     up: up === undefined ? alternative.up : up,
     on: on === undefined ? alternative.on : on === 'on',
-    schedule: schedule === undefined ? alternative.schedule : scheduleOf(String(schedule)),
+    schedule: schedule === undefined ? alternative.schedule : parseSchedule(String(schedule)),
   }
   const flag =
     on === 'on' ? '--alternative on' : schedule !== undefined && schedule !== 'off' ? '--schedule' : null
@@ -156,12 +161,12 @@ function alternativeOf(
  * Parses a schedule such as `22:00-06:00/mon-fri` or `08:00-18:00/sat,sun`. Without days, it applies every
  * day. Returns null for `off`. Throws a `UsageError` for invalid input.
  */
-export function scheduleOf(text: string): Settings['alternative']['schedule'] {
+export function parseSchedule(text: string): Settings['alternative']['schedule'] {
   if (text === 'off') return null
   const [, from = '', to = '', days = 'sun-sat'] =
     /^(\d\d?:\d\d)-(\d\d?:\d\d)(?:\/([a-z,-]+))?$/i.exec(text) ?? []
-  const [fromMinute, toMinute] = [from, to].map(minuteOf)
-  const chosen = days.toLowerCase().split(',').map(daysOf)
+  const [fromMinute, toMinute] = [from, to].map(parseMinuteOfDay)
+  const chosen = days.toLowerCase().split(',').map(parseDayRange)
   if (fromMinute == null || toMinute == null || chosen.includes(null))
     throw new UsageError(
       `--schedule ${text}: expected hours such as 08:00-18:00, 22:00-06:00/mon-fri, or off`,
@@ -169,16 +174,16 @@ export function scheduleOf(text: string): Settings['alternative']['schedule'] {
   return { fromMinute, toMinute, days: [...new Set(chosen.flatMap((torrent) => torrent ?? []))] }
 }
 
-function minuteOf(text: string): number | null {
+function parseMinuteOfDay(text: string): number | null {
   const [hours = Number.NaN, minutes = Number.NaN] = text.split(':').map(Number)
   return hours < 24 && minutes < 60 ? hours * 60 + minutes : null
 }
 
 /** Parses a day or range such as `mon` or `fri-mon` into day numbers. Returns null if it is invalid. */
-function daysOf(text: string): number[] | null {
+function parseDayRange(text: string): number[] | null {
   const [from = '', to = from] = text.split('-')
-  const first = DAYS.indexOf(from)
-  const last = DAYS.indexOf(to)
+  const first = DAY_NAMES.indexOf(from)
+  const last = DAY_NAMES.indexOf(to)
   if (first < 0 || last < 0) return null
   return Array.from({ length: ((last - first + 7) % 7) + 1 }, (_, i) => (first + i) % 7)
 }

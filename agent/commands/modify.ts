@@ -3,7 +3,7 @@
 
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type {
   FilePriority,
@@ -13,92 +13,100 @@ import type {
   Removed,
   TorrentRow,
 } from '@skep/wire/agent/control.ts'
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import { selectFiles, selectTorrent, selectTorrents } from './selectors.ts'
-import { type CommandContext, pathFor, printJson, type Subcommand } from './subcommand.ts'
-import { waitFor } from './watch.ts'
+import { type CommandContext, printJson, resolvePathForAgent, type Subcommand } from './subcommand.ts'
+import { waitForTorrents } from './watch.ts'
 
-const TORRENTS = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
-const TORRENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
+const TORRENTS_ARGUMENT = ['<torrent...>', 'info-hashes, prefixes, names, or all'] as const
+const TORRENT_ARGUMENT = ['<torrent>', 'info-hash, info-hash prefix or name'] as const
 
 export const MODIFY_COMMANDS: readonly Subcommand[] = [
-  { name: 'pause', summary: 'Pause torrents.', positionals: [TORRENTS], run: torrentsAction('pause') },
+  {
+    name: 'pause',
+    summary: 'Pause torrents.',
+    positionals: [TORRENTS_ARGUMENT],
+    run: createStateCommandAction('pause'),
+  },
   {
     name: 'resume',
     summary: 'Resume paused torrents.',
-    positionals: [TORRENTS],
-    run: torrentsAction('resume'),
+    positionals: [TORRENTS_ARGUMENT],
+    run: createStateCommandAction('resume'),
   },
   {
     name: 'remove',
     summary: 'Remove torrents. Their files stay unless --data is given.',
-    positionals: [TORRENTS],
+    positionals: [TORRENTS_ARGUMENT],
     options: [
       ['--data', 'Also delete the files that the agent downloaded, unless they were modified or are shared.'],
       ['--adopted', 'With --data: also delete their files that the agent did not create.'],
     ],
-    run: remove,
+    run: runRemoveCommand,
   },
   {
     name: 'label',
     summary: 'Add, remove or show labels.',
-    positionals: [TORRENTS],
+    positionals: [TORRENTS_ARGUMENT],
     options: [
       ['--add <label...>', 'Label to add: up to 50 characters, no comma.'],
       ['--remove <label...>', 'Label to remove.'],
     ],
-    run: label,
+    run: runLabelCommand,
   },
   {
     name: 'verify',
     summary: 'Recheck all files, and download missing or corrupt pieces.',
-    positionals: [TORRENTS],
+    positionals: [TORRENTS_ARGUMENT],
     options: [
       ['--overwrite', 'Repair modified files in place. Default: keep them and continue on a copy.'],
       ['--wait', 'Show progress and exit when all data is verified.'],
     ],
-    run: torrentsAction('verify'),
+    run: createStateCommandAction('verify'),
   },
   {
     name: 'move',
     summary: "Move a torrent's files to another directory.",
-    positionals: [TORRENT, ['<folder>', 'inside --download-dir or a --share-dir']],
-    run: move,
+    positionals: [TORRENT_ARGUMENT, ['<folder>', 'inside --download-dir or a --share-dir']],
+    run: runMoveCommand,
   },
   {
     name: 'rename',
     summary: 'Rename a file of a torrent.',
     positionals: [
-      TORRENT,
+      TORRENT_ARGUMENT,
       ['<file>', 'file number or path, as listed by skep agent show'],
       ['<name>', 'the new name; the file stays in its directory'],
     ],
-    run: rename,
+    run: runRenameCommand,
   },
   {
     name: 'prioritize',
     summary: 'Set file priorities, peer priorities and sequential mode.',
-    positionals: [TORRENT, ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban']],
+    positionals: [
+      TORRENT_ARGUMENT,
+      ['[what=priority...]', 'FILE=skip|low|normal|high, PEER=pin|boost|normal|ban'],
+    ],
     options: [['--sequential <on|off>', 'Download pieces in order, for streaming.']],
     help: 'FILE is a number or path from skep agent show, a directory, or all. PEER is ADDRESS:PORT.',
-    run: prioritize,
+    run: runPriorityCommand,
   },
   {
     name: 'connect',
     summary: 'Add peers to a torrent.',
-    positionals: [TORRENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
-    run: connect,
+    positionals: [TORRENT_ARGUMENT, ['<peer...>', 'ADDRESS:PORT, IPv6 addresses in brackets']],
+    run: runConnectCommand,
   },
 ]
 
-type Change = 'pause' | 'resume' | 'verify'
-const DONE: { readonly [change in Change]: string } = {
+type StateCommand = 'pause' | 'resume' | 'verify'
+const CONFIRMATION_BY_COMMAND: { readonly [change in StateCommand]: string } = {
   pause: 'paused',
   resume: 'resumed',
   verify: 'verifying',
 }
 
-function torrentsAction(command: Change) {
+function createStateCommandAction(command: StateCommand) {
   return async (context: CommandContext, ...args: string[]): Promise<number> => {
     const { client, json, print, options } = context
     const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
@@ -110,14 +118,14 @@ function torrentsAction(command: Change) {
           ? { command, torrents, overwrite: true }
           : { command, torrents },
       )
-    if (options.wait === true && torrents.length > 0) return await waitFor(context, torrents)
+    if (options.wait === true && torrents.length > 0) return await waitForTorrents(context, torrents)
     if (json) printJson(context, torrents)
-    else print(`${DONE[command]}: ${describeTorrents(selected)}`)
+    else print(`${CONFIRMATION_BY_COMMAND[command]}: ${describeTorrents(selected)}`)
     return OK
   }
 }
 
-async function remove(context: CommandContext, ...args: string[]): Promise<number> {
+async function runRemoveCommand(context: CommandContext, ...args: string[]): Promise<number> {
   const { client, json, print, options } = context
   const [data, adopted] = [options.data === true, options.adopted === true]
   if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
@@ -128,14 +136,14 @@ async function remove(context: CommandContext, ...args: string[]): Promise<numbe
     torrents.length === 0
       ? null
       : await client.request({ command: 'remove', torrents, data, ...(adopted && { adopted }) })
-  const deleted = data && result !== null ? `; deleted ${counted(result.deleted, 'file')}` : ''
+  const deleted = data && result !== null ? `; deleted ${formatCount(result.deleted, 'file')}` : ''
   if (json) printJson(context, data ? { torrents, ...result } : torrents)
   else print(`removed: ${describeTorrents(selected)}${deleted}`)
-  printKept(context, result)
+  printKeptFiles(context, result)
   return OK
 }
 
-const KEPT_REASONS: Readonly<Record<KeptFile['reason'], string>> = {
+const KEPT_FILE_REASON_TEXTS: Readonly<Record<KeptFile['reason'], string>> = {
   adopted: 'the agent did not create it',
   modified: 'another program has changed it',
   shared: 'another torrent uses it',
@@ -146,17 +154,18 @@ const KEPT_REASONS: Readonly<Record<KeptFile['reason'], string>> = {
   duplicate: 'the target already had the same file',
 }
 
-function printKept({ json, print }: CommandContext, result: KeptFiles | null): void {
+function printKeptFiles({ json, print }: CommandContext, result: KeptFiles | null): void {
   if (json || result === null) return
   const { kept, keptCount } = result
-  for (const { path, reason } of kept) print(`kept: ${sanitizeForTerminal(path)} (${KEPT_REASONS[reason]})`)
-  if (keptCount > kept.length) print(`kept: ${counted(keptCount - kept.length, 'more file')}`)
+  for (const { path, reason } of kept)
+    print(`kept: ${sanitizeForTerminal(path)} (${KEPT_FILE_REASON_TEXTS[reason]})`)
+  if (keptCount > kept.length) print(`kept: ${formatCount(keptCount - kept.length, 'more file')}`)
 }
 
 const describeTorrents = (torrents: readonly TorrentRow[]): string =>
-  torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : counted(torrents.length, 'torrent')
+  torrents.length === 1 ? sanitizeForTerminal(torrents[0]!.name) : formatCount(torrents.length, 'torrent')
 
-async function label(context: CommandContext, ...args: string[]): Promise<number> {
+async function runLabelCommand(context: CommandContext, ...args: string[]): Promise<number> {
   const { client, json, print, options } = context
   const [add = [], remove = []] = [options.add, options.remove] as (string[] | undefined)[]
   const listSelected = async (): Promise<readonly TorrentRow[]> =>
@@ -176,12 +185,12 @@ async function label(context: CommandContext, ...args: string[]): Promise<number
   return OK
 }
 
-async function move(context: CommandContext, arg = '', folder = ''): Promise<number> {
+async function runMoveCommand(context: CommandContext, arg = '', folder = ''): Promise<number> {
   const torrent = selectTorrent(arg, (await context.client.request({ command: 'list' })).torrents)
   const result = await context.client.request({
     command: 'move',
     torrent: torrent.infoHash,
-    folder: pathFor(context, folder),
+    folder: resolvePathForAgent(context, folder),
   })
   // Print the path as the agent resolved it. A remote agent resolves relative paths against its
   // `--download-dir`.
@@ -189,11 +198,11 @@ async function move(context: CommandContext, arg = '', folder = ''): Promise<num
   const newFolder = torrents.find(({ infoHash }) => infoHash === torrent.infoHash)?.folder ?? folder
   if (context.json) printJson(context, { infoHash: torrent.infoHash, folder: newFolder, ...result })
   else context.print(`moved: ${sanitizeForTerminal(torrent.name)} to ${sanitizeForTerminal(newFolder)}`)
-  printKept(context, result)
+  printKeptFiles(context, result)
   return OK
 }
 
-async function rename(context: CommandContext, arg = '', fileArg = '', name = ''): Promise<number> {
+async function runRenameCommand(context: CommandContext, arg = '', fileArg = '', name = ''): Promise<number> {
   const { client, json, print } = context
   const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
   const { files = [] } = await client.request({ command: 'show', torrent, parts: ['files'] })
@@ -203,15 +212,19 @@ async function rename(context: CommandContext, arg = '', fileArg = '', name = ''
   const result = await client.request({ command: 'rename', torrent, file: found!.file, name })
   if (json) printJson(context, { infoHash: torrent, file: found!.file, name, ...result })
   else print(`renamed: ${sanitizeForTerminal(found!.path)} to ${sanitizeForTerminal(name)}`)
-  printKept(context, result)
+  printKeptFiles(context, result)
   return OK
 }
 
 const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
 const PEER_PRIORITIES: readonly PeerPriority[] = ['pin', 'boost', 'normal', 'ban']
-const PEER = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
+const PEER_ENDPOINT_PATTERN = /^(\[[0-9a-f:.]+\]|\d+\.\d+\.\d+\.\d+):\d{1,5}$/i
 
-async function prioritize(context: CommandContext, arg = '', ...assignments: string[]): Promise<number> {
+async function runPriorityCommand(
+  context: CommandContext,
+  arg = '',
+  ...assignments: string[]
+): Promise<number> {
   const { client, json, print, options } = context
   const { sequential } = options
   if (sequential !== undefined && sequential !== 'on' && sequential !== 'off')
@@ -220,7 +233,7 @@ async function prioritize(context: CommandContext, arg = '', ...assignments: str
     throw new UsageError('prioritize needs FILE=high, PEER=pin or --sequential on')
   const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
   const read = assignments.map(parseAssignment)
-  const fileAssignments = read.filter(({ target }) => !PEER.test(target))
+  const fileAssignments = read.filter(({ target }) => !PEER_ENDPOINT_PATTERN.test(target))
   const { files: rows = [] } =
     fileAssignments.length === 0 ? {} : await client.request({ command: 'show', torrent, parts: ['files'] })
   const files = fileAssignments.flatMap(({ target, priority }) =>
@@ -230,7 +243,7 @@ async function prioritize(context: CommandContext, arg = '', ...assignments: str
     })),
   )
   const peers = read
-    .filter(({ target }) => PEER.test(target))
+    .filter(({ target }) => PEER_ENDPOINT_PATTERN.test(target))
     .map(({ target, priority }) => ({ peer: target, priority: parsePriority(priority, PEER_PRIORITIES) }))
   await client.request({
     command: 'prioritize',
@@ -240,7 +253,7 @@ async function prioritize(context: CommandContext, arg = '', ...assignments: str
     ...(sequential === undefined ? {} : { sequential: sequential === 'on' }),
   })
   if (json) printJson(context, { infoHash: torrent, files, peers })
-  else print(`priority set for ${counted(files.length, 'file')} and ${counted(peers.length, 'peer')}`)
+  else print(`priority set for ${formatCount(files.length, 'file')} and ${formatCount(peers.length, 'peer')}`)
   return OK
 }
 
@@ -255,14 +268,14 @@ function parsePriority<P extends string>(priority: string, priorities: readonly 
   const found = priorities.find((candidate) => candidate === priority)
   if (found !== undefined) return found
   throw new UsageError(
-    `priority ${priority}: expected one of ${priorities.join(', ')}${suggestion(priority, [...priorities])}`,
+    `priority ${priority}: expected one of ${priorities.join(', ')}${formatSuggestion(priority, [...priorities])}`,
   )
 }
 
-async function connect(context: CommandContext, arg = '', ...peers: string[]): Promise<number> {
+async function runConnectCommand(context: CommandContext, arg = '', ...peers: string[]): Promise<number> {
   const torrent = selectTorrent(arg, (await context.client.request({ command: 'list' })).torrents)
   await context.client.request({ command: 'add-peers', torrent: torrent.infoHash, peers })
   if (context.json) printJson(context, { infoHash: torrent.infoHash, peers })
-  else context.print(`added ${counted(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`)
+  else context.print(`added ${formatCount(peers.length, 'peer')} to ${sanitizeForTerminal(torrent.name)}`)
   return OK
 }

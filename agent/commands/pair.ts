@@ -3,14 +3,14 @@
 
 import { UsageError } from '@skep/cli/command.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
-import { showMilliseconds } from '@skep/cli/options/values.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
+import { formatMilliseconds } from '@skep/cli/options/values.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import type { DeviceRow, PairingOffer } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, pairingUrl, relayedPairingUrl } from '@skep/wire/agent/pairing.ts'
-import { qrLines } from './qr.ts'
+import { renderQrCodeLines } from './qr.ts'
 import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
 
 const MINUTE_MS = 60_000
@@ -20,7 +20,7 @@ export const PAIRING_COMMANDS: readonly Subcommand[] = [
     name: 'pair',
     summary: 'Print a one-time link that pairs a phone or browser.',
     options: [['--url <url>', 'External URL of the web UI, if it is behind a proxy or load balancer.']],
-    run: pair,
+    run: runPairCommand,
   },
   {
     name: 'devices',
@@ -29,13 +29,13 @@ export const PAIRING_COMMANDS: readonly Subcommand[] = [
       ['[revoke]', 'revoke a device and all devices that it paired'],
       ['[device]', 'device name'],
     ],
-    run: devices,
+    run: runDevicesCommand,
   },
 ]
 
-async function pair(context: CommandContext): Promise<number> {
+async function runPairCommand(context: CommandContext): Promise<number> {
   const { client, json, options, print } = context
-  const url = options.url === undefined ? null : originOf(String(options.url))
+  const url = options.url === undefined ? null : parseOrigin(String(options.url))
   const offered = await client.request({ command: 'pair' })
   const offer = url === null ? offered : { ...offered, origins: [url], local: false }
   const address = pairingUrl(offer.origins[0]!, offer.code)
@@ -47,17 +47,17 @@ async function pair(context: CommandContext): Promise<number> {
   const relayUrl =
     offer.relay === null ? null : relayedPairingUrl(offer.relay.origin, offer.code, offer.relay.key)
   if (json) printJson(context, { ...offer, address, relayed: relayUrl })
-  else print(invitation(offer, display))
+  else print(formatPairingInstructions(offer, display))
   return OK
 }
 
-function originOf(text: string): string {
+function parseOrigin(text: string): string {
   const url = URL.parse(text)
   if (url !== null && /^https?:$/.test(url.protocol) && url.pathname === '/') return url.origin
   throw new UsageError(`--url ${text}: expected https://HOST or https://HOST:PORT, without a path`)
 }
 
-export type InvitationOptions = {
+export type PairingInstructionOptions = {
   /** Whether to draw a QR code. Set for terminals. */
   readonly showQrCode: boolean
   /** Name of the flag that sets the listen address in the program that runs the agent. */
@@ -67,16 +67,16 @@ export type InvitationOptions = {
 }
 
 /** Returns the text that tells the user how to open the web UI and pair a device. */
-export function invitation(
+export function formatPairingInstructions(
   { code, origins, local, relay }: PairingOffer,
-  display: InvitationOptions,
+  display: PairingInstructionOptions,
 ): string {
   const [origin = ''] = origins
   const address = pairingUrl(origin, code)
   const relayUrl = relay === null ? null : relayedPairingUrl(relay.origin, code, relay.key)
   const showQrCode =
     display.showQrCode && (relayUrl !== null || !local)
-      ? ['', ...qrLines(relayUrl ?? address).map((line) => `    ${line}`), '']
+      ? ['', ...renderQrCodeLines(relayUrl ?? address).map((line) => `    ${line}`), '']
       : []
   const more = local
     ? `To connect from other devices, set ${display.hostFlag} 0.0.0.0 and a TLS certificate`
@@ -97,14 +97,16 @@ export function invitation(
   ].join('\n')
 }
 
-async function devices(context: CommandContext, action?: string, name?: string): Promise<number> {
+async function runDevicesCommand(context: CommandContext, action?: string, name?: string): Promise<number> {
   const { client, json, print } = context
   const { devices: known } = await client.request({ command: 'devices' })
   if (action === undefined) {
     if (json) printJson(context, known)
     else
       print(
-        known.length === 0 ? `no paired devices; pair one with ${skepCommand()} agent pair` : table(known),
+        known.length === 0
+          ? `no paired devices; pair one with ${skepCommand()} agent pair`
+          : formatDeviceTable(known),
       )
     return OK
   }
@@ -122,14 +124,14 @@ async function devices(context: CommandContext, action?: string, name?: string):
 function selectDevice(names: readonly string[], input: string): string {
   const matches = names.filter((name) => name.toLowerCase() === input.toLowerCase())
   if (matches.length === 1) return matches[0]!
-  throw new UsageError(`unknown device ${sanitizeForTerminal(input)}${suggestion(input, [...names])}`)
+  throw new UsageError(`unknown device ${sanitizeForTerminal(input)}${formatSuggestion(input, [...names])}`)
 }
 
-function table(devices: readonly DeviceRow[]): string {
+function formatDeviceTable(devices: readonly DeviceRow[]): string {
   const rows = devices.map(({ name, connected, seenAt, pairedAt, pairedBy }) => [
     sanitizeForTerminal(name),
-    connected ? 'now' : ago(seenAt),
-    ago(pairedAt),
+    connected ? 'now' : formatTimeAgo(seenAt),
+    formatTimeAgo(pairedAt),
     pairedBy === null ? 'here' : sanitizeForTerminal(pairedBy),
   ])
   const all = [['name', 'seen', 'paired', 'by'], ...rows]
@@ -144,9 +146,9 @@ function table(devices: readonly DeviceRow[]): string {
     .join('\n')
 }
 
-function ago(at: number): string {
+function formatTimeAgo(at: number): string {
   const ms = Date.now() - at
   return ms < MINUTE_MS
     ? 'just now'
-    : `${showMilliseconds(ms - (ms % (ms < 60 * MINUTE_MS ? MINUTE_MS : 60 * MINUTE_MS)))} ago`
+    : `${formatMilliseconds(ms - (ms % (ms < 60 * MINUTE_MS ? MINUTE_MS : 60 * MINUTE_MS)))} ago`
 }

@@ -1,12 +1,12 @@
 // The read-only commands `skep agent list`, `show` and `media`.
 
 import { OK, USAGE } from '@skep/cli/exit-codes.ts'
-import type { Listed } from '@skep/wire/agent/control.ts'
+import type { ListResult } from '@skep/wire/agent/control.ts'
 import { AgentError } from './connection.ts'
-import { agentLine, progressLine, torrentTable, torrentText } from './format.ts'
+import { formatAgentSummary, formatProgressLine, formatTorrentDetails, formatTorrentTable } from './format.ts'
 import { selectFiles, selectTorrent } from './selectors.ts'
 import { type CommandContext, printJson, type Subcommand } from './subcommand.ts'
-import { drawUntil, watch } from './watch.ts'
+import { redrawUntil, watchAgentState } from './watch.ts'
 
 export const SHOW_COMMANDS: readonly Subcommand[] = [
   {
@@ -16,13 +16,13 @@ export const SHOW_COMMANDS: readonly Subcommand[] = [
       ['--label <label>', 'List only torrents with this label.'],
       ['--watch', 'Keep updating until Ctrl-C. With --json, print one line per update.'],
     ],
-    run: list,
+    run: runListCommand,
   },
   {
     name: 'show',
     summary: 'Show the files, peers and trackers of a torrent.',
     positionals: [['<torrent>', 'info-hash, info-hash prefix or name']],
-    run: show,
+    run: runShowCommand,
   },
   {
     name: 'media',
@@ -31,14 +31,14 @@ export const SHOW_COMMANDS: readonly Subcommand[] = [
       ['<torrent>', 'info-hash, info-hash prefix or name'],
       ['[file]', 'file number or path (default: the largest file)'],
     ],
-    run: media,
+    run: runMediaCommand,
   },
 ]
 
-async function list(context: CommandContext): Promise<number> {
+async function runListCommand(context: CommandContext): Promise<number> {
   const { client, json, print, options, signal } = context
   const label = options.label as string | undefined
-  const filterByLabel = ({ agent, torrents }: Listed): Listed => ({
+  const filterByLabel = ({ agent, torrents }: ListResult): ListResult => ({
     agent,
     torrents: label === undefined ? torrents : torrents.filter(({ labels }) => labels.includes(label)),
   })
@@ -46,26 +46,28 @@ async function list(context: CommandContext): Promise<number> {
   if (options.watch !== true) {
     const listed = filterByLabel(await client.request({ command: 'list' }))
     if (json) printJson(context, listed.torrents)
-    else for (const line of [...torrentTable(listed.torrents, columns), agentLine(listed)]) print(line)
+    else
+      for (const line of [...formatTorrentTable(listed.torrents, columns), formatAgentSummary(listed)])
+        print(line)
   } else if (json || !process.stdout.isTTY) {
     // Print only lines that changed, so that agent-level updates such as free disk space produce no output.
     let last = new Set<string>()
-    await watch(client, signal, (listed) => {
+    await watchAgentState(client, signal, (listed) => {
       const { torrents } = filterByLabel(listed)
-      const lines = new Set(json ? [JSON.stringify(torrents)] : torrents.map(progressLine))
+      const lines = new Set(json ? [JSON.stringify(torrents)] : torrents.map(formatProgressLine))
       for (const line of lines) if (!last.has(line)) print(line)
       last = lines
       return false
     })
   } else
-    await drawUntil(context, (listed, width) => {
+    await redrawUntil(context, (listed, width) => {
       const { torrents } = filterByLabel(listed)
-      return [agentLine(listed), ...torrentTable(torrents, width)]
+      return [formatAgentSummary(listed), ...formatTorrentTable(torrents, width)]
     })
   return OK
 }
 
-async function show(context: CommandContext, arg = ''): Promise<number> {
+async function runShowCommand(context: CommandContext, arg = ''): Promise<number> {
   const { torrents } = await context.client.request({ command: 'list' })
   const torrent = selectTorrent(arg, torrents)
   const show = { command: 'show', torrent: torrent.infoHash } as const
@@ -78,11 +80,11 @@ async function show(context: CommandContext, arg = ''): Promise<number> {
   })
   // The peer list in `details` replaces the peer count in `torrent`.
   if (context.json) printJson(context, { ...torrent, ...details })
-  else context.print(torrentText(torrent, details))
+  else context.print(formatTorrentDetails(torrent, details))
   return OK
 }
 
-async function media(context: CommandContext, arg = '', fileArg?: string): Promise<number> {
+async function runMediaCommand(context: CommandContext, arg = '', fileArg?: string): Promise<number> {
   const { client } = context
   const torrent = selectTorrent(arg, (await client.request({ command: 'list' })).torrents).infoHash
   const { files = [] } = await client.request({ command: 'show', torrent, parts: ['files'] })

@@ -31,7 +31,7 @@ export type Subcommand = {
  * Resolves `path` against the working directory if the agent is local. For a remote agent, returns it
  * unchanged.
  */
-export const pathFor = ({ client }: CommandContext, path: string): string =>
+export const resolvePathForAgent = ({ client }: CommandContext, path: string): string =>
   client.isLocal ? resolve(path) : path
 
 export const printJson = ({ print }: CommandContext, value: unknown): void =>

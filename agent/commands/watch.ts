@@ -4,10 +4,10 @@
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
-import type { Listed, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { ListResult, TorrentRow } from '@skep/wire/agent/control.ts'
 import { WatchedState } from './agent-state.ts'
 import type { AgentClient, AgentError } from './connection.ts'
-import { progressLine, torrentTable } from './format.ts'
+import { formatProgressLine, formatTorrentTable } from './format.ts'
 import type { CommandContext } from './subcommand.ts'
 
 /** Minimum interval between progress lines when there is no live terminal view, in milliseconds. */
@@ -17,10 +17,10 @@ const PROGRESS_INTERVAL_MS = 5000
  * Calls the callback on every state update until it returns true or `signal` aborts. Rejects with an
  * `AgentError` if the connection is lost.
  */
-export async function watch(
+export async function watchAgentState(
   client: AgentClient,
   signal: AbortSignal,
-  onUpdate: (listed: Listed) => boolean,
+  onUpdate: (listed: ListResult) => boolean,
 ): Promise<void> {
   const watched = new WatchedState()
   await new Promise<void>((resolve, reject: (error: AgentError) => void) => {
@@ -28,7 +28,7 @@ export async function watch(
     if (signal.aborted) resolve()
     client.onDisconnect = reject
     client.onMessage = (message) => {
-      if (!watched.apply(message)) client.request({ command: 'subscribe' }).catch(reject)
+      if (!watched.applyMessage(message)) client.request({ command: 'subscribe' }).catch(reject)
       else if (watched.current !== null && onUpdate(watched.current)) resolve()
     }
     client.request({ command: 'subscribe' }).catch(reject)
@@ -41,19 +41,19 @@ export async function watch(
  * Redraws the terminal on every state update until the stop condition holds or the user interrupts. `lines`
  * must truncate its output to the terminal width.
  */
-export async function drawUntil(
+export async function redrawUntil(
   { client, signal }: CommandContext,
-  lines: (listed: Listed, columns: number) => readonly string[],
-  isDone: (listed: Listed) => boolean = () => false,
+  lines: (listed: ListResult, columns: number) => readonly string[],
+  isDone: (listed: ListResult) => boolean = () => false,
 ): Promise<void> {
-  let listed: Listed | null = null
+  let listed: ListResult | null = null
   const screen = new LiveScreen(process.stdout, (columns, rows) =>
     listed === null
       ? []
       : [...lines(listed, columns).slice(0, rows - 1), truncateToColumns('Press Ctrl-C to exit', columns)],
   )
   try {
-    await watch(client, signal, (now) => {
+    await watchAgentState(client, signal, (now) => {
       listed = now
       screen.draw()
       return isDone(now)
@@ -64,7 +64,7 @@ export async function drawUntil(
 }
 
 /** True if the torrent is complete or cannot progress without user action. */
-const settled = ({ state }: TorrentRow): boolean =>
+const isCompleteOrStopped = ({ state }: TorrentRow): boolean =>
   state === 'seeding' || state === 'failed' || state === 'paused'
 
 /** Tells the user about files that were saved under another name. */
@@ -78,16 +78,19 @@ async function printConflicts({ client, printStatus }: CommandContext, torrent: 
 }
 
 /** Shows progress until every torrent is seeding, failed or paused. Returns `OK` only if all are seeding. */
-export async function waitFor(context: CommandContext, infoHashes: readonly string[]): Promise<number> {
-  const selected = ({ torrents }: Listed): TorrentRow[] =>
+export async function waitForTorrents(
+  context: CommandContext,
+  infoHashes: readonly string[],
+): Promise<number> {
+  const selected = ({ torrents }: ListResult): TorrentRow[] =>
     torrents.filter(({ infoHash }) => infoHashes.includes(infoHash))
-  const isDone = (listed: Listed): boolean => selected(listed).every(settled)
+  const isDone = (listed: ListResult): boolean => selected(listed).every(isCompleteOrStopped)
   let last: readonly TorrentRow[] = []
   const live = !context.json && process.stdout.isTTY === true
   if (live)
-    await drawUntil(
+    await redrawUntil(
       context,
-      (listed, columns) => torrentTable(selected(listed), columns),
+      (listed, columns) => formatTorrentTable(selected(listed), columns),
       (listed) => {
         last = selected(listed)
         return isDone(listed)
@@ -95,17 +98,17 @@ export async function waitFor(context: CommandContext, infoHashes: readonly stri
     )
   else {
     let lastPrintedAt = 0
-    await watch(context.client, context.signal, (listed) => {
+    await watchAgentState(context.client, context.signal, (listed) => {
       last = selected(listed)
       const now = performance.now()
       if (!context.json && !isDone(listed) && now - lastPrintedAt >= PROGRESS_INTERVAL_MS) {
         lastPrintedAt = now
-        for (const torrent of last) context.printStatus(progressLine(torrent))
+        for (const torrent of last) context.printStatus(formatProgressLine(torrent))
       }
       return isDone(listed)
     })
   }
-  if (!context.json) for (const torrent of last) context.print(progressLine(torrent))
+  if (!context.json) for (const torrent of last) context.print(formatProgressLine(torrent))
   if (!context.json) for (const { infoHash } of last) await printConflicts(context, infoHash)
   return last.length === infoHashes.length && last.every(({ state }) => state === 'seeding') ? OK : FAILURE
 }

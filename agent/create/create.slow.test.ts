@@ -9,16 +9,16 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
+import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import { HashPool } from '../storage/hashing/pool.ts'
 import { createTorrent } from './create.ts'
 
-const FOLDERS = 12
-const SIZES = [0, 1, 5000, 16_384, 16_385, 65_536, 100_000, 1_048_576, 3_000_001]
+const RANDOM_FOLDER_COUNT = 12
+const FILE_SIZES_BYTES = [0, 1, 5000, 16_384, 16_385, 65_536, 100_000, 1_048_576, 3_000_001]
 
-const LIBTORRENT = `
+const LIBTORRENT_SCRIPT = `
 import os, sys
 import libtorrent as lt
 path = sys.argv[1]
@@ -33,12 +33,12 @@ for flags in (lt.create_torrent.v2_only, 0):
  * Creates random files with names that sort the same in v1 and v2 order. See
  * findings/libtorrent-hybrid-file-order.sh.
  */
-function fill(folder: string, random: Random): void {
+function writeRandomFiles(folder: string, random: Random): void {
   for (let i = 0; i <= random.below(9); i++) {
     const depth = random.below(3)
     const path = join(folder, ...Array.from({ length: depth }, (_, d) => `d${d}${random.below(2)}`), `f${i}`)
     mkdirSync(dirname(path), { recursive: true })
-    writeFileSync(path, randomBytes(SIZES[random.below(SIZES.length)]!))
+    writeFileSync(path, randomBytes(FILE_SIZES_BYTES[random.below(FILE_SIZES_BYTES.length)]!))
     if (random.below(4) === 0) chmodSync(path, 0o755)
   }
   writeFileSync(join(folder, 'never-empty'), 'x')
@@ -51,18 +51,18 @@ test('produces the same info-hashes as libtorrent and mktorrent', async (t: Test
     await hashPool.close()
     rmSync(baseDir, { recursive: true, force: true })
   })
-  const env = { ...process.env, PYTHONPATH: await libtorrentPackage() }
+  const env = { ...process.env, PYTHONPATH: await installLibtorrent() }
   const random = new Random(5)
   const create = async (path: string, version: 'v1' | 'v2' | 'hybrid', pieceLengthBytes?: number) => {
     const done = await createTorrent({ path, version, hashPool, pieceLengthBytes })
     assert(done.ok, JSON.stringify(done))
     return done.metainfo
   }
-  for (let i = 0; i < FOLDERS; i++) {
+  for (let i = 0; i < RANDOM_FOLDER_COUNT; i++) {
     const path = join(baseDir, `folder${i}`)
     mkdirSync(path)
-    fill(path, random)
-    const output = spawnSync('python3', ['-c', LIBTORRENT, path], { env, encoding: 'utf8' })
+    writeRandomFiles(path, random)
+    const output = spawnSync('python3', ['-c', LIBTORRENT_SCRIPT, path], { env, encoding: 'utf8' })
     const [v2, hybrid] = [await create(path, 'v2'), await create(path, 'hybrid')]
     const actual = [`${'0'.repeat(40)} ${v2.infoHashV2!.toHex()}`]
     actual.push(`${hybrid.infoHashV1!.toHex()} ${hybrid.infoHashV2!.toHex()}`)

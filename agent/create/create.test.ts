@@ -16,20 +16,20 @@ after(async () => {
   rmSync(folder, { recursive: true, force: true })
 })
 
-const write = (path: string, lengthBytes: number): void => {
+const writeTestFile = (path: string, lengthBytes: number): void => {
   mkdirSync(dirname(join(folder, path)), { recursive: true })
   const bytes = Uint8Array.from({ length: lengthBytes }, (_, i) => (i * i + lengthBytes) % 251)
   writeFileSync(join(folder, path), bytes)
 }
-write('made/a', 40_000)
-write('made/b/c/y', 5)
-write('made/b/empty', 0)
-write('made/b/long', 100_000)
-write('made/c.run', 16_384)
-write('made/é', 1)
+writeTestFile('made/a', 40_000)
+writeTestFile('made/b/c/y', 5)
+writeTestFile('made/b/empty', 0)
+writeTestFile('made/b/long', 100_000)
+writeTestFile('made/c.run', 16_384)
+writeTestFile('made/é', 1)
 chmodSync(join(folder, 'made/c.run'), 0o755)
 
-async function create(options: Partial<CreateTorrentOptions> = {}): Promise<CreatedTorrent> {
+async function createTestTorrent(options: Partial<CreateTorrentOptions> = {}): Promise<CreatedTorrent> {
   const path = join(folder, 'made')
   const done = await createTorrent({ path, version: 'v1', pieceLengthBytes: 32_768, hashPool, ...options })
   assert(done.ok, JSON.stringify(done))
@@ -38,7 +38,7 @@ async function create(options: Partial<CreateTorrentOptions> = {}): Promise<Crea
 
 test('matches the info-hashes that libtorrent and mktorrent compute for the same files', async () => {
   const hashes = async (version: CreateTorrentOptions['version']): Promise<unknown> => {
-    const { infoHashV1, infoHashV2 } = (await create({ version })).metainfo
+    const { infoHashV1, infoHashV2 } = (await createTestTorrent({ version })).metainfo
     return [infoHashV1?.toHex(), infoHashV2?.toHex()]
   }
   const V2 = '6dad3a15bf40425171719abee856f0c8da2cd461b6dfcdd86af75d2f7e7400ff'
@@ -53,13 +53,13 @@ test('matches the info-hashes that libtorrent and mktorrent compute for the same
 })
 
 test('skips links, and includes hidden and system files only on request', async () => {
-  write('mixed/kept', 5)
-  write('mixed/.hidden', 5)
-  write('mixed/.folder/in-it', 5)
-  write('mixed/Thumbs.db', 5)
+  writeTestFile('mixed/kept', 5)
+  writeTestFile('mixed/.hidden', 5)
+  writeTestFile('mixed/.folder/in-it', 5)
+  writeTestFile('mixed/Thumbs.db', 5)
   symlinkSync('/etc/passwd', join(folder, 'mixed/link'))
   const names = async (includeHidden: boolean): Promise<unknown> => {
-    const { metainfo, skippedCount } = await create({ path: join(folder, 'mixed'), includeHidden })
+    const { metainfo, skippedCount } = await createTestTorrent({ path: join(folder, 'mixed'), includeHidden })
     return [skippedCount, ...metainfo.files.map(({ path }) => path.join('/'))]
   }
   assert.deepEqual(await names(false), [4, 'kept'])
@@ -73,7 +73,7 @@ test('stores the name, trackers and web seeds, and maps a renamed torrent to its
     metainfo,
     names,
     folder: from,
-  } = await create({
+  } = await createTestTorrent({
     path: join(folder, 'made/b'),
     name: 'Other',
     version: 'hybrid',
@@ -97,8 +97,8 @@ test('stores the name, trackers and web seeds, and maps a renamed torrent to its
 })
 
 test('returns a readable reason for invalid input', async () => {
-  write('nothing/empty', 0)
-  write('blank/ /a', 1)
+  writeTestFile('nothing/empty', 0)
+  writeTestFile('blank/ /a', 1)
   for (const [options, reason] of [
     [{ path: join(folder, 'not-there') }, /no such file/],
     [{ path: join(folder, 'nothing') }, /no data to publish/],
@@ -113,10 +113,10 @@ test('returns a readable reason for invalid input', async () => {
 })
 
 test('fails if a file changes while it is being hashed', async () => {
-  write('changing/a', 100_000)
-  write('changing/b', 100_000)
+  writeTestFile('changing/a', 100_000)
+  writeTestFile('changing/b', 100_000)
   const path = join(folder, 'changing')
-  const progress = (): void => write('changing/a', 99_999)
+  const progress = (): void => writeTestFile('changing/a', 99_999)
   const done = await createTorrent({ path, version: 'v2', hashPool, progress })
   assert(!done.ok && /changed during hashing/.test(done.reason), JSON.stringify(done))
 })

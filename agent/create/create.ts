@@ -17,14 +17,14 @@ import type { HashPool } from '../storage/hashing/pool.ts'
 import { hashPieces } from '../storage/io/check.ts'
 import { Folder } from '../storage/io/file-set.ts'
 import { defaultPaths } from '../storage/ownership/place.ts'
-import { findFiles, InvalidSourceError, type Source, sourceAt } from './files.ts'
+import { findFiles, InvalidSourceError, type SourceFile, statSourceFile } from './files.ts'
 import {
-  layOut,
+  encodeTorrentFile,
+  layOutFiles,
   pieceLengthError,
   pieceLengthFor,
   type TorrentFields,
-  torrentOf,
-  type Version,
+  type TorrentVersion,
 } from './info.ts'
 
 export type CreateTorrentOptions = {
@@ -32,7 +32,7 @@ export type CreateTorrentOptions = {
 } & {
   /** The file or directory, with symbolic links resolved. */
   readonly path: string
-  readonly version: Version
+  readonly version: TorrentVersion
   /** By default, it is chosen from the total size. */
   readonly pieceLengthBytes?: number | undefined
   /** Include hidden and system files. */
@@ -81,7 +81,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   const sources = await findFiles(path, options.includeHidden ?? false)
   const sizeBytes = sources.files.reduce((sum, { lengthBytes }) => sum + lengthBytes, 0)
   if (sizeBytes === 0)
-    throw new InvalidSourceError(`${path}: no data to publish${skippedText(sources.skippedCount)}`)
+    throw new InvalidSourceError(`${path}: no data to publish${formatSkippedCount(sources.skippedCount)}`)
   const pieceLengthBytes = options.pieceLengthBytes ?? pieceLengthFor(sizeBytes)
   const problem = pieceLengthError(pieceLengthBytes, sizeBytes)
   if (problem !== null) throw new InvalidSourceError(problem)
@@ -90,11 +90,12 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
     throw new InvalidSourceError(`${JSON.stringify(name)} is not a file name: choose another one`)
   if (name.includes('/'))
     throw new InvalidSourceError(`the name ${JSON.stringify(name)} contains "/": choose another one`)
-  if (version === 'v1') for (const file of sources.files) checkPortable([name, ...file.path])
-  const layout = new Layout(layOut(sources, name, pieceLengthBytes, version))
+  if (version === 'v1') for (const file of sources.files) assertPortablePath([name, ...file.path])
+  const layout = new Layout(layOutFiles(sources, name, pieceLengthBytes, version))
   const sourcePaths = sources.files.map((file) => join(basename(path), ...file.path))
-  const hashes = await hashAll(options, layout, sourcePaths)
-  for (const file of sources.files) if (hasChanged(path, file)) throw changed(join(path, ...file.path))
+  const hashes = await hashAllPieces(options, layout, sourcePaths)
+  for (const file of sources.files)
+    if (hasFileChanged(path, file)) throw fileChangedError(join(path, ...file.path))
   const fields: TorrentFields = {
     name,
     private: options.private ?? false,
@@ -104,7 +105,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
     createdBy: options.createdBy,
     createdAt: options.createdAt,
   }
-  const bytes = torrentOf(layout.contents, hashes, fields, hash)
+  const bytes = encodeTorrentFile(layout.contents, hashes, fields, hash)
   const read = readMetainfo(bytes, hash)
   if (!read.ok) throw new InvalidSourceError(`cannot create a torrent from ${path}: ${read.reason}`)
   const { metainfo } = read
@@ -119,7 +120,7 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
 const UNPORTABLE_NAME = /[\t-\r]|^[. ]+$/
 
 /** Throws if a path in the torrent would make a common client reject the whole torrent. */
-function checkPortable(path: readonly string[]): void {
+function assertPortablePath(path: readonly string[]): void {
   if (path.some((name) => UNPORTABLE_NAME.test(name)))
     throw new InvalidSourceError(
       `cannot publish ${JSON.stringify(path.join('/'))}: some clients reject a name that has a tab or line ` +
@@ -127,22 +128,22 @@ function checkPortable(path: readonly string[]): void {
     )
 }
 
-const skippedText = (count: number): string =>
+const formatSkippedCount = (count: number): string =>
   count === 0 ? '' : ` (${count} hidden files or links are left out)`
 
-function hasChanged(folder: string, before: Source): boolean {
-  const now = sourceAt(folder, before.path)
+function hasFileChanged(folder: string, before: SourceFile): boolean {
+  const now = statSourceFile(folder, before.path)
   return now.lengthBytes !== before.lengthBytes || now.mtimeNs !== before.mtimeNs
 }
 
-const changed = (path: string): InvalidSourceError =>
+const fileChangedError = (path: string): InvalidSourceError =>
   new InvalidSourceError(`${path} changed during hashing; publish it again`)
 
 /**
  * Hashes all pieces. `sourcePaths` lists the files other than pad files, relative to the parent directory of
  * `path`.
  */
-async function hashAll(
+async function hashAllPieces(
   { path, version, hashPool, progress, signal = new AbortController().signal }: CreateTorrentOptions,
   layout: Layout,
   sourcePaths: readonly string[],
@@ -182,6 +183,6 @@ async function hashAll(
   })
   await handles.close()
   signal.throwIfAborted()
-  if (unread >= 0) throw changed(join(dirname(path), names.get(layout.filesOf(unread)[0]!)!))
+  if (unread >= 0) throw fileChangedError(join(dirname(path), names.get(layout.filesOf(unread)[0]!)!))
   return { sha1, roots }
 }

@@ -5,7 +5,7 @@ import { type Dirent, lstatSync } from 'node:fs'
 import { lstat, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 
-export type Source = {
+export type SourceFile = {
   /** Path components below the directory. Empty for a single-file torrent. */
   readonly path: readonly string[]
   readonly lengthBytes: number
@@ -14,9 +14,9 @@ export type Source = {
   readonly executable: boolean
 }
 
-export type Sources = {
+export type SourceListing = {
   readonly folder: boolean
-  readonly files: readonly Source[]
+  readonly files: readonly SourceFile[]
   /** Number of skipped entries: hidden files, system files, links and special files. */
   readonly skippedCount: number
 }
@@ -27,35 +27,35 @@ export class InvalidSourceError extends Error {}
 /** Maximum number of files in a torrent. */
 const MAX_FILES = 1_000_000
 /** Maximum directory depth that keeps the torrent parseable within `METAINFO_LIMITS`. */
-const MAX_DEPTH = 90
+const MAX_DIRECTORY_DEPTH = 90
 
 /** Files and directories that operating systems create automatically. */
-const SYSTEM =
+const SYSTEM_FILE_PATTERN =
   /^(thumbs\.db|ehthumbs\.db|desktop\.ini|__macosx|\$recycle\.bin|system volume information|lost\+found)$/i
 
-export const isHidden = (name: string): boolean => name.startsWith('.') || SYSTEM.test(name)
+export const isHidden = (name: string): boolean => name.startsWith('.') || SYSTEM_FILE_PATTERN.test(name)
 
 /**
  * Lists the files at `path`. If `hidden` is set, hidden and system files are included. Rejects with an
  * `InvalidSourceError`.
  */
-export async function findFiles(path: string, hidden: boolean): Promise<Sources> {
+export async function findFiles(path: string, hidden: boolean): Promise<SourceListing> {
   const top = await lstat(path, { bigint: true }).catch((error: Error) => {
     throw new InvalidSourceError(error.message)
   })
-  if (top.isFile()) return { folder: false, files: [sourceAt(path, [])], skippedCount: 0 }
+  if (top.isFile()) return { folder: false, files: [statSourceFile(path, [])], skippedCount: 0 }
   if (!top.isDirectory()) throw new InvalidSourceError(`${path} is not a regular file or directory`)
-  const files: Source[] = []
+  const files: SourceFile[] = []
   let skippedCount = 0
   const walk = async (below: readonly string[]): Promise<void> => {
-    if (below.length > MAX_DEPTH)
-      throw new InvalidSourceError(`directories are nested more than ${MAX_DEPTH} levels deep`)
+    if (below.length > MAX_DIRECTORY_DEPTH)
+      throw new InvalidSourceError(`directories are nested more than ${MAX_DIRECTORY_DEPTH} levels deep`)
     const entries = await readdir(join(path, ...below), { withFileTypes: true, encoding: 'buffer' })
     for (const entry of entries.sort((a, b) => Buffer.compare(a.name, b.name))) {
-      const name = nameOf(entry, join(path, ...below))
+      const name = decodeFileName(entry, join(path, ...below))
       if (name.startsWith('.skep-') || (isHidden(name) && !hidden)) skippedCount++
       else if (entry.isDirectory()) await walk([...below, name])
-      else if (entry.isFile()) files.push(sourceAt(path, [...below, name]))
+      else if (entry.isFile()) files.push(statSourceFile(path, [...below, name]))
       else skippedCount++
       if (files.length > MAX_FILES) throw new InvalidSourceError(`more than ${MAX_FILES} files`)
     }
@@ -65,7 +65,7 @@ export async function findFiles(path: string, hidden: boolean): Promise<Sources>
 }
 
 /** Decodes a file name. Torrents require UTF-8, but a file system allows any bytes. */
-function nameOf({ name }: Dirent<Buffer>, folder: string): string {
+function decodeFileName({ name }: Dirent<Buffer>, folder: string): string {
   const text = name.toString()
   if (Buffer.from(text).equals(name)) return text
   throw new InvalidSourceError(`${join(folder, text)}: the name is not valid UTF-8; rename it first`)
@@ -75,7 +75,7 @@ function nameOf({ name }: Dirent<Buffer>, folder: string): string {
  * Reads a file's metadata synchronously. That takes a few milliseconds per 1,000 files, a tenth of the time
  * with promises.
  */
-export function sourceAt(folder: string, path: readonly string[]): Source {
+export function statSourceFile(folder: string, path: readonly string[]): SourceFile {
   const { size, mtimeNs, mode } = lstatSync(join(folder, ...path), { bigint: true })
   return { path, lengthBytes: Number(size), mtimeNs, executable: (mode & 0o100n) !== 0n }
 }

@@ -8,10 +8,16 @@ import {
   type Hash,
   METAINFO_LIMITS,
 } from '../../wire/bittorrent/contents.ts'
-import { heightOf, LEAF_BYTES, merkleRoot, NODE_BYTES, widthOf } from '../../wire/bittorrent/merkle.ts'
-import type { Sources } from './files.ts'
+import {
+  LEAF_BYTES,
+  merkleRoot,
+  NODE_BYTES,
+  treeHeightFor,
+  treeWidthFor,
+} from '../../wire/bittorrent/merkle.ts'
+import type { SourceListing } from './files.ts'
 
-export type Version = 'v1' | 'v2' | 'hybrid'
+export type TorrentVersion = 'v1' | 'v2' | 'hybrid'
 
 /** The fields of a torrent other than its files. */
 export type TorrentFields = {
@@ -57,11 +63,11 @@ export function pieceLengthError(lengthBytes: number, sizeBytes: number): string
  * Lays out the files as the byte stream to hash. For v2 and hybrid torrents, padding (BEP 47) aligns each
  * file to a piece boundary.
  */
-export function layOut(
-  { files, folder }: Sources,
+export function layOutFiles(
+  { files, folder }: SourceListing,
   name: string,
   pieceLengthBytes: number,
-  version: Version,
+  version: TorrentVersion,
 ): Contents {
   const laidOut: ContentFile[] = []
   let lengthBytes = 0
@@ -105,7 +111,7 @@ export function layOut(
 export type PieceHashes = { readonly sha1: Uint8Array | null; readonly roots: Uint8Array | null }
 
 /** Returns the encoded .torrent file. */
-export function torrentOf(
+export function encodeTorrentFile(
   contents: Contents,
   { sha1, roots }: PieceHashes,
   fields: TorrentFields,
@@ -118,8 +124,10 @@ export function torrentOf(
     name: fields.name,
     'piece length': contents.pieceLengthBytes,
     private: fields.private ? 1 : undefined,
-    ...(sha1 === null ? {} : { pieces: sha1, ...listOf(contents) }),
-    ...(roots === null ? {} : { 'meta version': 2, 'file tree': treeOf(contents, roots, layers, hash) }),
+    ...(sha1 === null ? {} : { pieces: sha1, ...buildV1FileFields(contents) }),
+    ...(roots === null
+      ? {}
+      : { 'meta version': 2, 'file tree': buildV2FileTree(contents, roots, layers, hash) }),
   }
   return encode({
     announce: urls[0],
@@ -136,7 +144,7 @@ export function torrentOf(
 const attributesOf = ({ executable, padding }: ContentFile): string | undefined =>
   padding ? 'p' : executable ? 'x' : undefined
 
-function listOf({ files, folder }: Contents): Record<string, Encodable | undefined> {
+function buildV1FileFields({ files, folder }: Contents): Record<string, Encodable | undefined> {
   const encoded = files.map((file) => ({
     attr: attributesOf(file),
     length: file.lengthBytes,
@@ -145,35 +153,40 @@ function listOf({ files, folder }: Contents): Record<string, Encodable | undefin
   return folder ? { files: encoded } : { attr: encoded[0]!.attr, length: encoded[0]!.length }
 }
 
-type Tree = Map<string, Encodable>
+type FileTree = Map<string, Encodable>
 
 /**
  * Builds the v2 file tree. Also fills `layers` with the piece layers, which are stored outside the info
  * dictionary.
  */
-function treeOf(contents: Contents, roots: Uint8Array, layers: Map<string, Uint8Array>, hash: Hash): Tree {
-  const tree: Tree = new Map()
+function buildV2FileTree(
+  contents: Contents,
+  roots: Uint8Array,
+  layers: Map<string, Uint8Array>,
+  hash: Hash,
+): FileTree {
+  const tree: FileTree = new Map()
   for (const file of contents.files) {
     if (file.padding) continue
     let folder = tree
     const path = file.path.length === 0 ? [contents.name] : file.path
     for (const name of path.slice(0, -1)) {
-      const inner = (folder.get(keyOf(name)) as Tree | undefined) ?? new Map()
-      folder.set(keyOf(name), inner)
+      const inner = (folder.get(toBencodeKey(name)) as FileTree | undefined) ?? new Map()
+      folder.set(toBencodeKey(name), inner)
       folder = inner
     }
-    const root = rootOf(contents, file, roots, layers, hash)
+    const root = computePiecesRoot(contents, file, roots, layers, hash)
     const encoded = { attr: attributesOf(file), length: file.lengthBytes, 'pieces root': root }
-    folder.set(keyOf(path.at(-1)!), { '': encoded })
+    folder.set(toBencodeKey(path.at(-1)!), { '': encoded })
   }
   return tree
 }
 
 /** Converts a name to a bencode key: its UTF-8 bytes, one per character. */
-const keyOf = (name: string): string => latin1(new TextEncoder().encode(name))
+const toBencodeKey = (name: string): string => latin1(new TextEncoder().encode(name))
 
 /** Returns a file's pieces root, or undefined for an empty file. */
-function rootOf(
+function computePiecesRoot(
   { pieceLengthBytes }: Contents,
   { offsetBytes, lengthBytes }: ContentFile,
   roots: Uint8Array,
@@ -186,10 +199,10 @@ function rootOf(
   const nodes = roots.slice(first * NODE_BYTES, (first + count) * NODE_BYTES)
   if (count === 1) return nodes
   // Pad the last piece's tree to the same number of leaves as the others.
-  const rest = widthOf(Math.ceil((lengthBytes - (count - 1) * pieceLengthBytes) / LEAF_BYTES))
+  const rest = treeWidthFor(Math.ceil((lengthBytes - (count - 1) * pieceLengthBytes) / LEAF_BYTES))
   const last = nodes.subarray((count - 1) * NODE_BYTES)
-  last.set(merkleRoot(last, pieceLengthBytes / LEAF_BYTES / rest, hash, heightOf(rest)))
-  const root = merkleRoot(nodes, widthOf(count), hash, heightOf(pieceLengthBytes / LEAF_BYTES))
+  last.set(merkleRoot(last, pieceLengthBytes / LEAF_BYTES / rest, hash, treeHeightFor(rest)))
+  const root = merkleRoot(nodes, treeWidthFor(count), hash, treeHeightFor(pieceLengthBytes / LEAF_BYTES))
   layers.set(latin1(root), nodes)
   return root
 }

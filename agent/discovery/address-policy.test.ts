@@ -5,14 +5,14 @@ import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
-import { hostPortOf, isNeighbor, mayReferTo, newAddressPolicy } from './address-policy.ts'
+import { hostPortOf, isOnOwnNetwork, mayReferTo, newAddressPolicy } from './address-policy.ts'
 
-const network = (address: string, bits: number) => ({
+const makeNetwork = (address: string, bits: number) => ({
   prefix: (parseIPv4(address) ?? parseIPv6(address))!,
   bits,
 })
 /** The test machine's own networks. */
-const OWN_NETWORKS = [network('192.168.5.7', 24), network('fd00:5::7', 64)]
+const OWN_NETWORKS = [makeNetwork('192.168.5.7', 24), makeNetwork('fd00:5::7', 64)]
 
 test('classifies addresses by scope and decides whether a torrent may reach them', async () => {
   const addressPolicy = newAddressPolicy([], () => OWN_NETWORKS)
@@ -68,9 +68,9 @@ test('returns only the allowed addresses of a name that also resolves to forbidd
 })
 
 test('treats a link-local address with a zone ID as a neighbor', () => {
-  assert.equal(isNeighbor('fe80::1%eth0', []), true)
-  assert.equal(isNeighbor('fe80::1', []), false)
-  assert.equal(isNeighbor('2001:db8::1%eth0', []), false)
+  assert.equal(isOnOwnNetwork('fe80::1%eth0', []), true)
+  assert.equal(isOnOwnNetwork('fe80::1', []), false)
+  assert.equal(isOnOwnNetwork('2001:db8::1%eth0', []), false)
 })
 
 test('rejects peers whose address scope is more local than that of their source', () => {

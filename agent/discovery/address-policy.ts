@@ -7,12 +7,12 @@
 
 import { networkInterfaces } from 'node:os'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { type Scope, scopeOf, scopeOfBytes, within } from '@skep/wire/net/scope.ts'
+import { matchesPrefix, type Scope, scopeOf, scopeOfBytes } from '@skep/wire/net/scope.ts'
 import { createDnsCache, type Lookup } from './resolver.ts'
 
-const bytesOf = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
+const parseIpAddress = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
 
-const LOCALITY: Readonly<Record<Scope, number>> = {
+const LOCALITY_RANK_BY_SCOPE: Readonly<Record<Scope, number>> = {
   global: 0,
   private: 1,
   'link-local': 2,
@@ -27,15 +27,18 @@ const LOCALITY: Readonly<Record<Scope, number>> = {
  * them.
  */
 export const mayReferTo = (source: string, peer: string): boolean => {
-  const locality = LOCALITY[scopeOf(peer)]
-  return locality <= LOCALITY[scopeOf(source.split('%')[0]!)] && locality < LOCALITY.multicast
+  const locality = LOCALITY_RANK_BY_SCOPE[scopeOf(peer)]
+  return (
+    locality <= LOCALITY_RANK_BY_SCOPE[scopeOf(source.split('%')[0]!)] &&
+    locality < LOCALITY_RANK_BY_SCOPE.multicast
+  )
 }
 
 /** A URL's host, without brackets, and its port. */
 export type HostPort = { readonly host: string; readonly port: number }
 
 /** The allowed addresses of a host in resolver order, or the reason why there are none. */
-export type Resolved =
+export type ResolveResult =
   | { readonly ok: true; readonly addresses: readonly string[] }
   | { readonly ok: false; readonly reason: string }
 
@@ -52,10 +55,15 @@ export type AddressPolicy = {
    */
   rejectionReason(address: string, hostPort: HostPort): string | null
   /** Resolves the host and filters its addresses. Callers must dial these addresses, not the name. */
-  resolve(hostPort: HostPort): Promise<Resolved>
+  resolve(hostPort: HostPort): Promise<ResolveResult>
 }
 
-const PORTS: Readonly<Record<string, number>> = { 'http:': 80, 'https:': 443, 'ws:': 80, 'wss:': 443 }
+const DEFAULT_PORT_BY_SCHEME: Readonly<Record<string, number>> = {
+  'http:': 80,
+  'https:': 443,
+  'ws:': 80,
+  'wss:': 443,
+}
 
 /**
  * Returns a URL's host and port, or null if the URL is invalid or has neither an explicit nor a default port.
@@ -63,7 +71,7 @@ const PORTS: Readonly<Record<string, number>> = { 'http:': 80, 'https:': 443, 'w
 export function hostPortOf(url: string): HostPort | null {
   const parsed = URL.parse(url)
   if (parsed === null || parsed.hostname === '') return null
-  const port = parsed.port === '' ? (PORTS[parsed.protocol] ?? 0) : Number(parsed.port)
+  const port = parsed.port === '' ? (DEFAULT_PORT_BY_SCHEME[parsed.protocol] ?? 0) : Number(parsed.port)
   const host = parsed.hostname.replace(/^\[(.*)\]$/, '$1').toLowerCase()
   return port === 0 ? null : { host, port }
 }
@@ -72,35 +80,35 @@ export type Network = { readonly prefix: Uint8Array; readonly bits: number }
 
 /** Cache lifetime of the interface list. Listing interfaces costs as much as an announce. */
 const NETWORKS_TTL_MS = 2000
-let cached: { readonly networks: readonly Network[]; readonly atMs: number } | null = null
+let cachedNetworks: { readonly networks: readonly Network[]; readonly atMs: number } | null = null
 
 /** Returns the networks of this machine's non-loopback interfaces. */
 function ownNetworks(): readonly Network[] {
   const nowMs = performance.now()
-  if (cached !== null && nowMs - cached.atMs < NETWORKS_TTL_MS) return cached.networks
+  if (cachedNetworks !== null && nowMs - cachedNetworks.atMs < NETWORKS_TTL_MS) return cachedNetworks.networks
   const networks = Object.values(networkInterfaces())
     .flatMap((addresses) => addresses ?? [])
     .filter(({ internal, cidr }) => !internal && cidr !== null)
-    .map(({ address, cidr }) => ({ prefix: bytesOf(address)!, bits: Number(cidr!.split('/')[1]) }))
-  cached = { networks, atMs: nowMs }
+    .map(({ address, cidr }) => ({ prefix: parseIpAddress(address)!, bits: Number(cidr!.split('/')[1]) }))
+  cachedNetworks = { networks, atMs: nowMs }
   return networks
 }
 
 /** True if the address is loopback or on a network that this machine is attached to. */
-export function isNeighbor(address: string, networks: readonly Network[] = ownNetworks()): boolean {
+export function isOnOwnNetwork(address: string, networks: readonly Network[] = ownNetworks()): boolean {
   // An address with a zone ID was received on one of our links.
   const [withoutZone, zone] = address.split('%') as [string, string?]
-  const bytes = bytesOf(withoutZone)
+  const bytes = parseIpAddress(withoutZone)
   if (bytes === null) return false
   return (
     (zone !== undefined && scopeOfBytes(bytes) === 'link-local') ||
     scopeOfBytes(bytes) === 'loopback' ||
-    networks.some(({ prefix, bits }) => within(bytes, prefix, bits))
+    networks.some(({ prefix, bits }) => matchesPrefix(bytes, prefix, bits))
   )
 }
 
 /** Maximum number of addresses used per name. */
-const MAX_ADDRESSES = 16
+const MAX_ADDRESSES_PER_NAME = 16
 
 /**
  * Creates the policy. `allowedUrls` is passed to `AddressPolicy.allow`. The other parameters are for tests.
@@ -119,12 +127,12 @@ export function newAddressPolicy(
   const isAllowlisted = ({ host, port }: HostPort): boolean =>
     allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
   const rejectionReason = (address: string, hostPort: HostPort): string | null => {
-    const bytes = bytesOf(address)
+    const bytes = parseIpAddress(address)
     const scope = scopeOf(address)
     if (scope === 'global') return null
     if (bytes === null || scope === 'never') return 'is not a valid unicast address'
     if (isAllowlisted(hostPort)) return null
-    if (scope === 'private' && isNeighbor(address, networks())) return null
+    if (scope === 'private' && isOnOwnNetwork(address, networks())) return null
     return `is a ${scope} address; allow it with --tracker`
   }
   return {
@@ -132,9 +140,9 @@ export function newAddressPolicy(
     isAllowlisted,
     rejectionReason,
     async resolve(hostPort) {
-      const found = bytesOf(hostPort.host) === null ? await names(hostPort.host) : [hostPort.host]
+      const found = parseIpAddress(hostPort.host) === null ? await names(hostPort.host) : [hostPort.host]
       const addresses = new Set(found.filter((address) => rejectionReason(address, hostPort) === null))
-      if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES) }
+      if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES_PER_NAME) }
       const [first] = found
       const resolvesTo = first === hostPort.host ? '' : `resolves to ${first}, which `
       const reason =

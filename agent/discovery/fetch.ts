@@ -15,7 +15,7 @@ import { type AddressPolicy, type HostPort, hostPortOf } from './address-policy.
 /** Delay before the next address is tried in parallel. */
 const FALLBACK_DELAY_MS = 1500
 const MAX_REDIRECTS = 5
-const REDIRECTS = new Set([301, 302, 303, 307, 308])
+const REDIRECT_STATUSES = new Set([301, 302, 303, 307, 308])
 
 export type FetchLimits = {
   readonly addressPolicy: AddressPolicy
@@ -31,7 +31,7 @@ export type FetchLimits = {
   readonly agents?: Readonly<Record<string, Agent>>
 }
 
-export type Fetched =
+export type FetchResult =
   | {
       readonly ok: true
       readonly status: number
@@ -57,14 +57,14 @@ class FetchError extends Error {
  * Fetches a URL within the given limits. Never rejects. Any HTTP status counts as success and is left to the
  * caller.
  */
-export async function fetchWithLimits(url: string, limits: FetchLimits): Promise<Fetched> {
+export async function fetchWithLimits(url: string, limits: FetchLimits): Promise<FetchResult> {
   // The timer of `AbortSignal.timeout` cannot be cleared and would wake the process long after the response.
   const timeout = new AbortController()
   const timer = setTimeout(() => timeout.abort(), limits.timeoutMs).unref()
   const signal =
     limits.signal === undefined ? timeout.signal : AbortSignal.any([timeout.signal, limits.signal])
   try {
-    const { response, address } = await open(url, { ...limits, signal })
+    const { response, address } = await openFollowingRedirects(url, { ...limits, signal })
     const { statusCode = 0, headers } = response
     return {
       ok: true,
@@ -72,20 +72,20 @@ export async function fetchWithLimits(url: string, limits: FetchLimits): Promise
       address,
       bytes: await readBody(response, limits.maxBytes),
       type: (headers['content-type'] ?? '').split(';')[0]!.trim().toLowerCase(),
-      retryAfterSeconds: retryAfter(response),
+      retryAfterSeconds: parseRetryAfterSeconds(response),
     }
   } catch (error) {
     if (timeout.signal.aborted)
       return { ok: false, reason: `no response within ${limits.timeoutMs / 1000} s` }
     const magnet = error instanceof FetchError ? error.magnet : undefined
-    return { ok: false, reason: reasonOf(error as Error), ...(magnet && { magnet }) }
+    return { ok: false, reason: describeFetchError(error as Error), ...(magnet && { magnet }) }
   } finally {
     clearTimeout(timer)
   }
 }
 
 /** Returns `Retry-After` in seconds, or null if it is missing or a date. */
-export const retryAfter = ({ headers }: IncomingMessage): number | null =>
+export const parseRetryAfterSeconds = ({ headers }: IncomingMessage): number | null =>
   /^\d{1,9}$/.test(headers['retry-after'] ?? '') ? Number(headers['retry-after']) : null
 
 export type HttpRequestOptions = Pick<FetchLimits, 'addressPolicy' | 'family' | 'headers' | 'agents'> & {
@@ -96,7 +96,10 @@ export type HttpRequestOptions = Pick<FetchLimits, 'addressPolicy' | 'family' | 
  * Sends the request, follows redirects and resolves once the headers arrive. The caller must read the body.
  * Use `reasonOf` to describe a rejection.
  */
-export async function open(first: string, limits: HttpRequestOptions): Promise<OpenedResponse> {
+export async function openFollowingRedirects(
+  first: string,
+  limits: HttpRequestOptions,
+): Promise<OpenedResponse> {
   let url = URL.parse(first)
   for (let redirects = 0; ; redirects++) {
     if (url === null || !/^https?:$/.test(url.protocol))
@@ -115,7 +118,7 @@ export async function open(first: string, limits: HttpRequestOptions): Promise<O
       sendRequest(from, hostPort, one, { ...limits, signal }),
     )
     const { statusCode = 0, headers } = response
-    if (!REDIRECTS.has(statusCode) || headers.location === undefined) return { response, address }
+    if (!REDIRECT_STATUSES.has(statusCode) || headers.location === undefined) return { response, address }
     response.destroy()
     if (/^magnet:/i.test(headers.location)) {
       const failed = new FetchError(`${hostPort.host} redirects to a magnet link`)
@@ -236,7 +239,7 @@ async function readBody(response: IncomingMessage, maxBytes: number): Promise<Ui
 
 const UNTRUSTED_CERTIFICATE = 'the certificate is not signed by a trusted CA; add the CA with --ca'
 
-const REASONS: Readonly<Record<string, string>> = {
+const MESSAGE_BY_ERROR_CODE: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'the connection was refused',
   ECONNRESET: 'the connection was closed before a response',
   EHOSTUNREACH: 'the host is unreachable',
@@ -250,5 +253,5 @@ const REASONS: Readonly<Record<string, string>> = {
 }
 
 /** Returns a user-facing description of the error. It contains no part of the URL except the host. */
-export const reasonOf = (error: Error): string =>
-  REASONS[(error as NodeJS.ErrnoException).code ?? ''] ?? error.message
+export const describeFetchError = (error: Error): string =>
+  MESSAGE_BY_ERROR_CODE[(error as NodeJS.ErrnoException).code ?? ''] ?? error.message

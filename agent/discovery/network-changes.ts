@@ -3,7 +3,7 @@
 
 import { createSocket } from 'node:dgram'
 
-const POLL_MS = 10_000
+const POLL_INTERVAL_MS = 10_000
 /** A wall clock jump larger than this counts as a suspend. Manual and NTP adjustments are usually smaller. */
 const SUSPEND_THRESHOLD_MS = 60_000
 /** Documentation addresses (RFC 5737, RFC 3849), used only to ask the OS for its source address. */
@@ -11,7 +11,7 @@ const PROBE_ADDRESSES = { 4: '198.51.100.1', 6: '2001:db8::1' } as const
 
 /** The detection logic, without clocks or sockets. */
 export class NetworkChangeDetector {
-  private addresses = ''
+  private lastAddresses = ''
   private offsetMs: number | null = null
 
   /**
@@ -23,9 +23,9 @@ export class NetworkChangeDetector {
     const wasSuspended = this.offsetMs !== null && offsetMs - this.offsetMs > SUSPEND_THRESHOLD_MS
     // While offline, keep the previous state and compare against it once the network is back.
     if (addresses === '') return false
-    const addressChanged = this.addresses !== '' && this.addresses !== addresses
+    const addressChanged = this.lastAddresses !== '' && this.lastAddresses !== addresses
     this.offsetMs = offsetMs
-    this.addresses = addresses
+    this.lastAddresses = addresses
     return addressChanged || wasSuspended
   }
 }
@@ -38,7 +38,7 @@ export function watchNetworkChanges(addressChanged: () => void): () => void {
     if (moves.observe(sourceAddresses.join(' ').trim(), Date.now(), performance.now())) addressChanged()
   }
   void poll()
-  const timer = setInterval(() => void poll(), POLL_MS)
+  const timer = setInterval(() => void poll(), POLL_INTERVAL_MS)
   return () => clearInterval(timer)
 }
 

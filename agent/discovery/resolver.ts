@@ -5,14 +5,14 @@ import { lookup } from 'node:dns/promises'
 import { limitConcurrency } from './concurrency.ts'
 
 /** Cache lifetime of a result. The system resolver does not report TTLs, and real ones are rarely shorter. */
-const TTL_MS = 30_000
+const CACHE_TTL_MS = 30_000
 /** Cache lifetime of a failed lookup. */
 const NEGATIVE_TTL_MS = 60_000
 /** While lookups fail, the last result is served for this long. */
-const STALE_MS = 24 * 3_600_000
+const MAX_STALE_MS = 24 * 3_600_000
 const MAX_CONCURRENT_LOOKUPS = 2
 /** Cache size. Names come from untrusted torrents, so the oldest are evicted. */
-const MAX_NAMES = 4096
+const MAX_CACHED_NAMES = 4096
 
 type CacheEntry = {
   /** Result of the last successful lookup. */
@@ -56,9 +56,9 @@ export function createDnsCache({
       if (String(addresses) !== String(entry.addresses)) onFound?.(host, addresses)
       entry.addresses = addresses
       entry.resolvedAtMs = now()
-      entry.expiresAtMs = now() + TTL_MS
+      entry.expiresAtMs = now() + CACHE_TTL_MS
     } catch {
-      if (now() - entry.resolvedAtMs > STALE_MS) entry.addresses = []
+      if (now() - entry.resolvedAtMs > MAX_STALE_MS) entry.addresses = []
       entry.expiresAtMs = now() + NEGATIVE_TTL_MS
     } finally {
       entry.pending = null
@@ -70,7 +70,7 @@ export function createDnsCache({
     if (entry === undefined) {
       entry = { addresses: [], resolvedAtMs: Number.NEGATIVE_INFINITY, expiresAtMs: 0, pending: null }
       names.set(host, entry)
-      if (names.size > MAX_NAMES) names.delete(names.keys().next().value!)
+      if (names.size > MAX_CACHED_NAMES) names.delete(names.keys().next().value!)
     }
     if (entry.pending === null && now() < entry.expiresAtMs) return Promise.resolve(entry.addresses)
     return (entry.pending ??= refresh(host, entry))

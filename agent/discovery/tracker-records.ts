@@ -5,21 +5,21 @@ import { Resolver } from 'node:dns/promises'
 import { isIP } from 'node:net'
 import { readTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
 
-const TTL_MS = 3_600_000
+const CACHE_TTL_MS = 3_600_000
 /** Cache lifetime after a DNS failure. */
 const FAILURE_TTL_MS = 600_000
 const MAX_WAIT_MS = 1000
 /** Timeout for one query to one name server. */
 const QUERY_TIMEOUT_MS = 3000
 /** Cache size. Hosts come from untrusted torrents, so the oldest are evicted. */
-const MAX_HOSTS = 4096
+const MAX_CACHED_HOSTS = 4096
 /** Local names, which have no such records. */
-const LOCAL_NAME = /^[^.]+$|\.(local|localhost|internal|home\.arpa)$/i
+const LOCAL_HOST_PATTERN = /^[^.]+$|\.(local|localhost|internal|home\.arpa)$/i
 
 type CacheEntry = { ports: readonly TrackerPort[] | null; expiresAtMs: number; pending: Promise<void> | null }
 
 export class TrackerRecords {
-  private readonly hosts = new Map<string, CacheEntry>()
+  private readonly cacheByHost = new Map<string, CacheEntry>()
   private readonly resolver = new Resolver({ timeout: QUERY_TIMEOUT_MS, tries: 1 })
 
   /** `servers` are DNS servers as `ADDRESS:PORT`. The default is the system's servers. */
@@ -32,12 +32,13 @@ export class TrackerRecords {
    * Never rejects.
    */
   async lookup(host: string): Promise<readonly TrackerPort[] | null> {
-    if (isIP(host) !== 0 || LOCAL_NAME.test(host)) return null
-    let entry = this.hosts.get(host)
+    if (isIP(host) !== 0 || LOCAL_HOST_PATTERN.test(host)) return null
+    let entry = this.cacheByHost.get(host)
     if (entry === undefined) {
       entry = { ports: null, expiresAtMs: 0, pending: null }
-      this.hosts.set(host, entry)
-      if (this.hosts.size > MAX_HOSTS) this.hosts.delete(this.hosts.keys().next().value!)
+      this.cacheByHost.set(host, entry)
+      if (this.cacheByHost.size > MAX_CACHED_HOSTS)
+        this.cacheByHost.delete(this.cacheByHost.keys().next().value!)
     }
     if (entry.pending === null && performance.now() < entry.expiresAtMs) return entry.ports
     entry.pending ??= this.query(host, entry)
@@ -52,11 +53,11 @@ export class TrackerRecords {
     try {
       const records = await this.resolver.resolveTxt(host)
       entry.ports = readTrackerRecord(records.map((parts) => parts.join('')))
-      entry.expiresAtMs = performance.now() + TTL_MS
+      entry.expiresAtMs = performance.now() + CACHE_TTL_MS
     } catch (error) {
       const isNone = ['ENODATA', 'ENOTFOUND'].includes((error as NodeJS.ErrnoException).code ?? '')
       if (isNone) entry.ports = null
-      entry.expiresAtMs = performance.now() + (isNone ? TTL_MS : FAILURE_TTL_MS)
+      entry.expiresAtMs = performance.now() + (isNone ? CACHE_TTL_MS : FAILURE_TTL_MS)
     } finally {
       entry.pending = null
     }

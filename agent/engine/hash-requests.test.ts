@@ -17,7 +17,7 @@ import { openPeerManager, type PeerManager } from './peer-manager.ts'
 
 const PIECE_BYTES = 4 * 1024 * 1024
 
-async function agent(t: TestContext): Promise<PeerManager> {
+async function openTestPeerManager(t: TestContext): Promise<PeerManager> {
   const disk = new Disk({ memoryBytes: 16 * 1024 * 1024 })
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
   t.after(async () => {
@@ -32,7 +32,11 @@ for (const version of ['v2', 'hybrid'] as const)
     const baseDir = mkdtempSync(join(tmpdir(), 'skep-hashes-'))
     const pathOf = (name: string): string => join(baseDir, name)
     for (const name of ['honest', 'liar', 'leecher']) mkdirSync(pathOf(name))
-    const [honest, liar, leecher] = [await agent(t), await agent(t), await agent(t)]
+    const [honest, liar, leecher] = [
+      await openTestPeerManager(t),
+      await openTestPeerManager(t),
+      await openTestPeerManager(t),
+    ]
     t.after(() => rmSync(baseDir, { recursive: true, force: true }))
     const data = randomBytes(PIECE_BYTES - 5)
     writeFileSync(pathOf('honest/file'), data)
@@ -85,7 +89,7 @@ for (const version of ['v2', 'hybrid'] as const)
 
 test('responds with the v2 info-hash to a v1 handshake for a hybrid torrent that offers v2', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-hashes-'))
-  const peers = await agent(t)
+  const peers = await openTestPeerManager(t)
   t.after(() => rmSync(folder, { recursive: true, force: true }))
   writeFileSync(join(folder, 'file'), 'a')
   const created = await createTorrent({

@@ -13,7 +13,7 @@ import type { PieceRoots } from '../torrent/state/piece-layers.ts'
 
 const BLOCK_HASH_BYTES = 20
 /** Maximum number of outstanding requests, in total and per peer. */
-const MAX_REQUESTS = 64
+const MAX_PENDING_REQUESTS = 64
 const MAX_REQUESTS_PER_PEER = 8
 /** After this time, the request is sent again, possibly to another peer. */
 const REQUEST_TIMEOUT_MS = 10_000
@@ -50,11 +50,11 @@ export class HashExchange {
   private readonly peers: ReadonlyMap<PeerNumber, PeerConnection>
   private readonly events: HashEvents
   /** Outstanding requests, keyed by pieces root, layer and index. */
-  private readonly pending = new Map<string, PendingRequest>()
-  private rejected = new Set<string>()
+  private readonly pendingRequests = new Map<string, PendingRequest>()
+  private rejectedRequestKeys = new Set<string>()
   private readonly failedPieces = new Map<string, { readonly piece: number; readonly request: HashRequest }>()
-  private reading: Promise<void> = Promise.resolve()
-  private reads = 0
+  private readQueue: Promise<void> = Promise.resolve()
+  private queuedReadCount = 0
   private readonly readsByPeer = new WeakMap<PeerConnection, number>()
   private rejectionsResetAtMs = 0
 
@@ -75,20 +75,20 @@ export class HashExchange {
     if (this.roots.complete && this.failedPieces.size === 0) return
     if (nowMs > this.rejectionsResetAtMs + REJECTION_RESET_MS) {
       this.rejectionsResetAtMs = nowMs
-      this.rejected.clear()
+      this.rejectedRequestKeys.clear()
     }
     const counts = new Map<PeerNumber, number>()
-    for (const [key, { peer, atMs }] of this.pending)
-      if (!this.peers.has(peer) || nowMs > atMs + REQUEST_TIMEOUT_MS) this.pending.delete(key)
+    for (const [key, { peer, atMs }] of this.pendingRequests)
+      if (!this.peers.has(peer) || nowMs > atMs + REQUEST_TIMEOUT_MS) this.pendingRequests.delete(key)
       else counts.set(peer, 1 + (counts.get(peer) ?? 0))
     const leafRequests = [...this.failedPieces.values()].map(({ request }) => request)
-    for (const request of [...leafRequests, ...this.roots.missingRequests(MAX_REQUESTS)]) {
-      const key = keyOf(request)
-      if (this.pending.has(key)) continue
+    for (const request of [...leafRequests, ...this.roots.missingRequests(MAX_PENDING_REQUESTS)]) {
+      const key = hashRequestKey(request)
+      if (this.pendingRequests.has(key)) continue
       const peer = this.pickPeer(key, counts)
       if (peer === null) continue
       counts.set(peer.number, 1 + (counts.get(peer.number) ?? 0))
-      this.pending.set(key, { peer: peer.number, atMs: nowMs })
+      this.pendingRequests.set(key, { peer: peer.number, atMs: nowMs })
       peer.sendLongMessage(MESSAGE.hashRequest, encodeHashes(request))
     }
   }
@@ -100,7 +100,7 @@ export class HashExchange {
   onCorruptPiece(piece: number, nowMs: number): void {
     const request = this.roots.blockHashRequest(piece)
     if (request === null) return
-    this.failedPieces.set(keyOf(request), { piece, request })
+    this.failedPieces.set(hashRequestKey(request), { piece, request })
     if (this.failedPieces.size > MAX_FAILED_PIECES)
       this.failedPieces.delete(this.failedPieces.keys().next().value!)
     this.sendRequests(nowMs)
@@ -116,7 +116,11 @@ export class HashExchange {
     let [best, fewest]: [PeerConnection | null, number] = [null, MAX_REQUESTS_PER_PEER]
     for (const peer of this.peers.values()) {
       const count = counts.get(peer.number) ?? 0
-      if (count >= fewest || !this.supportsV2(peer.handshake) || this.rejected.has(`${peer.number} ${key}`))
+      if (
+        count >= fewest ||
+        !this.supportsV2(peer.handshake) ||
+        this.rejectedRequestKeys.has(`${peer.number} ${key}`)
+      )
         continue
       best = peer
       fewest = count
@@ -138,11 +142,11 @@ export class HashExchange {
       this.respond(peer, request)
       return
     }
-    const key = keyOf(request)
-    if (this.pending.get(key)?.peer !== peer.number) return
-    this.pending.delete(key)
+    const key = hashRequestKey(request)
+    if (this.pendingRequests.get(key)?.peer !== peer.number) return
+    this.pendingRequests.delete(key)
     const failed = this.failedPieces.get(key)
-    if (kind === MESSAGE.hashReject) this.rejected.add(`${peer.number} ${key}`)
+    if (kind === MESSAGE.hashReject) this.rejectedRequestKeys.add(`${peer.number} ${key}`)
     else if (failed !== undefined) {
       if (this.roots.verifyBlockHashes(failed.piece, hashes)) {
         this.failedPieces.delete(key)
@@ -157,16 +161,16 @@ export class HashExchange {
     if (peer.transport.bufferedBytes > MAX_UNSENT_BYTES) return
     const piece = this.roots.requestedPiece(request)
     const before = this.readsByPeer.get(peer) ?? 0
-    if (piece === null || this.reads >= MAX_QUEUED_READS || before >= MAX_READS_PER_PEER)
+    if (piece === null || this.queuedReadCount >= MAX_QUEUED_READS || before >= MAX_READS_PER_PEER)
       sendHashes(peer, request, this.roots.hashesFor(request))
     else {
       // Copy the root, because the request points into a reused receive buffer.
       const copy = { ...request, piecesRoot: Uint8Array.from(request.piecesRoot) }
-      this.reads++
+      this.queuedReadCount++
       this.readsByPeer.set(peer, before + 1)
-      this.reading = this.reading.then(async () => {
+      this.readQueue = this.readQueue.then(async () => {
         const leaves = await this.events.read(piece)
-        this.reads--
+        this.queuedReadCount--
         if (!this.peers.has(peer.number)) return
         sendHashes(peer, copy, leaves === null ? null : this.roots.blockHashResponse(copy, piece, leaves))
       })
@@ -180,7 +184,7 @@ function sendHashes(peer: PeerConnection, request: HashRequest, hashes: Uint8Arr
   else peer.sendLongMessage(MESSAGE.hashes, encodeHashes(request, hashes))
 }
 
-const keyOf = ({ piecesRoot, baseLayer, index }: HashRequest): string =>
+const hashRequestKey = ({ piecesRoot, baseLayer, index }: HashRequest): string =>
   `${latin1(piecesRoot)} ${baseLayer} ${index}`
 
 /** Truncates the first `blocks` leaf hashes to the 20 bytes that the torrent core compares. */

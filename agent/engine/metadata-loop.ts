@@ -3,7 +3,7 @@
 // It never transfers pieces.
 
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
-import { decodeMetadata, EXTENDED, encodeMetadata } from '@skep/wire/bittorrent/extensions.ts'
+import { decodeMetadata, EXTENDED_MESSAGE_ID, encodeMetadata } from '@skep/wire/bittorrent/extensions.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { sendExtendedHandshake } from '../peer/extensions.ts'
@@ -35,9 +35,9 @@ export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner 
   readonly memory = Buffer.alloc(0)
   private readonly options: MagnetOptions
   private readonly effects: MetadataEffects
-  private readonly ended = new AbortController()
+  private readonly endController = new AbortController()
   /** Aborts when this run ends. */
-  readonly signal = this.ended.signal
+  readonly signal = this.endController.signal
 
   constructor(options: MagnetOptions, resources: SwarmResources) {
     const { infoHashV1, infoHashV2 } = options
@@ -55,7 +55,7 @@ export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner 
     stepMetadata(this.metadata, event, nowMs, this.effects)
   }
 
-  admits(address: string): boolean {
+  admitsAddress(address: string): boolean {
     return !this.stopped && !this.metadata.candidates.isBanned(address)
   }
 
@@ -66,7 +66,7 @@ export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner 
   /** Ends the run and returns its open connections. The caller must adopt or close them. */
   override detach(): PeerConnection[] {
     super.detach()
-    this.ended.abort()
+    this.endController.abort()
     const connections = [...this.connections.values()]
     this.connections.clear()
     return connections
@@ -79,7 +79,7 @@ export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner 
   // Callbacks for peer connections.
 
   override onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
-    if (number !== EXTENDED.metadata) {
+    if (number !== EXTENDED_MESSAGE_ID.metadata) {
       super.onExtensionMessage(connection, number, body)
       return
     }

@@ -3,13 +3,17 @@
 
 import { randomBytes } from 'node:crypto'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
-import { type ConnectionLimits, ConnectionManager, type Encryption } from '../peer/connection-manager.ts'
-import { Bucket } from '../peer/rate-limit.ts'
+import {
+  type ConnectionLimits,
+  ConnectionManager,
+  type EncryptionPolicy,
+} from '../peer/connection-manager.ts'
+import { TokenBucket } from '../peer/rate-limit.ts'
 import { SendScheduler } from '../peer/write-scheduler.ts'
 import type { Disk } from '../storage/io/disk.ts'
 import { type MagnetOptions, MetadataDownload } from './metadata-loop.ts'
 import type { DhtNode, SwarmResources, TorrentLimits } from './peer-set.ts'
-import { openRun, type RateLimits, type RunOptions, type TorrentRun } from './torrent-loop.ts'
+import { openTorrentRun, type RateLimits, type RunOptions, type TorrentRun } from './torrent-loop.ts'
 
 export type PeerManagerOptions = {
   readonly disk: Disk
@@ -19,7 +23,7 @@ export type PeerManagerOptions = {
   readonly listenPort: number
   readonly limits?: Partial<ConnectionLimits>
   readonly torrentLimits?: TorrentLimits
-  readonly encryption?: Encryption
+  readonly encryption?: EncryptionPolicy
   /** The program version that is reported to peers. */
   readonly version?: string
   /** The user's name for this agent, which other Skep agents display. */
@@ -27,7 +31,7 @@ export type PeerManagerOptions = {
 }
 
 /** Transfer statistics. Byte counts cover block payloads only. */
-export type Totals = {
+export type TransferTotals = {
   down: number
   up: number
   /** Bytes that were downloaded but discarded as corrupt or duplicate. */
@@ -36,9 +40,15 @@ export type Totals = {
   bannedPeers: number
 }
 
-const emptyTotals = (): Totals => ({ down: 0, up: 0, wastedBytes: 0, failedPieces: 0, bannedPeers: 0 })
+const emptyTotals = (): TransferTotals => ({
+  down: 0,
+  up: 0,
+  wastedBytes: 0,
+  failedPieces: 0,
+  bannedPeers: 0,
+})
 
-function addTotals(totals: Totals, { torrent }: TorrentRun): void {
+function addTotals(totals: TransferTotals, { torrent }: TorrentRun): void {
   totals.down += torrent.downBytes
   totals.up += torrent.upBytes
   totals.wastedBytes += torrent.wastedBytes
@@ -49,9 +59,9 @@ function addTotals(totals: Totals, { torrent }: TorrentRun): void {
 export class PeerManager {
   readonly connectionManager: ConnectionManager
   private readonly resources: SwarmResources
-  private readonly runs = new Set<TorrentRun>()
+  private readonly torrentRuns = new Set<TorrentRun>()
   private readonly closedTotals = emptyTotals()
-  private readonly magnets = new Set<MetadataDownload>()
+  private readonly metadataDownloads = new Set<MetadataDownload>()
   private readonly tickTimer: NodeJS.Timeout
 
   constructor(options: PeerManagerOptions) {
@@ -61,8 +71,8 @@ export class PeerManager {
       disk: options.disk,
       connectionManager: this.connectionManager,
       scheduler: new SendScheduler(),
-      down: new Bucket(),
-      up: new Bucket(),
+      down: new TokenBucket(),
+      up: new TokenBucket(),
       self: {
         peerId: Buffer.concat([Buffer.from(peerIdPrefix(version), 'latin1'), randomBytes(12)]),
         client: `Skep ${version}`.trim(),
@@ -73,11 +83,11 @@ export class PeerManager {
       dht: null,
     }
     options.disk.onMemoryAvailable = () => {
-      for (const run of this.runs) run.onMemoryAvailable()
+      for (const run of this.torrentRuns) run.onMemoryAvailable()
     }
     this.tickTimer = setInterval(() => {
-      for (const run of this.runs) run.tick()
-      for (const magnet of this.magnets) magnet.tick()
+      for (const run of this.torrentRuns) run.tick()
+      for (const magnet of this.metadataDownloads) magnet.tick()
     }, 1000)
   }
 
@@ -97,13 +107,13 @@ export class PeerManager {
   /** Starts the metadata download for a magnet link. The result is delivered through `options.events`. */
   openMagnet(options: MagnetOptions): MetadataDownload {
     const magnet = new MetadataDownload(options, this.resources)
-    this.magnets.add(magnet)
+    this.metadataDownloads.add(magnet)
     return magnet
   }
 
   /** Ends a metadata download. Must also be called after its connections have moved to the torrent. */
   closeMagnet(magnet: MetadataDownload): void {
-    this.magnets.delete(magnet)
+    this.metadataDownloads.delete(magnet)
     magnet.stop()
   }
 
@@ -112,20 +122,20 @@ export class PeerManager {
   }
 
   async open(options: RunOptions): Promise<TorrentRun> {
-    const run = await openRun(options, this.resources)
-    this.runs.add(run)
+    const run = await openTorrentRun(options, this.resources)
+    this.torrentRuns.add(run)
     return run
   }
 
   async close(run: TorrentRun): Promise<void> {
-    if (this.runs.delete(run)) addTotals(this.closedTotals, run)
+    if (this.torrentRuns.delete(run)) addTotals(this.closedTotals, run)
     await run.stop()
   }
 
   /** Returns the totals of all torrents since the process started. They never decrease. */
-  totals(): Totals {
+  totals(): TransferTotals {
     const totals = { ...this.closedTotals }
-    for (const run of this.runs) addTotals(totals, run)
+    for (const run of this.torrentRuns) addTotals(totals, run)
     return totals
   }
 
@@ -137,16 +147,16 @@ export class PeerManager {
     this.resources.dht = node
   }
 
-  limit({ down, up }: RateLimits): void {
-    this.resources.down.limit(down, performance.now())
-    this.resources.up.limit(up, performance.now())
+  setRateLimits({ down, up }: RateLimits): void {
+    this.resources.down.setRate(down, performance.now())
+    this.resources.up.setRate(up, performance.now())
   }
 
   async stop(): Promise<void> {
     clearInterval(this.tickTimer)
-    for (const magnet of this.magnets) this.closeMagnet(magnet)
+    for (const magnet of this.metadataDownloads) this.closeMagnet(magnet)
     this.connectionManager.stop()
-    await Promise.all([...this.runs].map((run) => this.close(run)))
+    await Promise.all([...this.torrentRuns].map((run) => this.close(run)))
   }
 }
 

@@ -2,18 +2,18 @@
 // passes their events, one at a time, to the subclass's state machine. Events raised while another is being
 // handled are queued.
 
-import { decodePex, EXTENDED } from '@skep/wire/bittorrent/extensions.ts'
+import { decodePex, EXTENDED_MESSAGE_ID } from '@skep/wire/bittorrent/extensions.ts'
 import type { Handshake } from '@skep/wire/bittorrent/peer-wire.ts'
 import { mayReferTo } from '../discovery/address-policy.ts'
 import type { ConnectableTorrent, ConnectionManager } from '../peer/connection-manager.ts'
 import type { LocalIdentity } from '../peer/extensions.ts'
 import { PeerConnection, type PeerLimiters, type PeerOwner } from '../peer/peer-connection.ts'
-import type { Bucket } from '../peer/rate-limit.ts'
+import type { TokenBucket } from '../peer/rate-limit.ts'
 import type { PeerTransport } from '../peer/transport/transport.ts'
 import type { SendScheduler } from '../peer/write-scheduler.ts'
 import type { Disk } from '../storage/io/disk.ts'
 import type { Candidate, PeerNumber, Source, TorrentEvent } from '../torrent/state/events.ts'
-import { mayUse } from '../torrent/state/private-sources.ts'
+import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { Settings } from '../torrent/state/torrent.ts'
 
 /** The agent's DHT node, as needed to exchange `port` messages with peers (BEP 5). */
@@ -27,8 +27,8 @@ export type SwarmResources = {
   readonly disk: Disk
   readonly connectionManager: ConnectionManager
   readonly scheduler: SendScheduler
-  readonly down: Bucket
-  readonly up: Bucket
+  readonly down: TokenBucket
+  readonly up: TokenBucket
   readonly self: LocalIdentity
   readonly limits: TorrentLimits
   /** The DHT node, or null if the DHT is disabled. */
@@ -43,7 +43,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   protected readonly resources: SwarmResources
   lastPeer: PeerNumber = 0
   stopped = false
-  private stepping = false
+  private isStepping = false
   private readonly queuedEvents: (E | TorrentEvent)[] = []
 
   /** `v2` is true if the torrent has a v2 info-hash, regardless of which hash a handshake uses. */
@@ -53,7 +53,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     this.handshake = {
       infoHash: infoHashes[0]!,
       peerId: resources.self.peerId,
-      dht: resources.dht !== null && mayUse('dht', isPrivate),
+      dht: resources.dht !== null && isSourceAllowed('dht', isPrivate),
       fast: true,
       extended: true,
       v2,
@@ -66,11 +66,11 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
   /** Number of pieces, or null while the metadata is unknown. */
   protected abstract readonly piecesCount: number | null
   protected abstract limitersOf(address: string): PeerLimiters
-  abstract admits(address: string): boolean
+  abstract admitsAddress(address: string): boolean
 
   handleEvent(event: E | TorrentEvent): void {
     // Callers may reuse the event object, so copy it before queueing.
-    if (this.stepping) {
+    if (this.isStepping) {
       this.queuedEvents.push({ ...event })
       return
     }
@@ -81,14 +81,14 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
 
   /** Starts a step and returns the current time. Events are queued until `endStep`. */
   protected beginStep(): number {
-    this.stepping = true
+    this.isStepping = true
     return performance.now()
   }
 
   protected endStep(nowMs: number): void {
     for (let i = 0; i < this.queuedEvents.length; i++) this.step(this.queuedEvents[i]!, nowMs)
     this.queuedEvents.length = 0
-    this.stepping = false
+    this.isStepping = false
   }
 
   addCandidates(source: Source, peers: readonly Candidate[]): void {
@@ -111,7 +111,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
 
   onHandshake(transport: PeerTransport, remoteHandshake: Handshake): void {
     const { address, port, incoming } = transport
-    if (!this.admits(address)) {
+    if (!this.admitsAddress(address)) {
       transport.close()
       this.resources.connectionManager.release(transport)
       return
@@ -134,14 +134,14 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     this.handleEvent({ kind: 'connected', peer, address, port, incoming, peerId, fast, extended })
   }
 
-  unreachable({ address, port }: Candidate): void {
+  onUnreachable({ address, port }: Candidate): void {
     if (!this.stopped) this.handleEvent({ kind: 'unreachable', address, port })
   }
 
   // Callbacks for peer connections.
 
   onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
-    const added = number === EXTENDED.pex ? decodePex(body) : null
+    const added = number === EXTENDED_MESSAGE_ID.pex ? decodePex(body) : null
     if (added === null) return
     const allowed = added.filter(({ address }) => mayReferTo(connection.transport.address, address))
     this.handleEvent({ kind: 'pex', peer: connection.number, added: allowed })
@@ -154,7 +154,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     if (this.handshake.dht && port > 0) this.resources.dht?.addNode(transport.address, port)
   }
 
-  closed(connection: PeerConnection): void {
+  onConnectionClosed(connection: PeerConnection): void {
     this.connections.delete(connection.number)
     this.resources.connectionManager.release(connection.transport)
     this.handleEvent({ kind: 'disconnected', peer: connection.number })

@@ -9,7 +9,7 @@ import { type TestContext, test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, readContents } from '@skep/wire/bittorrent/contents.ts'
-import { EXTENDED, encodePex } from '@skep/wire/bittorrent/extensions.ts'
+import { EXTENDED_MESSAGE_ID, encodePex } from '@skep/wire/bittorrent/extensions.ts'
 import type { PeerConnection } from '../peer/peer-connection.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import { Disk } from '../storage/io/disk.ts'
@@ -17,7 +17,7 @@ import { openPeerManager, type PeerManager, type PeerManagerOptions } from './pe
 
 const PIECE_BYTES = 256 * 1024
 
-function contentsOf(data: Buffer): Contents {
+function buildContents(data: Buffer): Contents {
   const hashes = Array.from({ length: Math.ceil(data.length / PIECE_BYTES) }, (_, i) =>
     hash('sha1', data.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES)),
   )
@@ -30,13 +30,16 @@ function contentsOf(data: Buffer): Contents {
   return read.contents
 }
 
-async function folder(t: TestContext): Promise<string> {
+async function makeTempDir(t: TestContext): Promise<string> {
   const path = await mkdtemp(join(tmpdir(), 'skep-run-'))
   t.after(() => rm(path, { recursive: true }))
   return path
 }
 
-async function agent(t: TestContext, options: Partial<PeerManagerOptions> = {}): Promise<PeerManager> {
+async function openTestPeerManager(
+  t: TestContext,
+  options: Partial<PeerManagerOptions> = {},
+): Promise<PeerManager> {
   const disk = new Disk({ memoryBytes: 8 * 1024 * 1024 })
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0, ...options })
   t.after(async () => {
@@ -48,10 +51,14 @@ async function agent(t: TestContext, options: Partial<PeerManagerOptions> = {}):
 
 test('downloads from a seeder, and then from the peer that just finished', async (t) => {
   const data = randomBytes(3 * 1024 * 1024 + 777)
-  const contents = contentsOf(data)
+  const contents = buildContents(data)
   const infoHashes = [contents.infoHashV1!]
-  const [seeder, first, second] = [await agent(t), await agent(t), await agent(t)]
-  const source = await folder(t)
+  const [seeder, first, second] = [
+    await openTestPeerManager(t),
+    await openTestPeerManager(t),
+    await openTestPeerManager(t),
+  ]
+  const source = await makeTempDir(t)
   await writeFile(join(source, 'file'), data)
   await seeder.open({
     infoHashes,
@@ -63,7 +70,7 @@ test('downloads from a seeder, and then from the peer that just finished', async
 
   let from = seeder
   for (const leecher of [first, second]) {
-    const dirA = await folder(t)
+    const dirA = await makeTempDir(t)
     const complete = Promise.withResolvers<void>()
     const run = await leecher.open({
       infoHashes,
@@ -81,11 +88,11 @@ test('downloads from a seeder, and then from the peer that just finished', async
 for (const encryption of ['prefer', 'require'] as const)
   test(`downloads when the leecher's encryption policy is ${encryption}`, async (t) => {
     const data = randomBytes(700_000)
-    const contents = contentsOf(data)
+    const contents = buildContents(data)
     const infoHashes = [contents.infoHashV1!]
-    const seeder = await agent(t, { encryption: 'allow' })
-    const leecher = await agent(t, { encryption, name: 'kitchen' })
-    const [source, dirA] = [await folder(t), await folder(t)]
+    const seeder = await openTestPeerManager(t, { encryption: 'allow' })
+    const leecher = await openTestPeerManager(t, { encryption, name: 'kitchen' })
+    const [source, dirA] = [await makeTempDir(t), await makeTempDir(t)]
     await writeFile(join(source, 'file'), data)
     const complete = Promise.withResolvers<void>()
     const from = await seeder.open({
@@ -112,11 +119,11 @@ for (const encryption of ['prefer', 'require'] as const)
 
 test('fetches the metadata of a magnet link and reuses the connection for the pieces', async (t) => {
   const data = randomBytes(900_000)
-  const contents = contentsOf(data)
+  const contents = buildContents(data)
   const { infoHashV1, infoHashV2 } = contents
   const infoHashes = [infoHashV1!]
-  const [seeder, leecher] = [await agent(t), await agent(t)]
-  const [source, dirA] = [await folder(t), await folder(t)]
+  const [seeder, leecher] = [await openTestPeerManager(t), await openTestPeerManager(t)]
+  const [source, dirA] = [await makeTempDir(t), await makeTempDir(t)]
   await writeFile(join(source, 'file'), data)
   const from = await seeder.open({
     infoHashes,
@@ -146,27 +153,27 @@ test('fetches the metadata of a magnet link and reuses the connection for the pi
 
 test('sends `have` to the peer that supplied the piece, even if no other message follows', async (t) => {
   const data = randomBytes(2 * PIECE_BYTES)
-  const contents = contentsOf(data)
+  const contents = buildContents(data)
   const infoHashes = [contents.infoHashV1!]
-  const [partialSeed, leecher] = [await agent(t), await agent(t)]
-  const [source, dirA] = [await folder(t), await folder(t)]
+  const [partialSeed, leecher] = [await openTestPeerManager(t), await openTestPeerManager(t)]
+  const [source, dirA] = [await makeTempDir(t), await makeTempDir(t)]
   await writeFile(join(source, 'file'), data.subarray(0, PIECE_BYTES))
   const from = await partialSeed.open({ infoHashes, contents, folder: source, events: { onComplete() {} } })
   const to = await leecher.open({ infoHashes, contents, folder: dirA, events: { onComplete() {} } })
   to.addCandidates('manual', [{ address: '127.0.0.1', port: partialSeed.port }])
   const announcedPieces = (): number => [...from.torrent.peers.values()][0]?.pieces ?? 0
   while (announcedPieces() === 0) await setImmediate()
-  assert.ok(to.has(0))
+  assert.ok(to.hasPiece(0))
 })
 
 test('ignores local and private addresses in PEX messages from Internet peers', async (t) => {
-  const contents = contentsOf(randomBytes(100))
-  const peers = await agent(t)
+  const contents = buildContents(randomBytes(100))
+  const peers = await openTestPeerManager(t)
   const events = { onComplete() {} }
   const run = await peers.open({
     infoHashes: [contents.infoHashV1!],
     contents,
-    folder: await folder(t),
+    folder: await makeTempDir(t),
     events,
   })
   const announcedPieces = t.mock.method(run, 'handleEvent', () => {})
@@ -174,7 +181,11 @@ test('ignores local and private addresses in PEX messages from Internet peers', 
   const added = addresses.map((address) => ({ address, port: 6881, seeder: false }))
   for (const address of ['30.0.0.1', '192.168.5.1']) {
     const sender = { number: 1, transport: { address } } as PeerConnection
-    run.onExtensionMessage(sender, EXTENDED.pex, encodePex(EXTENDED.pex, added, []).subarray(1))
+    run.onExtensionMessage(
+      sender,
+      EXTENDED_MESSAGE_ID.pex,
+      encodePex(EXTENDED_MESSAGE_ID.pex, added, []).subarray(1),
+    )
   }
   assert.deepEqual(
     announcedPieces.mock.calls.map(({ arguments: [event] }) => event?.kind === 'pex' && event.added),

@@ -4,22 +4,22 @@
 
 import type { LogRow } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { decodeMetadata, EXTENDED, encodePex } from '@skep/wire/bittorrent/extensions.ts'
+import { decodeMetadata, EXTENDED_MESSAGE_ID, encodePex } from '@skep/wire/bittorrent/extensions.ts'
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
 import { mayReferTo } from '../discovery/address-policy.ts'
 import { sendExtendedHandshake, sendMetadataPiece } from '../peer/extensions.ts'
 import type { PeerConnection, PeerLimiters, PeerOwner } from '../peer/peer-connection.ts'
-import { Bucket, RateLimiter } from '../peer/rate-limit.ts'
+import { RateLimiter, TokenBucket } from '../peer/rate-limit.ts'
 import { hash } from '../storage/hashing/hash.ts'
 import { openStore, type Store, type StoreEvents, type StoreOptions } from '../storage/store.ts'
-import { admits } from '../torrent/admission.ts'
+import { admitsAddress } from '../torrent/admission.ts'
 import { transferPeers } from '../torrent/metadata-handoff.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Candidate, Effects, PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
 import { newTorrent, type Torrent } from '../torrent/state/torrent.ts'
-import { expects, step } from '../torrent/step.ts'
+import { blockReceiveMode, step } from '../torrent/step.ts'
 import { WebSeeds, type WebSeedsOptions } from '../web-seeds/web-seeds.ts'
 import { HashExchange, truncateLeafHashes } from './hash-requests.ts'
 import type { MetadataDownload } from './metadata-loop.ts'
@@ -63,8 +63,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
   readonly contents: Contents
   protected readonly blockHost = this
   private readonly events: RunEvents
-  private readonly down = new Bucket()
-  private readonly up = new Bucket()
+  private readonly downloadBucket = new TokenBucket()
+  private readonly uploadBucket = new TokenBucket()
   private readonly effects: Effects
   readonly torrent: Torrent
   readonly webSeeds: WebSeeds | null
@@ -72,9 +72,12 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /**
    * Callbacks of media streams. They run when a piece is verified, loaded or lost, and when the run stops.
    */
-  readonly readers = new Set<() => void>()
+  readonly streamListeners = new Set<() => void>()
   /** Per-address rate limiters. An entry exists while the address is connected or has a limit. */
-  private readonly addressBuckets = new Map<string, { readonly down: Bucket; readonly up: Bucket }>()
+  private readonly addressBuckets = new Map<
+    string,
+    { readonly down: TokenBucket; readonly up: TokenBucket }
+  >()
 
   /** The BEP 52 hash exchange, or null for a v1 torrent. */
   private readonly hashExchange: HashExchange | null
@@ -97,7 +100,9 @@ export class TorrentRun extends Swarm implements PeerOwner {
           this.handleEvent({ kind: 'block-hashes', piece, hashes: truncateLeafHashes(hashes, blocks) })
         },
         read: async (piece) =>
-          this.has(piece) ? await store.leafHashes(piece, roots.treeBytes(piece)).catch(() => null) : null,
+          this.hasPiece(piece)
+            ? await store.leafHashes(piece, roots.treeBytes(piece)).catch(() => null)
+            : null,
       })
     this.contents = options.contents
     this.events = options.events
@@ -126,22 +131,22 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** Sets this torrent's limits in bytes per second. With null, only the global limits apply. */
   limit({ down, up }: RateLimits): void {
     const nowMs = performance.now()
-    this.down.limit(down, nowMs)
-    this.up.limit(up, nowMs)
+    this.downloadBucket.setRate(down, nowMs)
+    this.uploadBucket.setRate(up, nowMs)
   }
 
   /** Sets a combined limit for all current and future connections from one address. */
   limitPeer(address: string, { down, up }: RateLimits): void {
     const nowMs = performance.now()
     const buckets = this.bucketsOf(address)
-    buckets.down.limit(down, nowMs)
-    buckets.up.limit(up, nowMs)
+    buckets.down.setRate(down, nowMs)
+    buckets.up.setRate(up, nowMs)
   }
 
-  private bucketsOf(address: string): { readonly down: Bucket; readonly up: Bucket } {
+  private bucketsOf(address: string): { readonly down: TokenBucket; readonly up: TokenBucket } {
     const known = this.addressBuckets.get(address)
     if (known !== undefined) return known
-    const buckets = { down: new Bucket(), up: new Bucket() }
+    const buckets = { down: new TokenBucket(), up: new TokenBucket() }
     this.addressBuckets.set(address, buckets)
     return buckets
   }
@@ -173,7 +178,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.detach()
     for (const connection of [...this.connections.values()]) connection.close('the torrent stopped')
     this.webSeeds?.stop()
-    for (const changed of this.readers) changed()
+    for (const changed of this.streamListeners) changed()
     const closed = this.store.close()
     this.roots?.end()
     await closed
@@ -201,7 +206,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   expects(peer: PeerNumber, piece: number, begin: number, length: number): 0 | 1 | 2 {
-    return expects(this.torrent, peer, piece, begin, length)
+    return blockReceiveMode(this.torrent, peer, piece, begin, length)
   }
 
   offsetFor(piece: number, begin: number): number {
@@ -216,7 +221,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.store.onBlockAbandoned(piece, begin)
   }
 
-  has(piece: number): boolean {
+  hasPiece(piece: number): boolean {
     return hasBit(this.torrent.have, piece)
   }
 
@@ -233,7 +238,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   override onExtensionMessage(connection: PeerConnection, number: number, body: Uint8Array): void {
-    if (number !== EXTENDED.metadata) {
+    if (number !== EXTENDED_MESSAGE_ID.metadata) {
       super.onExtensionMessage(connection, number, body)
       return
     }
@@ -241,14 +246,14 @@ export class TorrentRun extends Swarm implements PeerOwner {
     if (message?.kind === 'request') sendMetadataPiece(connection, this.contents, message.part)
   }
 
-  override closed(connection: PeerConnection): void {
+  override onConnectionClosed(connection: PeerConnection): void {
     const { address } = connection.transport
     const buckets = this.addressBuckets.get(address)
     const others = [...this.connections.values()].filter((other) => other !== connection)
     const shared = others.some(({ transport }) => transport.address === address)
-    if (!shared && buckets !== undefined && !buckets.down.limited && !buckets.up.limited)
+    if (!shared && buckets !== undefined && !buckets.down.isLimited && !buckets.up.isLimited)
       this.addressBuckets.delete(address)
-    super.closed(connection)
+    super.onConnectionClosed(connection)
   }
 
   /** Resumes connections that were waiting for buffer memory. */
@@ -256,13 +261,13 @@ export class TorrentRun extends Swarm implements PeerOwner {
     for (const connection of this.connections.values()) connection.onMemoryAvailable()
   }
 
-  loaded(piece: number): void {
-    for (const changed of this.readers) changed()
+  onPieceLoaded(piece: number): void {
+    for (const changed of this.streamListeners) changed()
     for (const connection of this.connections.values()) connection.onPieceLoaded(piece)
   }
 
-  lost(piece: number): void {
-    for (const changed of this.readers) changed()
+  onPieceLost(piece: number): void {
+    for (const changed of this.streamListeners) changed()
     for (const connection of this.connections.values()) connection.onPieceLost(piece)
   }
 
@@ -292,8 +297,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
 
   // Callbacks for the connection manager.
 
-  admits(address: string): boolean {
-    return !this.stopped && admits(this.torrent, address)
+  admitsAddress(address: string): boolean {
+    return !this.stopped && admitsAddress(this.torrent, address)
   }
 
   protected get piecesCount(): number {
@@ -303,13 +308,13 @@ export class TorrentRun extends Swarm implements PeerOwner {
   limitersOf(address: string): PeerLimiters {
     const buckets = this.bucketsOf(address)
     return {
-      down: new RateLimiter(buckets.down, this.down, this.resources.down),
-      up: new RateLimiter(buckets.up, this.up, this.resources.up),
+      down: new RateLimiter(buckets.down, this.downloadBucket, this.resources.down),
+      up: new RateLimiter(buckets.up, this.uploadBucket, this.resources.up),
     }
   }
 
   /** Takes over the connections of a finished metadata download. */
-  adopt(magnet: MetadataDownload): void {
+  adoptConnections(magnet: MetadataDownload): void {
     for (const connection of magnet.detach()) {
       connection.moveTo(this, this.limitersOf(connection.transport.address), this.piecesCount)
       this.connections.set(connection.number, connection)
@@ -339,8 +344,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
       },
       request: (to, piece, begin, length) => peer(to)?.requestBlock(piece, begin, length),
       cancel: (to, piece, begin, length) => peer(to)?.cancelRequest(piece, begin, length),
-      serve: (to, piece, begin, length) => peer(to)?.serve(piece, begin, length),
-      cancelUpload: (to, piece, begin, length) => peer(to)?.withdraw(piece, begin, length),
+      serve: (to, piece, begin, length) => peer(to)?.queueUpload(piece, begin, length),
+      cancelUpload: (to, piece, begin, length) => peer(to)?.cancelUpload(piece, begin, length),
       reject: (to, piece, begin, length) => peer(to)?.sendMessage(MESSAGE.reject, piece, begin, length),
       verify: (piece, withHashes) => this.store.verify(piece, withHashes),
       discard: (piece) => this.store.discard(piece),
@@ -361,7 +366,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
       },
       onCorruptPiece: (from, piece) => this.webSeeds?.onCorruptPiece(from, piece),
       disconnect: (to, reason) => this.disconnectPeer(peer(to), reason),
-      onComplete: () => this.completed(),
+      onComplete: () => this.onCompleted(),
     }
   }
 
@@ -382,7 +387,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     if (this.handshake.dht && to.handshake.dht) to.sendMessage(MESSAGE.port, this.resources.dht!.port)
   }
 
-  private completed(): void {
+  private onCompleted(): void {
     for (const connection of this.connections.values())
       sendExtendedHandshake(connection, this.resources.self, this.contents, true)
     if (this.torrent.seeding) this.events.onAllDownloaded?.()
@@ -391,7 +396,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
 }
 
 /** Checks the torrent's files, then starts the run and accepts peers. */
-export async function openRun(options: RunOptions, resources: SwarmResources): Promise<TorrentRun> {
+export async function openTorrentRun(options: RunOptions, resources: SwarmResources): Promise<TorrentRun> {
   const earlyEvents: TorrentEvent[] = []
   let run: TorrentRun | null = null
   const handleEvent = (event: TorrentEvent): void => {
@@ -402,15 +407,15 @@ export async function openRun(options: RunOptions, resources: SwarmResources): P
     onVerified(piece, ok, hashes) {
       handleEvent({ kind: 'verified', piece, ok, hashes })
       run?.onVerified(piece, ok)
-      if (ok && run !== null) for (const changed of run.readers) changed()
+      if (ok && run !== null) for (const changed of run.streamListeners) changed()
     },
-    onLoaded: (piece) => run?.loaded(piece),
+    onLoaded: (piece) => run?.onPieceLoaded(piece),
     onPieceLost(piece, reason) {
       // A published file is never repaired, so its pieces are not requested.
       if (options.published)
         handleEvent({ kind: 'disk-failed', reason: `cannot read a published file: ${reason}` })
       handleEvent({ kind: 'lost', piece })
-      run?.lost(piece)
+      run?.onPieceLost(piece)
     },
     onDiskError(reason) {
       options.events.logEvent?.('disk-error', reason)
@@ -437,6 +442,6 @@ export async function openRun(options: RunOptions, resources: SwarmResources): P
     throw error
   }
   resources.connectionManager.register(run)
-  if (options.magnet) run.adopt(options.magnet)
+  if (options.magnet) run.adoptConnections(options.magnet)
   return run
 }

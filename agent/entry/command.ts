@@ -4,5 +4,5 @@
 
 export const agentCommand = async (args: string[]): Promise<number> =>
   args[0]?.startsWith('-') === false
-    ? await (await import('../commands/commands.ts')).agentCommands(args)
+    ? await (await import('../commands/commands.ts')).runAgentCommands(args)
     : await (await import('./main.ts')).runAgent(args)

@@ -8,29 +8,29 @@ import { setFlagsFromString } from 'node:v8'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
 import { INTERNAL, IO, NO_PERMISSION, OK, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { type Logger, openLogger } from '@skep/cli/log.ts'
-import { addFlags, configOf } from '@skep/cli/options/flags.ts'
-import { usersUmask } from '@skep/cli/process-setup.ts'
+import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
+import { originalUmask } from '@skep/cli/process-setup.ts'
 import { catchSignals, ForcedExitError } from '@skep/cli/signals.ts'
-import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { CertificateError } from '@skep/cli/tls/certificates.ts'
 import { SUBCOMMANDS } from '../commands/commands.ts'
-import { invitation } from '../commands/pair.ts'
-import { colocatedCluster, colocatedServices, colocatedTrackers, TABLE } from '../options.ts'
+import { formatPairingInstructions } from '../commands/pair.ts'
+import { AGENT_OPTION_TABLE, colocatedCluster, colocatedServices, colocatedTrackers } from '../options.ts'
 import { DataDirInUseError, openAgent } from '../startup/agent.ts'
 import { PortInUseError } from '../startup/ports.ts'
 
 /** Shutdown timeout in milliseconds. Final announces and disk flushes normally take a few seconds at most. */
-const STOP_MS = 12_000
-const NAME_COLUMNS = 12
+const SHUTDOWN_TIMEOUT_MS = 12_000
+const COMMAND_NAME_WIDTH = 12
 
 export async function runAgent(args: string[]): Promise<number> {
   const command = addFlags(
-    newCommand('skep agent', `Run a headless BitTorrent client.\n${commandList()}`),
-    TABLE,
+    newCommand('skep agent', `Run a headless BitTorrent client.\n${formatCommandList()}`),
+    AGENT_OPTION_TABLE,
   )
   command.usage('[options]\n       skep agent <command> [options]')
   await command.parseAsync(args, { from: 'user' })
-  const { config: parsed, sources, configText } = configOf(command, TABLE, process.env)
+  const { config: parsed, sources, configText } = resolveConfig(command, AGENT_OPTION_TABLE, process.env)
   if (configText !== null) {
     process.stdout.write(configText)
     return OK
@@ -41,7 +41,7 @@ export async function runAgent(args: string[]): Promise<number> {
   // off-heap.
   setFlagsFromString('--semi-space-growth-factor=1 --heap-growing-percent=20')
   // Downloads follow the user's umask. The agent's private files have explicit modes.
-  process.umask(usersUmask)
+  process.umask(originalUmask)
   const log = openLogger({ level: config.logLevel, format: config.logFormat, name: config.name ?? 'agent' })
   // A bug in the background work for one torrent must not stop all the others at every start.
   process.on('unhandledRejection', (err) =>
@@ -53,22 +53,24 @@ export async function runAgent(args: string[]): Promise<number> {
     const { stop, offer, ...endpoints } = await openAgent({
       config,
       isDefault,
-      version: version(),
+      version: readPackageVersion(),
       log,
       services: colocatedServices(process.env),
       cluster: colocatedCluster(process.env),
     })
     log.info({ ...endpoints, pid: process.pid }, 'ready')
     // `skep start` waits for the IPC message sent below.
-    const isDefaultDataDir = resolve(config.dataDir) === resolve(TABLE.options.dataDir.default)
+    const isDefaultDataDir = resolve(config.dataDir) === resolve(AGENT_OPTION_TABLE.options.dataDir.default)
     const dataDirFlags = isDefaultDataDir ? [] : ['--data-dir', config.dataDir]
-    const newCodeHint = `${skepCommand()} ${shellWords(['agent', 'pair', ...dataDirFlags])}`
+    const newCodeHint = `${skepCommand()} ${quoteShellWords(['agent', 'pair', ...dataDirFlags])}`
     const display = { showQrCode: true, hostFlag: '--agent-control-host', newCodeHint }
-    process.send?.({ ...endpoints, invitation: invitation(offer(), display) })
+    process.send?.({ ...endpoints, invitation: formatPairingInstructions(offer(), display) })
     log.info({ reason: await signals.first }, 'shutting down; notifying trackers')
-    const timeout = setTimeout(STOP_MS, true, { ref: false })
+    const timeout = setTimeout(SHUTDOWN_TIMEOUT_MS, true, { ref: false })
     if (await Promise.race([stop().then(() => false), signals.second, timeout]))
-      log.warn(`shutdown timed out after ${STOP_MS / 1000} s; files will be rechecked at the next start`)
+      log.warn(
+        `shutdown timed out after ${SHUTDOWN_TIMEOUT_MS / 1000} s; files will be rechecked at the next start`,
+      )
     log.info('stopped')
     return OK
   } catch (error) {
@@ -77,10 +79,10 @@ export async function runAgent(args: string[]): Promise<number> {
 }
 
 /** Formats the subcommand list like commander does, for display above the options in the help text. */
-const commandList = (): string =>
+const formatCommandList = (): string =>
   [
     '\nCommands for a running agent (each has its own --help):',
-    ...SUBCOMMANDS.map(({ name, summary }) => `  ${name.padEnd(NAME_COLUMNS)}${summary}`),
+    ...SUBCOMMANDS.map(({ name, summary }) => `  ${name.padEnd(COMMAND_NAME_WIDTH)}${summary}`),
   ].join('\n')
 
 /** Logs a fatal error and returns the exit code for its cause. */
@@ -106,5 +108,5 @@ function reportFatal(error: unknown, log: Logger): number {
   return INTERNAL
 }
 
-const version = (): string =>
+const readPackageVersion = (): string =>
   JSON.parse(readFileSync(new URL('../../package.json', import.meta.url), 'utf8')).version

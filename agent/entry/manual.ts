@@ -3,9 +3,9 @@
 
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { manualTables } from '@skep/cli/options/manual.ts'
-import { TABLE } from '../options.ts'
-import { agentMetrics } from '../startup/metrics.ts'
+import { renderOptionTables } from '@skep/cli/options/manual.ts'
+import { AGENT_OPTION_TABLE } from '../options.ts'
+import { createAgentMetrics } from '../startup/metrics.ts'
 
 const EMPTY_SOURCES = {
   agent: {
@@ -30,8 +30,8 @@ const EMPTY_SOURCES = {
 }
 
 /** Returns the full text of docs/agent-options.md. */
-export async function optionsDocument(): Promise<string> {
-  const metrics = await agentMetrics(EMPTY_SOURCES).getMetricsAsJSON()
+export async function renderOptionsDocument(): Promise<string> {
+  const metrics = await createAgentMetrics(EMPTY_SOURCES).getMetricsAsJSON()
   const lines = [
     '# Agent options and metrics',
     '',
@@ -54,8 +54,8 @@ export async function optionsDocument(): Promise<string> {
     ...['', '## Metrics', '', '| metric | kind | meaning |', '| --- | --- | --- |'],
     ...metrics.map(({ name, type, help }) => `| \`${name}\` | ${type} | ${help} |`),
   ]
-  return `${[...lines, ...manualTables(TABLE), ...metricLines].join('\n')}\n`
+  return `${[...lines, ...renderOptionTables(AGENT_OPTION_TABLE), ...metricLines].join('\n')}\n`
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url))
-  writeFileSync(new URL('../../docs/agent-options.md', import.meta.url), await optionsDocument())
+  writeFileSync(new URL('../../docs/agent-options.md', import.meta.url), await renderOptionsDocument())

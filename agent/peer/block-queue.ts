@@ -2,13 +2,13 @@
 // allocation per block.
 
 /** Integers per entry: piece, begin, length. */
-const FIELDS = 3
+const INTEGERS_PER_ENTRY = 3
 
 export class BlockQueue {
-  private ring = new Uint32Array(16 * FIELDS)
-  private first = 0
+  private ring = new Uint32Array(16 * INTEGERS_PER_ENTRY)
+  private headSlot = 0
   /** Slots in use, including holes left by `remove`. */
-  private used = 0
+  private usedSlots = 0
   private readonly capacity: number
   /** Number of blocks in the queue. */
   count = 0
@@ -19,62 +19,67 @@ export class BlockQueue {
 
   /** Appends a block. Returns false if the queue is full. */
   push(piece: number, begin: number, length: number): boolean {
-    if (this.used === this.capacity) return false
-    if (this.used * FIELDS === this.ring.length) this.grow()
-    this.put((this.first + this.used) % (this.ring.length / FIELDS), piece, begin, length)
-    this.used++
+    if (this.usedSlots === this.capacity) return false
+    if (this.usedSlots * INTEGERS_PER_ENTRY === this.ring.length) this.grow()
+    this.writeSlot(
+      (this.headSlot + this.usedSlots) % (this.ring.length / INTEGERS_PER_ENTRY),
+      piece,
+      begin,
+      length,
+    )
+    this.usedSlots++
     this.count++
     return true
   }
 
-  private put(slot: number, piece: number, begin: number, length: number): void {
-    const at = slot * FIELDS
+  private writeSlot(slot: number, piece: number, begin: number, length: number): void {
+    const at = slot * INTEGERS_PER_ENTRY
     this.ring[at] = piece
     this.ring[at + 1] = begin
     this.ring[at + 2] = length
   }
 
   private grow(): void {
-    const slots = this.ring.length / FIELDS
-    const larger = new Uint32Array(Math.min(slots * 2, this.capacity) * FIELDS)
-    for (let i = 0; i < this.used; i++) {
-      const at = ((this.first + i) % slots) * FIELDS
-      larger.set(this.ring.subarray(at, at + FIELDS), i * FIELDS)
+    const slots = this.ring.length / INTEGERS_PER_ENTRY
+    const larger = new Uint32Array(Math.min(slots * 2, this.capacity) * INTEGERS_PER_ENTRY)
+    for (let i = 0; i < this.usedSlots; i++) {
+      const at = ((this.headSlot + i) % slots) * INTEGERS_PER_ENTRY
+      larger.set(this.ring.subarray(at, at + INTEGERS_PER_ENTRY), i * INTEGERS_PER_ENTRY)
     }
     this.ring = larger
-    this.first = 0
+    this.headSlot = 0
   }
 
   /** Piece index of the first block. Valid only while `count` is above 0. */
   get piece(): number {
-    return this.ring[this.first * FIELDS]!
+    return this.ring[this.headSlot * INTEGERS_PER_ENTRY]!
   }
 
   get begin(): number {
-    return this.ring[this.first * FIELDS + 1]!
+    return this.ring[this.headSlot * INTEGERS_PER_ENTRY + 1]!
   }
 
   get length(): number {
-    return this.ring[this.first * FIELDS + 2]!
+    return this.ring[this.headSlot * INTEGERS_PER_ENTRY + 2]!
   }
 
   /** Removes the first block. */
   shift(): void {
     this.count--
     this.drop()
-    while (this.used > 0 && this.length === 0) this.drop()
+    while (this.usedSlots > 0 && this.length === 0) this.drop()
   }
 
   private drop(): void {
-    this.first = (this.first + 1) % (this.ring.length / FIELDS)
-    this.used--
+    this.headSlot = (this.headSlot + 1) % (this.ring.length / INTEGERS_PER_ENTRY)
+    this.usedSlots--
   }
 
   /** Removes a block from any position. Returns false if it is not queued. */
   remove(piece: number, begin: number, length: number): boolean {
-    const slots = this.ring.length / FIELDS
-    for (let i = 0; i < this.used; i++) {
-      const at = ((this.first + i) % slots) * FIELDS
+    const slots = this.ring.length / INTEGERS_PER_ENTRY
+    for (let i = 0; i < this.usedSlots; i++) {
+      const at = ((this.headSlot + i) % slots) * INTEGERS_PER_ENTRY
       if (this.ring[at] !== piece || this.ring[at + 1] !== begin || this.ring[at + 2] !== length) continue
       if (i === 0) this.shift()
       else {
@@ -88,16 +93,16 @@ export class BlockQueue {
   }
 
   clear(): void {
-    this.first = 0
-    this.used = 0
+    this.headSlot = 0
+    this.usedSlots = 0
     this.count = 0
   }
 
   /** Calls `visit` for each block in order, until it returns false. */
   visitWhile(visit: (piece: number, begin: number, length: number) => boolean): void {
-    const slots = this.ring.length / FIELDS
-    for (let i = 0; i < this.used; i++) {
-      const at = ((this.first + i) % slots) * FIELDS
+    const slots = this.ring.length / INTEGERS_PER_ENTRY
+    for (let i = 0; i < this.usedSlots; i++) {
+      const at = ((this.headSlot + i) % slots) * INTEGERS_PER_ENTRY
       if (this.ring[at + 2] !== 0 && !visit(this.ring[at]!, this.ring[at + 1]!, this.ring[at + 2]!)) return
     }
   }

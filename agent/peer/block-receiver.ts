@@ -25,8 +25,8 @@ export class IncomingBlock {
   length = 0
   private receivedBytes = 0
   /** The result of `expects` when the block began. 0 means discard. */
-  private mode: 0 | 1 | 2 = 0
-  private staging: Buffer | null = null
+  private receiveMode: 0 | 1 | 2 = 0
+  private stagingBuffer: Buffer | null = null
   private readonly peer: PeerNumber
   private readonly sink: BlockSink
 
@@ -35,12 +35,12 @@ export class IncomingBlock {
     this.sink = sink
   }
 
-  begins(piece: number, begin: number, length: number): void {
+  start(piece: number, begin: number, length: number): void {
     this.piece = piece
     this.begin = begin
     this.length = length
     this.receivedBytes = 0
-    this.mode = this.expectedMode()
+    this.receiveMode = this.expectedMode()
   }
 
   private expectedMode(): 0 | 1 | 2 {
@@ -52,15 +52,16 @@ export class IncomingBlock {
    * bytes again.
    */
   consume(bytes: Buffer, from: number, to: number): boolean {
-    if (this.receivedBytes > 0 && this.mode !== 0 && this.expectedMode() !== this.mode) this.mode = 0
-    if (this.mode === 1) {
+    if (this.receivedBytes > 0 && this.receiveMode !== 0 && this.expectedMode() !== this.receiveMode)
+      this.receiveMode = 0
+    if (this.receiveMode === 1) {
       const at = this.sink.offsetFor(this.piece, this.begin + this.receivedBytes)
       if (at < 0) return false
       bytes.copy(this.sink.memory, at, from, to)
-    } else if (this.mode === 2) {
-      if (this.staging === null || this.staging.length < this.length)
-        this.staging = Buffer.allocUnsafeSlow(this.length)
-      bytes.copy(this.staging, this.receivedBytes, from, to)
+    } else if (this.receiveMode === 2) {
+      if (this.stagingBuffer === null || this.stagingBuffer.length < this.length)
+        this.stagingBuffer = Buffer.allocUnsafeSlow(this.length)
+      bytes.copy(this.stagingBuffer, this.receivedBytes, from, to)
     }
     this.receivedBytes += to - from
     return true
@@ -68,14 +69,14 @@ export class IncomingBlock {
 
   /** Finishes the block. Returns true if it was stored in piece memory. */
   finish(): boolean {
-    const mode = this.mode
-    this.mode = 0
+    const mode = this.receiveMode
+    this.receiveMode = 0
     if (mode === 0) return false
     if (mode === 2) {
       if (this.expectedMode() !== 2) return false
       const at = this.sink.offsetFor(this.piece, this.begin)
       if (at < 0) return false
-      this.staging!.copy(this.sink.memory, at, 0, this.length)
+      this.stagingBuffer!.copy(this.sink.memory, at, 0, this.length)
     }
     this.sink.onBlockReceived(this.piece, this.begin)
     return true
@@ -83,7 +84,7 @@ export class IncomingBlock {
 
   /** Releases a partly written block when the connection closes. */
   abandon(): void {
-    if (this.mode === 1 && this.receivedBytes > 0) this.sink.onBlockAbandoned(this.piece, this.begin)
-    this.mode = 0
+    if (this.receiveMode === 1 && this.receivedBytes > 0) this.sink.onBlockAbandoned(this.piece, this.begin)
+    this.receiveMode = 0
   }
 }

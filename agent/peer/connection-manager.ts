@@ -21,9 +21,9 @@ export type ConnectableTorrent = {
   /** Our handshake for this torrent. */
   readonly handshake: Handshake
   /** True if the torrent accepts a connection with this address. */
-  admits(address: string): boolean
+  admitsAddress(address: string): boolean
   onHandshake(transport: PeerTransport, remoteHandshake: Handshake): void
-  unreachable(candidate: Candidate): void
+  onUnreachable(candidate: Candidate): void
 }
 
 /**
@@ -32,7 +32,7 @@ export type ConnectableTorrent = {
  * - `prefer`: try it first on outgoing connections.
  * - `require`: never use plaintext.
  */
-export type Encryption = 'allow' | 'prefer' | 'require'
+export type EncryptionPolicy = 'allow' | 'prefer' | 'require'
 
 export type ConnectionLimits = {
   /** Maximum number of connections across all torrents, including half-open ones. */
@@ -47,31 +47,31 @@ export type ConnectionLimits = {
   readonly maxPendingIncomingPerAddress: number
 }
 
-const LIMITS: ConnectionLimits = {
+const DEFAULT_CONNECTION_LIMITS: ConnectionLimits = {
   maxConnections: 1000,
   maxHalfOpen: 50,
   maxPendingIncoming: 100,
   maxPendingIncomingPerAddress: 8,
 }
 /** Share of the connection limit that is reserved for outgoing connections. */
-const OUTGOING_SHARE = 0.1
+const RESERVED_OUTGOING_FRACTION = 0.1
 const CONNECT_TIMEOUT_MS = 10_000
 /** Time from connecting to the end of the peer's handshake. */
 const HANDSHAKE_TIMEOUT_MS = 10_000
 /** Maximum number of queued dials. Further candidates are reported as unreachable and may be retried. */
 const MAX_QUEUED_DIALS = 2000
 
-const keyOf = (infoHash: Uint8Array): string => Buffer.from(infoHash).toString('latin1')
+const infoHashKey = (infoHash: Uint8Array): string => Buffer.from(infoHash).toString('latin1')
 
 type PendingIncoming = { readonly transport: PeerTransport; readonly timeout: NodeJS.Timeout }
 
 export class ConnectionManager {
   private readonly limits: ConnectionLimits
-  private readonly encryption: Encryption
+  private readonly encryption: EncryptionPolicy
   private readonly torrents = new Map<string, ConnectableTorrent>()
   /** Maps the obfuscated hashes used in MSE handshakes to infohashes. */
   private readonly byObfuscatedHash = new Map<string, Uint8Array>()
-  private readonly waiting: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
+  private readonly queuedDials: { torrent: ConnectableTorrent; candidate: Candidate }[] = []
   private readonly transports = new Set<PeerTransport>()
   private readonly pendingIncoming = new Set<PendingIncoming>()
   private halfOpen = 0
@@ -79,8 +79,8 @@ export class ConnectionManager {
   /** Number of incoming connections rejected by a limit, for metrics. */
   rejectedCount = 0
 
-  constructor(limits: Partial<ConnectionLimits> = {}, encryption: Encryption = 'allow') {
-    this.limits = { ...LIMITS, ...limits }
+  constructor(limits: Partial<ConnectionLimits> = {}, encryption: EncryptionPolicy = 'allow') {
+    this.limits = { ...DEFAULT_CONNECTION_LIMITS, ...limits }
     this.encryption = encryption
   }
 
@@ -90,30 +90,30 @@ export class ConnectionManager {
     return (this.server.address() as { port: number }).port
   }
 
-  get connections(): number {
+  get connectionCount(): number {
     return this.transports.size
   }
 
   register(torrent: ConnectableTorrent): void {
     for (const infoHash of torrent.infoHashes) {
-      this.torrents.set(keyOf(infoHash), torrent)
-      this.byObfuscatedHash.set(keyOf(obfuscatedInfoHash(infoHash)), infoHash)
+      this.torrents.set(infoHashKey(infoHash), torrent)
+      this.byObfuscatedHash.set(infoHashKey(obfuscatedInfoHash(infoHash)), infoHash)
     }
   }
 
   /** Stops new connections for a torrent. The torrent must close its existing ones. */
   unregister(torrent: ConnectableTorrent): void {
     for (const infoHash of torrent.infoHashes) {
-      if (this.torrents.get(keyOf(infoHash)) !== torrent) continue
-      this.torrents.delete(keyOf(infoHash))
-      this.byObfuscatedHash.delete(keyOf(obfuscatedInfoHash(infoHash)))
+      if (this.torrents.get(infoHashKey(infoHash)) !== torrent) continue
+      this.torrents.delete(infoHashKey(infoHash))
+      this.byObfuscatedHash.delete(infoHashKey(obfuscatedInfoHash(infoHash)))
     }
   }
 
   dial(torrent: ConnectableTorrent, candidate: Candidate): void {
-    if (this.waiting.length >= MAX_QUEUED_DIALS) torrent.unreachable(candidate)
+    if (this.queuedDials.length >= MAX_QUEUED_DIALS) torrent.onUnreachable(candidate)
     else {
-      this.waiting.push({ torrent, candidate })
+      this.queuedDials.push({ torrent, candidate })
       this.dialNext()
     }
   }
@@ -124,21 +124,22 @@ export class ConnectionManager {
   }
 
   stop(): void {
-    this.waiting.length = 0
+    this.queuedDials.length = 0
     this.server?.close()
     for (const transport of [...this.transports]) transport.close()
   }
 
   private dialNext(): void {
     while (
-      this.waiting.length > 0 &&
+      this.queuedDials.length > 0 &&
       this.halfOpen < this.limits.maxHalfOpen &&
       this.transports.size < this.limits.maxConnections
     ) {
-      const { torrent, candidate } = this.waiting.shift()!
-      if (this.torrents.get(keyOf(torrent.infoHashes[0]!)) !== torrent) continue
-      if (torrent.admits(candidate.address)) this.connect(torrent, candidate, this.encryption !== 'allow')
-      else torrent.unreachable(candidate)
+      const { torrent, candidate } = this.queuedDials.shift()!
+      if (this.torrents.get(infoHashKey(torrent.infoHashes[0]!)) !== torrent) continue
+      if (torrent.admitsAddress(candidate.address))
+        this.connect(torrent, candidate, this.encryption !== 'allow')
+      else torrent.onUnreachable(candidate)
     }
   }
 
@@ -154,14 +155,14 @@ export class ConnectionManager {
       const retry = closedEarly && !timedOut && first && this.encryption !== 'require'
       if (retry) this.connect(target, candidate, !encrypted)
       this.release(tcp)
-      if (!retry) target.unreachable(candidate)
+      if (!retry) target.onUnreachable(candidate)
     }
     const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
-      lookup: (infoHash) => this.lookup(infoHash),
+      lookup: (infoHash) => this.findTorrent(infoHash),
       onHandshake: (transport, remoteHandshake, torrent) => {
         clearTimeout(timeout)
         this.halfOpen--
-        this.replace(tcp, transport)
+        this.replaceTransport(tcp, transport)
         torrent.onHandshake(transport, remoteHandshake)
         this.dialNext()
       },
@@ -188,7 +189,7 @@ export class ConnectionManager {
   private onIncoming(transport: PeerTransport): void {
     const { maxConnections } = this.limits
     if (
-      this.transports.size >= maxConnections * (1 - OUTGOING_SHARE) ||
+      this.transports.size >= maxConnections * (1 - RESERVED_OUTGOING_FRACTION) ||
       !this.admitIncoming(transport.address)
     ) {
       this.rejectedCount++
@@ -207,10 +208,10 @@ export class ConnectionManager {
       this.release(transport)
     }
     const callbacks: HandshakeCallbacks<ConnectableTorrent> = {
-      lookup: (infoHash) => this.lookup(infoHash),
+      lookup: (infoHash) => this.findTorrent(infoHash),
       onHandshake: (established, remoteHandshake, torrent) => {
         cleanUp()
-        this.replace(transport, established)
+        this.replaceTransport(transport, established)
         torrent.onHandshake(established, remoteHandshake)
       },
       failed,
@@ -219,7 +220,7 @@ export class ConnectionManager {
       if (!isPlaintext)
         new MseReceiver(
           transport,
-          (name) => this.byObfuscatedHash.get(keyOf(name)) ?? null,
+          (name) => this.byObfuscatedHash.get(infoHashKey(name)) ?? null,
           this.encryption === 'require',
           {
             onEstablished: (established, first) =>
@@ -247,13 +248,13 @@ export class ConnectionManager {
   }
 
   /** Tracks the encrypted wrapper in place of its underlying transport. */
-  private replace(before: PeerTransport, after: PeerTransport): void {
+  private replaceTransport(before: PeerTransport, after: PeerTransport): void {
     this.transports.delete(before)
     this.transports.add(after)
   }
 
-  private lookup(infoHash: Uint8Array): { handshake: Handshake; torrent: ConnectableTorrent } | null {
-    const torrent = this.torrents.get(keyOf(infoHash))
+  private findTorrent(infoHash: Uint8Array): { handshake: Handshake; torrent: ConnectableTorrent } | null {
+    const torrent = this.torrents.get(infoHashKey(infoHash))
     return torrent === undefined ? null : { handshake: torrent.handshake, torrent }
   }
 }

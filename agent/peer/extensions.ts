@@ -3,14 +3,14 @@
 
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import {
-  EXTENDED,
+  EXTENDED_MESSAGE_ID,
   encodeExtendedHandshake,
   encodeMetadata,
   METADATA_PART_BYTES,
   type MetadataMessage,
 } from '@skep/wire/bittorrent/extensions.ts'
 import { MESSAGE } from '@skep/wire/bittorrent/peer-wire.ts'
-import { mayUse } from '../torrent/state/private-sources.ts'
+import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { PeerConnection } from './peer-connection.ts'
 import { MAX_QUEUED_REQUESTS } from './upload-queue.ts'
 
@@ -42,9 +42,9 @@ export function sendExtendedHandshake(
     name,
     port,
     uploadOnly,
-    metadata: EXTENDED.metadata,
+    metadata: EXTENDED_MESSAGE_ID.metadata,
     // PEX is disabled for private torrents (BEP 27).
-    pex: mayUse('pex', contents?.private ?? false) ? EXTENDED.pex : 0,
+    pex: isSourceAllowed('pex', contents?.private ?? false) ? EXTENDED_MESSAGE_ID.pex : 0,
     maxRequests: MAX_QUEUED_REQUESTS,
     yourAddress: to.transport.address,
     metadataBytes: contents?.infoBytes.length ?? 0,

@@ -25,8 +25,8 @@ type HasInfoHashes = { readonly infoHashes: readonly Uint8Array[] }
 export class PeerHandshake<T extends HasInfoHashes> implements TransportListener {
   private readonly transport: PeerTransport
   private readonly callbacks: HandshakeCallbacks<T>
-  private readonly start = Buffer.allocUnsafe(HANDSHAKE_BYTES)
-  private startBytes = 0
+  private readonly handshakeBuffer = Buffer.allocUnsafe(HANDSHAKE_BYTES)
+  private receivedBytes = 0
   private finished = false
   /** The torrent of an outgoing connection, or null for an incoming one. */
   private readonly outgoingTorrent: T | null
@@ -43,11 +43,11 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
   }
 
   onData(bytes: Buffer, from: number, to: number): void {
-    const end = Math.min(to, from + HANDSHAKE_BYTES - this.startBytes)
-    bytes.copy(this.start, this.startBytes, from, end)
-    this.startBytes += end - from
-    if (this.startBytes < HANDSHAKE_BYTES || this.finished) return
-    const remote = decodeHandshake(this.start)
+    const end = Math.min(to, from + HANDSHAKE_BYTES - this.receivedBytes)
+    bytes.copy(this.handshakeBuffer, this.receivedBytes, from, end)
+    this.receivedBytes += end - from
+    if (this.receivedBytes < HANDSHAKE_BYTES || this.finished) return
+    const remote = decodeHandshake(this.handshakeBuffer)
     const local = remote === null ? null : this.callbacks.lookup(remote.infoHash)
     if (remote === null) this.end('not a BitTorrent handshake')
     else if (local === null || (this.outgoingTorrent ?? local.torrent) !== local.torrent)
@@ -67,7 +67,7 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
   onClose(reason: string): void {
     if (this.finished) return
     this.finished = true
-    this.callbacks.failed(reason, this.startBytes === 0)
+    this.callbacks.failed(reason, this.receivedBytes === 0)
   }
 
   private end(reason: string): void {

@@ -4,12 +4,12 @@
 
 import {
   decodeExtendedHandshake,
-  EXTENDED,
+  EXTENDED_MESSAGE_ID,
   type ExtendedHandshake,
 } from '@skep/wire/bittorrent/extensions.ts'
 import {
-  encodeLong,
-  encodeShort,
+  encodeLongMessage,
+  encodeShortMessage,
   type Handshake,
   MAX_SHORT_MESSAGE_BYTES,
   MESSAGE,
@@ -28,14 +28,14 @@ import { type Sender, type SendScheduler, YIELD_MS } from './write-scheduler.ts'
 const IDLE_TIMEOUT_SECONDS = 120
 /** Keep-alive interval, safely below the peer's timeout. */
 const KEEP_ALIVE_SECONDS = 90
-const OUT_BYTES = 256
+const INITIAL_OUTPUT_BYTES = 256
 /** An output buffer larger than this is not reused. */
 const MAX_REUSED_OUT_BYTES = 4096
 /**
  * A peer is disconnected if a flush finds more than this many bytes unsent. Queued blocks are not counted.
  */
 const MAX_BUFFERED_BYTES = 4 * 1024 * 1024
-const KEEP_ALIVE = new Uint8Array(4)
+const KEEP_ALIVE_MESSAGE = new Uint8Array(4)
 
 /** The torrent that owns a peer connection. */
 export type PeerOwner = BlockSink &
@@ -47,7 +47,7 @@ export type PeerOwner = BlockSink &
     onHashMessage(peer: PeerConnection, kind: number, body: Uint8Array): void
     /** Handles a `port` message with the peer's DHT port (BEP 5). */
     onDhtPort(peer: PeerConnection, port: number): void
-    closed(peer: PeerConnection, reason: string): void
+    onConnectionClosed(peer: PeerConnection, reason: string): void
   }
 
 export type PeerLimiters = { readonly down: RateLimiter; readonly up: RateLimiter }
@@ -78,16 +78,16 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   private uploads: UploadQueue
   /** Our requests that the download rate limit is holding back. */
   private readonly throttledRequests = new BlockQueue(MAX_QUEUED_REQUESTS)
-  private out: Buffer | null = null
-  private outBytes = 0
+  private outputBuffer: Buffer | null = null
+  private outputBytes = 0
   /** Input that is waiting for piece memory to become available. */
   private pendingInput: Buffer | null = null
   private isClosed = false
   private secondsSinceReceive = 0
   private secondsSinceSend = 0
   // These event objects are reused, so handlers must not retain them.
-  private readonly block: Extract<TorrentEvent, { kind: 'block' }>
-  private readonly request: Extract<TorrentEvent, { kind: 'request' | 'cancel' | 'reject' }>
+  private readonly reusedBlockEvent: Extract<TorrentEvent, { kind: 'block' }>
+  private readonly reusedRequestEvent: Extract<TorrentEvent, { kind: 'request' | 'cancel' | 'reject' }>
 
   constructor(
     number: PeerNumber,
@@ -107,8 +107,8 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     this.decoder = new PeerDecoder(this, piecesCount)
     this.incomingBlock = new IncomingBlock(number, owner)
     this.uploads = this.newUploadQueue()
-    this.block = { kind: 'block', peer: number, piece: 0, begin: 0, length: 0 }
-    this.request = { kind: 'request', peer: number, piece: 0, begin: 0, length: 0 }
+    this.reusedBlockEvent = { kind: 'block', peer: number, piece: 0, begin: 0, length: 0 }
+    this.reusedRequestEvent = { kind: 'request', peer: number, piece: 0, begin: 0, length: 0 }
     transport.listener = this
   }
 
@@ -153,7 +153,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   onBlockStart(piece: number, begin: number, length: number): void {
-    this.incomingBlock.begins(piece, begin, length)
+    this.incomingBlock.start(piece, begin, length)
   }
 
   onBlockData(bytes: Uint8Array, from: number, to: number): boolean {
@@ -166,10 +166,10 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
       this.owner.handleEvent({ kind: 'unrequested-block', peer: this.number, bytes: length })
       return
     }
-    this.block.piece = piece
-    this.block.begin = begin
-    this.block.length = length
-    this.owner.handleEvent(this.block)
+    this.reusedBlockEvent.piece = piece
+    this.reusedBlockEvent.begin = begin
+    this.reusedBlockEvent.length = length
+    this.owner.handleEvent(this.reusedBlockEvent)
   }
 
   onShortMessage(kind: number, first: number, second: number, third: number): void {
@@ -196,11 +196,11 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     begin: number,
     length: number,
   ): void {
-    this.request.kind = kind
-    this.request.piece = piece
-    this.request.begin = begin
-    this.request.length = length
-    this.owner.handleEvent(this.request)
+    this.reusedRequestEvent.kind = kind
+    this.reusedRequestEvent.piece = piece
+    this.reusedRequestEvent.begin = begin
+    this.reusedRequestEvent.length = length
+    this.owner.handleEvent(this.reusedRequestEvent)
   }
 
   /**
@@ -220,7 +220,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     if (kind === MESSAGE.bitfield)
       this.owner.handleEvent({ kind: 'bitfield', peer: this.number, bitfield: body })
     else if (kind === MESSAGE.extended && this.handshake.extended) {
-      if (body[0] === EXTENDED.handshake) this.onExtendedHandshake(body.subarray(1))
+      if (body[0] === EXTENDED_MESSAGE_ID.handshake) this.onExtendedHandshake(body.subarray(1))
       else this.owner.onExtensionMessage(this, body[0]!, body.subarray(1))
     } else if (kind >= MESSAGE.hashRequest) this.owner.onHashMessage(this, kind, body)
   }
@@ -243,8 +243,8 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   // Outgoing messages.
 
   sendMessage(kind: number, first = 0, second = 0, third = 0): void {
-    const out = this.reserve(MAX_SHORT_MESSAGE_BYTES)
-    this.outBytes = encodeShort(out, this.outBytes, kind, first, second, third)
+    const out = this.reserveOutput(MAX_SHORT_MESSAGE_BYTES)
+    this.outputBytes = encodeShortMessage(out, this.outputBytes, kind, first, second, third)
     this.scheduler.add(this)
   }
 
@@ -253,34 +253,34 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
    * its own costs as much as a block.
    */
   queueMessage(kind: number, first: number): void {
-    const out = this.reserve(MAX_SHORT_MESSAGE_BYTES)
-    this.outBytes = encodeShort(out, this.outBytes, kind, first, 0, 0)
+    const out = this.reserveOutput(MAX_SHORT_MESSAGE_BYTES)
+    this.outputBytes = encodeShortMessage(out, this.outputBytes, kind, first, 0, 0)
   }
 
   sendLongMessage(kind: number, body: Uint8Array): void {
-    const message = encodeLong(kind, body)
-    this.reserve(message.length).set(message, this.outBytes)
-    this.outBytes += message.length
+    const message = encodeLongMessage(kind, body)
+    this.reserveOutput(message.length).set(message, this.outputBytes)
+    this.outputBytes += message.length
     this.scheduler.add(this)
   }
 
   /** Bytes queued but not yet accepted by the OS. */
   get waitingBytes(): number {
-    return this.outBytes + this.transport.bufferedBytes
+    return this.outputBytes + this.transport.bufferedBytes
   }
 
-  private reserve(bytes: number): Buffer {
-    if (this.out === null || this.out.length < this.outBytes + bytes) {
-      const larger = Buffer.allocUnsafeSlow(Math.max(OUT_BYTES, 2 * (this.outBytes + bytes)))
-      this.out?.copy(larger, 0, 0, this.outBytes)
-      this.out = larger
+  private reserveOutput(bytes: number): Buffer {
+    if (this.outputBuffer === null || this.outputBuffer.length < this.outputBytes + bytes) {
+      const larger = Buffer.allocUnsafeSlow(Math.max(INITIAL_OUTPUT_BYTES, 2 * (this.outputBytes + bytes)))
+      this.outputBuffer?.copy(larger, 0, 0, this.outputBytes)
+      this.outputBuffer = larger
     }
-    return this.out
+    return this.outputBuffer
   }
 
   /** Requests a block, immediately or once the rate limit allows it. */
   requestBlock(piece: number, begin: number, length: number): void {
-    if (this.throttledRequests.count === 0 && !this.limiters.down.limited)
+    if (this.throttledRequests.count === 0 && !this.limiters.down.isLimited)
       this.sendMessage(MESSAGE.request, piece, begin, length)
     else if (this.throttledRequests.push(piece, begin, length)) this.scheduler.add(this)
     else this.sendMessage(MESSAGE.request, piece, begin, length)
@@ -291,12 +291,12 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
       this.sendMessage(MESSAGE.cancel, piece, begin, length)
   }
 
-  serve(piece: number, begin: number, length: number): void {
+  queueUpload(piece: number, begin: number, length: number): void {
     if (this.uploads.add(piece, begin, length)) this.scheduler.add(this)
     else this.rejectRequest(piece, begin, length)
   }
 
-  withdraw(piece: number, begin: number, length: number): void {
+  cancelUpload(piece: number, begin: number, length: number): void {
     if (this.uploads.cancel(piece, begin, length)) this.rejectRequest(piece, begin, length)
   }
 
@@ -315,7 +315,8 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
 
   /** Rejects the peer's queued requests for a piece that we no longer have. */
   onPieceLost(piece: number): void {
-    for (const { begin, length } of this.uploads.queuedRequestsOf(piece)) this.withdraw(piece, begin, length)
+    for (const { begin, length } of this.uploads.queuedRequestsOf(piece))
+      this.cancelUpload(piece, begin, length)
     this.onPieceLoaded(piece)
   }
 
@@ -327,26 +328,26 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   flushMessages(): void {
-    if (this.outBytes === 0 || this.isClosed) return
+    if (this.outputBytes === 0 || this.isClosed) return
     if (this.waitingBytes > MAX_BUFFERED_BYTES) {
       this.close('send buffer limit exceeded')
       return
     }
-    const out = this.out!
-    this.transport.write(out.subarray(0, this.outBytes))
-    this.outBytes = 0
+    const out = this.outputBuffer!
+    this.transport.write(out.subarray(0, this.outputBytes))
+    this.outputBytes = 0
     this.secondsSinceSend = 0
     // The buffer can be reused only if the OS accepted all of it.
-    if (this.transport.bufferedBytes > 0 || out.length > MAX_REUSED_OUT_BYTES) this.out = null
+    if (this.transport.bufferedBytes > 0 || out.length > MAX_REUSED_OUT_BYTES) this.outputBuffer = null
   }
 
   sendRateLimited(nowMs: number): number {
     this.madeProgress = false
     if (this.isClosed) return 0
-    const before = this.uploads.waiting
-    const requestWaitMs = this.release(nowMs)
-    const uploadWaitMs = this.uploads.transfer(nowMs)
-    if (this.uploads.waiting < before) this.madeProgress = true
+    const before = this.uploads.queuedCount
+    const requestWaitMs = this.sendThrottledRequests(nowMs)
+    const uploadWaitMs = this.uploads.sendNextBatch(nowMs)
+    if (this.uploads.queuedCount < before) this.madeProgress = true
     return requestWaitMs === 0 || uploadWaitMs === 0
       ? requestWaitMs + uploadWaitMs
       : Math.min(requestWaitMs, uploadWaitMs)
@@ -356,7 +357,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
    * Sends held requests as far as the rate limit allows. Returns the time to wait in milliseconds, or 0 if
    * none are left.
    */
-  private release(nowMs: number): number {
+  private sendThrottledRequests(nowMs: number): number {
     const { down } = this.limiters
     while (this.throttledRequests.count > 0) {
       const wait = down.waitMs(nowMs)
@@ -367,7 +368,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
       this.throttledRequests.shift()
       this.madeProgress = true
       // Send one request per round, so that rate-limited peers share the bandwidth.
-      if (down.limited && this.throttledRequests.count > 0) return Math.max(YIELD_MS, down.waitMs(nowMs))
+      if (down.isLimited && this.throttledRequests.count > 0) return Math.max(YIELD_MS, down.waitMs(nowMs))
     }
     return 0
   }
@@ -376,11 +377,11 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   tick(): void {
     this.secondsSinceReceive++
     this.secondsSinceSend++
-    if (this.outBytes > 0) this.scheduler.add(this)
+    if (this.outputBytes > 0) this.scheduler.add(this)
     if (this.secondsSinceReceive > IDLE_TIMEOUT_SECONDS && this.pendingInput === null)
       this.close(`no message for ${IDLE_TIMEOUT_SECONDS} seconds`)
     else if (this.secondsSinceSend >= KEEP_ALIVE_SECONDS) {
-      this.transport.write(KEEP_ALIVE)
+      this.transport.write(KEEP_ALIVE_MESSAGE)
       this.secondsSinceSend = 0
     }
   }
@@ -402,6 +403,6 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     this.incomingBlock.abandon()
     this.scheduler.remove(this)
     this.pendingInput = null
-    this.owner.closed(this, reason)
+    this.owner.onConnectionClosed(this, reason)
   }
 }

@@ -5,22 +5,22 @@
 const BURST_SECONDS = 0.2
 
 /** A token bucket that several connections may share. */
-export class Bucket {
+export class TokenBucket {
   /** Bytes per second, or null for no limit. */
   private bytesPerSecond: number | null = null
   private tokens = 0
-  private atMs = 0
+  private refilledAtMs = 0
 
-  get limited(): boolean {
+  get isLimited(): boolean {
     return this.bytesPerSecond !== null
   }
 
   /** Sets the rate. Existing debt is capped at 0.2 s of the new rate. */
-  limit(bytesPerSecond: number | null, nowMs: number): void {
+  setRate(bytesPerSecond: number | null, nowMs: number): void {
     if (this.bytesPerSecond !== null) this.refill(nowMs)
     this.bytesPerSecond = bytesPerSecond
     this.tokens = bytesPerSecond === null ? 0 : Math.max(this.tokens, -bytesPerSecond * BURST_SECONDS)
-    this.atMs = nowMs
+    this.refilledAtMs = nowMs
   }
 
   /**
@@ -41,22 +41,22 @@ export class Bucket {
     const bytesPerSecond = this.bytesPerSecond!
     this.tokens = Math.min(
       bytesPerSecond * BURST_SECONDS,
-      this.tokens + ((nowMs - this.atMs) / 1000) * bytesPerSecond,
+      this.tokens + ((nowMs - this.refilledAtMs) / 1000) * bytesPerSecond,
     )
-    this.atMs = nowMs
+    this.refilledAtMs = nowMs
   }
 }
 
 /** All limits that apply to one peer in one direction: per peer, per torrent and global. */
 export class RateLimiter {
-  private readonly buckets: readonly Bucket[]
+  private readonly buckets: readonly TokenBucket[]
 
-  constructor(...buckets: readonly Bucket[]) {
+  constructor(...buckets: readonly TokenBucket[]) {
     this.buckets = buckets
   }
 
-  get limited(): boolean {
-    for (const bucket of this.buckets) if (bucket.limited) return true
+  get isLimited(): boolean {
+    for (const bucket of this.buckets) if (bucket.isLimited) return true
     return false
   }
 

@@ -22,10 +22,10 @@ export const MAX_QUEUED_REQUESTS = 1000
 /** Bounds of the batch size. Fast peers get large batches and slow peers small ones. */
 const MIN_BATCH_BYTES = 32 * 1024
 const MAX_BATCH_BYTES = 512 * 1024
-const BATCH_BLOCKS = 64
+const MAX_BATCH_BLOCKS = 64
 /** The batch size doubles if the OS accepted the last batch within this time. */
-const QUICK_MS = 20
-const SLOW_MS = 200
+const FAST_WRITE_MS = 20
+const SLOW_WRITE_MS = 200
 /** Disk read-ahead per peer. */
 const READ_AHEAD_BYTES = 1024 * 1024
 
@@ -35,8 +35,8 @@ export class UploadQueue {
   private readonly source: BlockSource
   private readonly limiter: RateLimiter
   private readonly onServed: (blocks: number, bytes: number) => void
-  private readonly lent: Uint8Array[] = []
-  private lentBytes = 0
+  private readonly borrowedBlocks: Uint8Array[] = []
+  private borrowedBytes = 0
   private headers: Buffer | null = null
   private batchBytes = MIN_BATCH_BYTES
   private sentMs = 0
@@ -55,7 +55,7 @@ export class UploadQueue {
     this.onServed = onServed
   }
 
-  get waiting(): number {
+  get queuedCount(): number {
     return this.queue.count
   }
 
@@ -90,18 +90,22 @@ export class UploadQueue {
    * Sends the next batch once the previous one has been written. Returns the rate limit's wait in
    * milliseconds, or 0 if it does not apply.
    */
-  transfer(nowMs: number): number {
-    if (this.queue.count === 0 || this.lent.length > 0 || this.loadingPiece >= 0) return 0
+  sendNextBatch(nowMs: number): number {
+    if (this.queue.count === 0 || this.borrowedBlocks.length > 0 || this.loadingPiece >= 0) return 0
     const wait = this.limiter.waitMs(nowMs)
     if (wait > 0) return wait
-    const maxBytes = this.limiter.limited ? 1 : this.batchBytes
-    while (this.queue.count > 0 && this.lentBytes < maxBytes && this.lent.length < BATCH_BLOCKS)
+    const maxBytes = this.limiter.isLimited ? 1 : this.batchBytes
+    while (
+      this.queue.count > 0 &&
+      this.borrowedBytes < maxBytes &&
+      this.borrowedBlocks.length < MAX_BATCH_BLOCKS
+    )
       if (!this.lendNext()) break
-    if (this.lent.length === 0) this.readAhead()
+    if (this.borrowedBlocks.length === 0) this.readAhead()
     else {
       this.sentMs = nowMs
-      this.limiter.spend(this.lentBytes)
-      this.write()
+      this.limiter.spend(this.borrowedBytes)
+      this.writeBatch()
     }
     return 0
   }
@@ -110,32 +114,32 @@ export class UploadQueue {
     const { piece, begin, length } = this.queue
     const bytes = this.source.lend(piece, begin, length)
     if (bytes === null) return false
-    this.headers ??= Buffer.allocUnsafeSlow(BATCH_BLOCKS * BLOCK_HEAD_BYTES)
-    encodeBlockHead(this.headers, this.lent.length * BLOCK_HEAD_BYTES, piece, begin, length)
-    this.lent.push(bytes)
-    this.lentBytes += length
+    this.headers ??= Buffer.allocUnsafeSlow(MAX_BATCH_BLOCKS * BLOCK_HEAD_BYTES)
+    encodeBlockHead(this.headers, this.borrowedBlocks.length * BLOCK_HEAD_BYTES, piece, begin, length)
+    this.borrowedBlocks.push(bytes)
+    this.borrowedBytes += length
     this.queue.shift()
     return true
   }
 
-  private write(): void {
-    const [headers, last] = [this.headers!, this.lent.length - 1]
+  private writeBatch(): void {
+    const [headers, last] = [this.headers!, this.borrowedBlocks.length - 1]
     this.transport.cork()
     for (let i = 0; i <= last; i++) {
       this.transport.write(headers.subarray(i * BLOCK_HEAD_BYTES, (i + 1) * BLOCK_HEAD_BYTES))
-      this.transport.write(this.lent[i]!, i === last ? this.onWritten : undefined)
+      this.transport.write(this.borrowedBlocks[i]!, i === last ? this.onWritten : undefined)
     }
     this.transport.send()
   }
 
   private readonly onWritten = (): void => {
-    const [blocks, bytes] = [this.lent.length, this.lentBytes]
-    for (const block of this.lent) this.source.release(block)
-    this.lent.length = 0
-    this.lentBytes = 0
+    const [blocks, bytes] = [this.borrowedBlocks.length, this.borrowedBytes]
+    for (const block of this.borrowedBlocks) this.source.release(block)
+    this.borrowedBlocks.length = 0
+    this.borrowedBytes = 0
     const elapsedMs = performance.now() - this.sentMs
-    if (elapsedMs < QUICK_MS) this.batchBytes = Math.min(MAX_BATCH_BYTES, this.batchBytes * 2)
-    else if (elapsedMs > SLOW_MS) this.batchBytes = Math.max(MIN_BATCH_BYTES, this.batchBytes / 2)
+    if (elapsedMs < FAST_WRITE_MS) this.batchBytes = Math.min(MAX_BATCH_BYTES, this.batchBytes * 2)
+    else if (elapsedMs > SLOW_WRITE_MS) this.batchBytes = Math.max(MIN_BATCH_BYTES, this.batchBytes / 2)
     this.onServed(blocks, bytes)
   }
 

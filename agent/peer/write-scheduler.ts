@@ -22,34 +22,34 @@ export type Sender = {
 }
 
 export class SendScheduler {
-  private scheduled: Sender[] = []
-  private readonly limited = new Set<Sender>()
+  private scheduledSenders: Sender[] = []
+  private readonly rateLimitedSenders = new Set<Sender>()
   private timer: NodeJS.Timeout | null = null
 
   /** Schedules `sender` for the next flush. */
   add(sender: Sender): void {
     if (sender.isScheduled) return
     sender.isScheduled = true
-    if (this.scheduled.push(sender) === 1) process.nextTick(this.flush)
+    if (this.scheduledSenders.push(sender) === 1) process.nextTick(this.flush)
   }
 
   /** Forgets a closed connection. */
   remove(sender: Sender): void {
-    this.limited.delete(sender)
+    this.rateLimitedSenders.delete(sender)
   }
 
   private readonly flush = (): void => {
-    const scheduled = this.scheduled
-    this.scheduled = []
+    const scheduled = this.scheduledSenders
+    this.scheduledSenders = []
     const nowMs = performance.now()
     let minWait = Number.POSITIVE_INFINITY
     for (const sender of scheduled) {
       sender.isScheduled = false
       sender.flushMessages()
-      if (this.limited.has(sender)) continue
+      if (this.rateLimitedSenders.has(sender)) continue
       const wait = sender.sendRateLimited(nowMs)
       if (wait === 0) continue
-      this.limited.add(sender)
+      this.rateLimitedSenders.add(sender)
       minWait = Math.min(minWait, wait)
     }
     this.runLimited(minWait)
@@ -62,16 +62,16 @@ export class SendScheduler {
     for (let progressed = true; progressed && minWait <= YIELD_MS; ) {
       progressed = false
       minWait = Number.POSITIVE_INFINITY
-      for (const sender of [...this.limited]) {
+      for (const sender of [...this.rateLimitedSenders]) {
         const wait = sender.sendRateLimited(nowMs)
         progressed ||= sender.madeProgress
-        if (wait === 0 || sender.madeProgress) this.limited.delete(sender)
+        if (wait === 0 || sender.madeProgress) this.rateLimitedSenders.delete(sender)
         if (wait === 0) continue
-        this.limited.add(sender)
+        this.rateLimitedSenders.add(sender)
         minWait = Math.min(minWait, wait)
       }
     }
-    if (this.limited.size > 0 && minWait < Number.POSITIVE_INFINITY)
+    if (this.rateLimitedSenders.size > 0 && minWait < Number.POSITIVE_INFINITY)
       this.timer ??= setTimeout(this.wake, Math.min(MAX_WAIT_MS, Math.max(MIN_WAIT_MS, minWait)))
   }
 

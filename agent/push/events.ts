@@ -8,12 +8,12 @@ import { type AgentNotification, notificationFor } from '@skep/wire/agent/notifi
 const FAILURE_COOLDOWN_MS = 30 * 60_000
 
 export class NotificationDetector {
-  private rows: ReadonlyMap<string, TorrentRow> | null = null
+  private previousRows: ReadonlyMap<string, TorrentRow> | null = null
   private readonly failedAt = new Map<string, number>()
 
   /** Returns the notifications since the previous call. The first call returns none. */
   detect(torrents: Iterable<TorrentRow>, nowMs: number): AgentNotification[] {
-    const before = this.rows
+    const before = this.previousRows
     const rows = new Map<string, TorrentRow>()
     const found: AgentNotification[] = []
     for (const row of torrents) {
@@ -23,7 +23,7 @@ export class NotificationDetector {
       const notification = notificationFor(known, row)
       if (notification !== null && !this.isSuppressed(notification, nowMs)) found.push(notification)
     }
-    this.rows = rows
+    this.previousRows = rows
     for (const infoHash of this.failedAt.keys()) if (!rows.has(infoHash)) this.failedAt.delete(infoHash)
     return found
   }

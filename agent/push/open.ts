@@ -11,9 +11,9 @@ import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import { NotificationDetector } from './events.ts'
 import { PushNotifier, type StoredPushState } from './subscriptions.ts'
 
-const FILE = 'push.json'
+const PUSH_STATE_FILE = 'push.json'
 /** Polling interval in milliseconds. */
-const POLL_MS = 2000
+const POLL_INTERVAL_MS = 2000
 
 export type OpenPushOptions = {
   readonly dataDir: string
@@ -28,12 +28,12 @@ export type OpenPushOptions = {
 }
 
 /** Starts Web Push notifications. Rejects with `UsageError` if the state file is invalid. */
-export async function openPushes(options: OpenPushOptions): Promise<PushNotifier> {
+export async function openPushNotifier(options: OpenPushOptions): Promise<PushNotifier> {
   const { dataDir, name, contact, services, torrents, log, cleanups } = options
-  const path = join(dataDir, FILE)
+  const path = join(dataDir, PUSH_STATE_FILE)
   const text = await readFileIfExists(path)
   const pushes = new PushNotifier({
-    stored: text === null ? null : readPushes(String(text), path),
+    stored: text === null ? null : parsePushState(String(text), path),
     save: (state) =>
       writeFileAtomic(path, `${JSON.stringify(state, null, 1)}\n`).catch(({ message }: Error) => {
         throw new CommandError('impossible', `cannot save the push subscriptions: ${message}`)
@@ -49,7 +49,7 @@ export async function openPushes(options: OpenPushOptions): Promise<PushNotifier
     for (const notification of detector.detect(torrents(), Date.now())) pushes.notify(notification)
   }
   poll()
-  const timer = setInterval(poll, POLL_MS)
+  const timer = setInterval(poll, POLL_INTERVAL_MS)
   cleanups.push(() => {
     clearInterval(timer)
     pushes.stop()
@@ -58,7 +58,7 @@ export async function openPushes(options: OpenPushOptions): Promise<PushNotifier
 }
 
 /** Parses the state file. Throws `UsageError` if it is invalid. */
-function readPushes(text: string, path: string): StoredPushState {
+function parsePushState(text: string, path: string): StoredPushState {
   try {
     const { keys, browsers } = JSON.parse(text) as Partial<StoredPushState>
     if (typeof keys?.privateKey === 'string' && Array.isArray(browsers)) return { keys, browsers }

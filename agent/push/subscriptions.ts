@@ -9,7 +9,7 @@ import {
   type PushOptions,
   type PushResult,
   type PushSubscriptionInfo,
-  push,
+  sendPushMessage,
 } from '@skep/cli/push.ts'
 import type { AgentNotification } from '@skep/wire/agent/notification.ts'
 import type { PushApi } from '../api/agent.ts'
@@ -41,13 +41,13 @@ export type PushNotifierOptions = Omit<PushOptions, 'keys'> & {
 export class PushNotifier implements PushApi {
   private readonly options: PushNotifierOptions
   private keys: PushKeys | null
-  private browsers: readonly StoredSubscription[]
+  private subscriptions: readonly StoredSubscription[]
   private readonly retryTimers = new Set<NodeJS.Timeout>()
 
   constructor(options: PushNotifierOptions) {
     this.options = options
     this.keys = options.stored?.keys ?? null
-    this.browsers = options.stored?.browsers ?? []
+    this.subscriptions = options.stored?.browsers ?? []
   }
 
   async publicKey(): Promise<string> {
@@ -60,7 +60,7 @@ export class PushNotifier implements PushApi {
 
   async subscribe(subscription: PushSubscriptionInfo, device: string | null): Promise<void> {
     // A device has one subscription, so a new one replaces the old.
-    const others = this.browsers.filter(
+    const others = this.subscriptions.filter(
       (known) => known.endpoint !== subscription.endpoint && (device === null || known.device !== device),
     )
     if (others.length >= MAX_SUBSCRIPTIONS)
@@ -68,22 +68,22 @@ export class PushNotifier implements PushApi {
         'busy',
         `${MAX_SUBSCRIPTIONS} browsers are subscribed, which is the limit; disable notifications on one first`,
       )
-    this.browsers = [...others, { ...subscription, device }]
+    this.subscriptions = [...others, { ...subscription, device }]
     await this.publicKey()
     await this.save()
   }
 
   async unsubscribe(endpoint: string): Promise<void> {
-    await this.retain((known) => known.endpoint !== endpoint)
+    await this.retainSubscriptions((known) => known.endpoint !== endpoint)
   }
 
   /** Removes a revoked device's subscription. Save errors are ignored. */
   onDeviceRevoked(device: string): void {
-    void this.retain((known) => known.device !== device).catch(() => {})
+    void this.retainSubscriptions((known) => known.device !== device).catch(() => {})
   }
 
   async test(endpoint: string): Promise<void> {
-    const browser = this.browsers.find((known) => known.endpoint === endpoint)
+    const browser = this.subscriptions.find((known) => known.endpoint === endpoint)
     if (browser === undefined)
       throw new CommandError('unknown', 'this browser is not subscribed to notifications')
     const pushed = await this.send(browser, { kind: 'test' })
@@ -94,7 +94,7 @@ export class PushNotifier implements PushApi {
 
   /** Sends a notification to all subscriptions, retrying temporary failures. */
   notify(notification: AgentNotification): void {
-    for (const browser of this.browsers) void this.sendWithRetry(browser, notification, 0)
+    for (const browser of this.subscriptions) void this.sendWithRetry(browser, notification, 0)
   }
 
   stop(): void {
@@ -114,7 +114,7 @@ export class PushNotifier implements PushApi {
       return this.options.onError(pushed.reason)
     const timer = setTimeout(() => {
       this.retryTimers.delete(timer)
-      if (this.browsers.includes(browser)) void this.sendWithRetry(browser, notification, tries + 1)
+      if (this.subscriptions.includes(browser)) void this.sendWithRetry(browser, notification, tries + 1)
     }, afterMs)
     timer.unref()
     this.retryTimers.add(timer)
@@ -123,20 +123,23 @@ export class PushNotifier implements PushApi {
   private async send(browser: StoredSubscription, notification: AgentNotification): Promise<PushResult> {
     const { from } = this.options
     const text = JSON.stringify(from === null ? notification : { ...notification, from })
-    const pushed = await push(browser, text, topicOf(notification), { ...this.options, keys: this.keys! })
+    const pushed = await sendPushMessage(browser, text, pushTopicOf(notification), {
+      ...this.options,
+      keys: this.keys!,
+    })
     if (pushed.kind === 'expired') await this.unsubscribe(browser.endpoint).catch(() => {})
     return pushed
   }
 
-  private async retain(predicate: (known: StoredSubscription) => boolean): Promise<void> {
-    const remaining = this.browsers.filter(predicate)
-    if (remaining.length === this.browsers.length) return
-    this.browsers = remaining
+  private async retainSubscriptions(predicate: (known: StoredSubscription) => boolean): Promise<void> {
+    const remaining = this.subscriptions.filter(predicate)
+    if (remaining.length === this.subscriptions.length) return
+    this.subscriptions = remaining
     await this.save()
   }
 
   private save(): Promise<void> {
-    return this.options.save({ keys: this.keys!, browsers: this.browsers })
+    return this.options.save({ keys: this.keys!, browsers: this.subscriptions })
   }
 }
 
@@ -144,7 +147,7 @@ export class PushNotifier implements PushApi {
  * Returns the push topic, so that a torrent's newer notification replaces an undelivered one. It is hashed to
  * hide the infohash from the push service.
  */
-const topicOf = (notification: AgentNotification): string =>
+const pushTopicOf = (notification: AgentNotification): string =>
   createHash('sha256')
     .update('infoHash' in notification ? notification.infoHash : notification.kind)
     .digest('base64url')

@@ -7,22 +7,22 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { AgentClient } from '../commands/connection.ts'
-import { agent, folder } from '../running-agent.case.ts'
+import { makeTempDir, startTestAgent } from '../running-agent.case.ts'
 import { readTorrent } from './sources.ts'
 
-const KEY = 'Zq7secretkey'
+const PASSKEY = 'Zq7secretkey'
 const HOST = '127.0.0.1:1'
-const PLAIN = `udp://${HOST}/announce`
-const PERSONAL = [
-  `http://${HOST}/${KEY}/announce`,
-  `http://${HOST}/announce/${KEY}`,
-  `http://${HOST}/announce.php?pid=${KEY}`,
-  `http://me:${KEY}@${HOST}/announce`,
-  `udp://${HOST}/announce#${KEY}`,
+const PUBLIC_TRACKER_URL = `udp://${HOST}/announce`
+const PERSONAL_TRACKER_URLS = [
+  `http://${HOST}/${PASSKEY}/announce`,
+  `http://${HOST}/announce/${PASSKEY}`,
+  `http://${HOST}/announce.php?pid=${PASSKEY}`,
+  `http://me:${PASSKEY}@${HOST}/announce`,
+  `udp://${HOST}/announce#${PASSKEY}`,
 ]
 
 /** Adds a paused torrent with these top-level fields, and exports it with and without passkeys. */
-async function exported(
+async function addAndExport(
   link: AgentClient,
   name: string,
   isPrivate: boolean,
@@ -36,22 +36,22 @@ async function exported(
   const result = await link.request({ command: 'export', torrent: infoHash })
   const read = readTorrent(Uint8Array.fromBase64(result.torrent))
   assert.equal(read.infoHashV1!.toHex(), infoHash)
-  assert.doesNotMatch(JSON.stringify(result) + atob(result.torrent), new RegExp(KEY), name)
+  assert.doesNotMatch(JSON.stringify(result) + atob(result.torrent), new RegExp(PASSKEY), name)
   const full = await link.request({ command: 'export', torrent: infoHash, passkeys: true })
   assert.deepEqual([full.torrent, full.omittedTrackersCount, full.omittedFields], [original, 0, []])
   return { ...result, original, tiers: read.tiers }
 }
 
 test('`export` leaves out every field of a private torrent that can hold a passkey', async (t) => {
-  const { client } = await agent(await folder(t))
-  const result = await exported(client, 'private', true, {
-    announce: `http://${KEY}.invalid/announce`,
-    'announce-list': [PERSONAL, [` ${PLAIN}`]],
-    comment: `https://site.invalid/details?id=1&key=${KEY}`,
+  const { client } = await startTestAgent(await makeTempDir(t))
+  const result = await addAndExport(client, 'private', true, {
+    announce: `http://${PASSKEY}.invalid/announce`,
+    'announce-list': [PERSONAL_TRACKER_URLS, [` ${PUBLIC_TRACKER_URL}`]],
+    comment: `https://site.invalid/details?id=1&key=${PASSKEY}`,
     'creation date': 1,
-    httpseeds: [PERSONAL[0]!],
-    'url-list': [PERSONAL[0]!],
-    'x-user': { key: KEY },
+    httpseeds: [PERSONAL_TRACKER_URLS[0]!],
+    'url-list': [PERSONAL_TRACKER_URLS[0]!],
+    'x-user': { key: PASSKEY },
   })
   assert.deepEqual(result.tiers, [])
   assert.equal(result.omittedTrackersCount, 7)
@@ -59,33 +59,45 @@ test('`export` leaves out every field of a private torrent that can hold a passk
 })
 
 test('`export` of a public torrent keeps only the tracker URLs that have no room for a passkey', async (t) => {
-  const { client } = await agent(await folder(t))
-  for (const [i, url] of PERSONAL.entries()) {
-    const listed = await exported(client, `listed ${i}`, false, {
-      'announce-list': [[url], [PLAIN]],
+  const { client } = await startTestAgent(await makeTempDir(t))
+  for (const [i, url] of PERSONAL_TRACKER_URLS.entries()) {
+    const listed = await addAndExport(client, `listed ${i}`, false, {
+      'announce-list': [[url], [PUBLIC_TRACKER_URL]],
       comment: url,
     })
-    assert.deepEqual([listed.tiers, listed.omittedTrackersCount], [[[PLAIN]], 1])
-    await exported(client, `ignored ${i}`, false, { announce: url, 'announce-list': [[PLAIN]] })
+    assert.deepEqual([listed.tiers, listed.omittedTrackersCount], [[[PUBLIC_TRACKER_URL]], 1])
+    await addAndExport(client, `ignored ${i}`, false, {
+      announce: url,
+      'announce-list': [[PUBLIC_TRACKER_URL]],
+    })
   }
-  const fields = { 'announce-list': [[PLAIN]], comment: 'Hello', 'url-list': `http://${HOST}/files/` }
-  const ordinary = await exported(client, 'ordinary', false, fields)
+  const fields = {
+    'announce-list': [[PUBLIC_TRACKER_URL]],
+    comment: 'Hello',
+    'url-list': `http://${HOST}/files/`,
+  }
+  const ordinary = await addAndExport(client, 'ordinary', false, fields)
   assert.equal(ordinary.torrent, ordinary.original)
 })
 
 test('a magnet link cannot be exported while it is unknown whether the torrent is private', async (t) => {
-  const { client } = await agent(await folder(t))
-  const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&tr=${encodeURIComponent(PERSONAL[0]!)}`
+  const { client } = await startTestAgent(await makeTempDir(t))
+  const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&tr=${encodeURIComponent(PERSONAL_TRACKER_URLS[0]!)}`
   const { infoHash: torrent } = await client.request({ command: 'add', source: { kind: 'magnet', magnet } })
   await assert.rejects(client.request({ command: 'export', torrent }))
   const details = await client.request({ command: 'show', torrent, parts: ['trackers', 'log'] })
-  assert.doesNotMatch(JSON.stringify([details, await client.request({ command: 'list' })]), new RegExp(KEY))
+  assert.doesNotMatch(
+    JSON.stringify([details, await client.request({ command: 'list' })]),
+    new RegExp(PASSKEY),
+  )
 })
 
 test('`publish` includes passkeys only when asked, also for a torrent that it published before', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir, { trackers: [...PERSONAL, PLAIN] })
-  assert.doesNotMatch(JSON.stringify(await client.request({ command: 'list' })), new RegExp(KEY))
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir, {
+    trackers: [...PERSONAL_TRACKER_URLS, PUBLIC_TRACKER_URL],
+  })
+  assert.doesNotMatch(JSON.stringify(await client.request({ command: 'list' })), new RegExp(PASSKEY))
   const path = join(baseDir, 'files/film')
   await writeFile(path, 'a')
   for (const isPrivate of [false, true])
@@ -98,11 +110,11 @@ test('`publish` includes passkeys only when asked, also for a torrent that it pu
         comment: 'Mine',
       })
       const file = await readFile(result.torrent, 'latin1')
-      assert.deepEqual([file.includes(KEY), result.magnet.includes(KEY)], [passkeys, passkeys])
-      assert.deepEqual([file.includes(PLAIN), file.includes('Mine')], [true, true])
+      assert.deepEqual([file.includes(PASSKEY), result.magnet.includes(PASSKEY)], [passkeys, passkeys])
+      assert.deepEqual([file.includes(PUBLIC_TRACKER_URL), file.includes('Mine')], [true, true])
       assert.doesNotMatch(result.magnet, /btmh/, 'the default is v1')
-      assert.equal(result.omittedTrackersCount, passkeys ? 0 : PERSONAL.length)
+      assert.equal(result.omittedTrackersCount, passkeys ? 0 : PERSONAL_TRACKER_URLS.length)
       const full = await client.request({ command: 'export', torrent: result.infoHash, passkeys: true })
-      for (const url of PERSONAL) assert.ok(atob(full.torrent).includes(url), url)
+      for (const url of PERSONAL_TRACKER_URLS) assert.ok(atob(full.torrent).includes(url), url)
     }
 })

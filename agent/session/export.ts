@@ -1,12 +1,12 @@
 // Builds the .torrent file and the magnet link that `export` and `publish` give to the user. A passkey can be
 // anywhere in a URL or a comment, so the default output keeps only what cannot hold one.
 
-import type { Exported } from '@skep/wire/agent/control.ts'
+import type { ExportResult } from '@skep/wire/agent/control.ts'
 import { type Bencode, decodeMembers, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { type Contents, sizeOf } from '@skep/wire/bittorrent/contents.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
-import { STORED_LIMITS } from './sources.ts'
+import { STORED_TORRENT_LIMITS } from './sources.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 const TRACKER_FIELDS = ['announce', 'announce-list']
@@ -15,7 +15,7 @@ const CONTENT_FIELDS = ['info', 'piece layers', 'encoding', 'creation date']
 const MAX_FIELDS_REPORTED = 20
 const MAX_FIELD_NAME_LENGTH = 40
 
-export type Original = {
+export type OriginalTorrent = {
   /** A valid .torrent file. */
   readonly bytes: Uint8Array
   readonly contents: Contents
@@ -25,7 +25,7 @@ export type Original = {
   readonly isOwn: boolean
 }
 
-export type SharedTorrent = Pick<Exported, 'magnet' | 'omittedTrackersCount' | 'omittedFields'> & {
+export type SharedTorrent = Pick<ExportResult, 'magnet' | 'omittedTrackersCount' | 'omittedFields'> & {
   readonly bytes: Uint8Array
 }
 
@@ -37,10 +37,10 @@ export type SharedTorrent = Pick<Exported, 'magnet' | 'omittedTrackersCount' | '
  * - A private torrent, or one that lost a tracker URL, also loses its web seeds, comment and unknown fields.
  */
 export function exportForSharing(
-  { bytes, contents, tiers, isOwn }: Original,
+  { bytes, contents, tiers, isOwn }: OriginalTorrent,
   withPasskeys: boolean,
 ): SharedTorrent {
-  const decoded = decodeMembers(bytes, STORED_LIMITS)
+  const decoded = decodeMembers(bytes, STORED_TORRENT_LIMITS)
   if (!decoded.ok) throw new RangeError(decoded.reason)
   const shared = (url: string): string | null =>
     withPasskeys ? url : contents.private && !isOwn ? null : shareableUrl(url)
@@ -49,7 +49,7 @@ export function exportForSharing(
     .filter((urls) => urls.length)
   const urls = sharedTiers.flat()
   // The file can have URLs that the agent ignores, such as `announce` beside `announce-list`.
-  const inFile = TRACKER_FIELDS.flatMap((field) => stringsIn(decoded.value.get(field)?.value))
+  const inFile = TRACKER_FIELDS.flatMap((field) => collectStrings(decoded.value.get(field)?.value))
   const omittedTrackersCount = [...new Set([...tiers.flat(), ...inFile])].filter(
     (url) => shared(url) !== url,
   ).length
@@ -64,7 +64,7 @@ export function exportForSharing(
   if (urls.length > 1) fields.set('announce-list', encode(sharedTiers))
   const { infoHashV1, infoHashV2, name } = contents
   return {
-    bytes: isUnchanged ? bytes : dictionaryOf(fields),
+    bytes: isUnchanged ? bytes : encodeRawDictionary(fields),
     magnet: magnetLink({
       infoHashV1,
       infoHashV2,
@@ -80,13 +80,13 @@ export function exportForSharing(
 }
 
 /** Returns the trimmed, non-empty strings in a value and in the lists nested in it. */
-function stringsIn(value: Bencode | undefined): string[] {
+function collectStrings(value: Bencode | undefined): string[] {
   if (value instanceof Uint8Array) return [Buffer.from(value).toString().trim()].filter(Boolean)
-  return Array.isArray(value) ? value.flatMap(stringsIn) : []
+  return Array.isArray(value) ? value.flatMap(collectStrings) : []
 }
 
 /** Encodes a dictionary whose values are already bencoded. Keys have one byte per character. */
-function dictionaryOf(fields: ReadonlyMap<string, Uint8Array>): Uint8Array {
+function encodeRawDictionary(fields: ReadonlyMap<string, Uint8Array>): Uint8Array {
   const sorted = [...fields].sort(([a], [b]) => (a < b ? -1 : 1))
   const parts = sorted.flatMap(([key, raw]) => [Buffer.from(`${key.length}:${key}`, 'latin1'), raw])
   return Buffer.concat([Buffer.from('d'), ...parts, Buffer.from('e')])

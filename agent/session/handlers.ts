@@ -19,16 +19,16 @@ import type { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import type { SessionContext } from './context.ts'
 import { exportForSharing } from './export.ts'
 import { DEFAULT_ADD_OPTIONS, type Session } from './session.ts'
-import { findSource, readTorrent } from './sources.ts'
+import { readTorrent, resolveSource } from './sources.ts'
 import type { AllowedPaths } from './state/allowed-paths.ts'
 import { candidateOf } from './state/priorities.ts'
-import type { Origin } from './state/state-store.ts'
+import type { PublishOrigin } from './state/state-store.ts'
 import { keptFiles } from './status.ts'
-import { reportPublication, servicesOf } from './tracker-api.ts'
+import { distinctApiEndpoints, reportPublication } from './tracker-api.ts'
 
 type HandledCommand = Exclude<Command, { command: AgentCommand }>
 type CommandOf<C extends HandledCommand['command']> = Extract<HandledCommand, { command: C }>
-type Result = Results[keyof Results] | null
+type CommandResult = Results[keyof Results] | null
 
 export type CommandHandlerOptions = {
   readonly session: Session
@@ -55,11 +55,11 @@ export type CommandHandlerOptions = {
 export class CommandHandler implements ControlledAgent {
   private readonly options: CommandHandlerOptions
   /** Masked tracker URLs. The array is never replaced, so state patches do not resend it. */
-  private readonly trackers: readonly string[]
+  private readonly maskedTrackerUrls: readonly string[]
 
   constructor(options: CommandHandlerOptions) {
     this.options = options
-    this.trackers = options.context.extraTrackers.map(maskedUrl)
+    this.maskedTrackerUrls = options.context.extraTrackers.map(maskedUrl)
   }
 
   agentRow(): AgentRow {
@@ -72,7 +72,7 @@ export class CommandHandler implements ControlledAgent {
       listenPort: peers.port,
       freeBytes: freeSpace.freeBytes(),
       cluster: hasCluster,
-      trackers: this.trackers,
+      trackers: this.maskedTrackerUrls,
       dhtNodes: nodes === undefined ? null : (nodes[4]?.nodes.good ?? 0) + (nodes[6]?.nodes.good ?? 0),
       ...session.transferSummary(),
     }
@@ -94,7 +94,7 @@ export class CommandHandler implements ControlledAgent {
    * Runs a command. System call errors, such as a full disk or a missing permission, are reported to the user
    * as `impossible` rather than treated as bugs.
    */
-  async run(command: HandledCommand, progress: (share: number) => void): Promise<Result> {
+  async run(command: HandledCommand, progress: (share: number) => void): Promise<CommandResult> {
     try {
       return await this.dispatch(command, progress)
     } catch (error) {
@@ -103,11 +103,11 @@ export class CommandHandler implements ControlledAgent {
     }
   }
 
-  private async dispatch(command: HandledCommand, progress: (share: number) => void): Promise<Result> {
+  private async dispatch(command: HandledCommand, progress: (share: number) => void): Promise<CommandResult> {
     const { session, allowedPaths } = this.options
     switch (command.command) {
       case 'add':
-        return await this.add(command)
+        return await this.addTorrent(command)
       case 'pause':
         await session.pause(session.find(command.torrents))
         return null
@@ -119,10 +119,10 @@ export class CommandHandler implements ControlledAgent {
           throw new CommandError('malformed', '`adopted` also needs `data`')
         return await session.remove(session.find(command.torrents), command.data, command.adopted)
       case 'label':
-        await session.label(session.find(command.torrents), command.add, command.remove)
+        await session.updateLabels(session.find(command.torrents), command.add, command.remove)
         return null
       case 'limit':
-        return await this.limit(command)
+        return await this.setLimits(command)
       case 'settings': {
         const { down, up, alternative, slowSeeding } = command
         return await session.updateSettings({ down, up, alternative, slowSeeding })
@@ -132,11 +132,11 @@ export class CommandHandler implements ControlledAgent {
       case 'show':
         return session.find([command.torrent])[0]!.details(command.parts)
       case 'export':
-        return await this.export(command)
+        return await this.exportTorrent(command)
       case 'publish':
         return await this.publish(command, progress)
       case 'browse':
-        return await allowedPaths.browse(command.path)
+        return await allowedPaths.listDirectory(command.path)
       case 'verify':
         await Promise.all(session.find(command.torrents).map((entry) => entry.verify(command.overwrite)))
         return null
@@ -155,7 +155,7 @@ export class CommandHandler implements ControlledAgent {
     }
   }
 
-  private async add({
+  private async addTorrent({
     source,
     start,
     folder,
@@ -163,10 +163,10 @@ export class CommandHandler implements ControlledAgent {
     sequential,
     labels,
     overwrite,
-  }: CommandOf<'add'>): Promise<Result> {
+  }: CommandOf<'add'>): Promise<CommandResult> {
     const { session, allowedPaths, downloadDir, addressPolicy } = this.options
     const outputPath = await allowedPaths.resolveAllowed(folder ?? downloadDir)
-    const found = await findSource(source, addressPolicy, this.options.context.userAgent)
+    const found = await resolveSource(source, addressPolicy, this.options.context.userAgent)
     const added = await session.add(found, {
       folder: outputPath,
       sequential,
@@ -185,7 +185,7 @@ export class CommandHandler implements ControlledAgent {
    * Publishes an entry of --publish-dir as v1; resolves to its magnet link. If its files still have
    * `hybridHash`, the info-hash that an earlier version gave them, it stays a hybrid and links keep working.
    */
-  async publishFromDir(origin: Origin, hybridHash: string | undefined): Promise<string> {
+  async publishFromDir(origin: PublishOrigin, hybridHash: string | undefined): Promise<string> {
     const { path } = origin
     const { context, signal } = this.options
     const hybrid =
@@ -199,13 +199,13 @@ export class CommandHandler implements ControlledAgent {
   private async publish(
     command: Omit<CommandOf<'publish'>, 'command' | 'id'>,
     progress: (share: number) => void,
-    origin: Origin | null = null,
+    origin: PublishOrigin | null = null,
   ): Promise<Results['publish']> {
     const { session, allowedPaths, context, version, signal } = this.options
     const { name, comment, pieceLengthBytes } = command
     // The web UI sends the agent's own trackers back as `AgentRow` shows them.
     const trackers = (command.trackers ?? []).map((url) =>
-      url.endsWith(MASK) ? (context.extraTrackers[this.trackers.indexOf(url)] ?? url) : url,
+      url.endsWith(MASKED_PATH) ? (context.extraTrackers[this.maskedTrackerUrls.indexOf(url)] ?? url) : url,
     )
     const trackerUrls = trackers.length > 0 ? trackers : context.extraTrackers
     const path = await allowedPaths.resolveAllowed(command.path)
@@ -264,11 +264,11 @@ export class CommandHandler implements ControlledAgent {
     if (state === 'failed')
       throw new CommandError('impossible', `cannot seed ${command.path} as ${infoHash}: ${problem}`)
     const localServices = trackers.length > 0 ? [] : this.options.services
-    reportPublication(context, servicesOf(localServices, trackerUrls), created.metainfo)
+    reportPublication(context, distinctApiEndpoints(localServices, trackerUrls), created.metainfo)
     return { ...sharing, infoHash, torrent: context.recordStore.torrentPath(infoHash) }
   }
 
-  private async limit({ torrents, peer, down, up }: CommandOf<'limit'>): Promise<Result> {
+  private async setLimits({ torrents, peer, down, up }: CommandOf<'limit'>): Promise<CommandResult> {
     const { session } = this.options
     if (torrents === undefined && peer !== undefined)
       throw new CommandError('malformed', 'a peer limit needs at least one torrent')
@@ -279,7 +279,7 @@ export class CommandHandler implements ControlledAgent {
     return null
   }
 
-  private async export({ torrent, passkeys }: CommandOf<'export'>): Promise<Result> {
+  private async exportTorrent({ torrent, passkeys }: CommandOf<'export'>): Promise<CommandResult> {
     const [entry] = this.options.session.find([torrent])
     const { contents, bytes } = await entry!.torrentFile()
     const { name, tiers, trackers, whole } = entry!.record
@@ -294,10 +294,10 @@ export class CommandHandler implements ControlledAgent {
   }
 }
 
-const MASK = '/…'
+const MASKED_PATH = '/…'
 
 /** Returns an announce URL for display: only its scheme and host if the rest can contain a passkey. */
 function maskedUrl(url: string): string {
   const { protocol = '', host = '' } = URL.parse(url) ?? {}
-  return shareableUrl(url) ?? `${protocol}//${host}${MASK}`
+  return shareableUrl(url) ?? `${protocol}//${host}${MASKED_PATH}`
 }

@@ -9,13 +9,13 @@ import type { AnnounceStats } from '../discovery/trackers/tiers.ts'
 import type { TrackerView } from '../discovery/trackers/trackers.ts'
 import type { TorrentRun } from '../engine/torrent-loop.ts'
 import type { Candidate, Source } from '../torrent/state/events.ts'
-import { mayUse } from '../torrent/state/private-sources.ts'
+import { isSourceAllowed } from '../torrent/state/private-sources.ts'
 import type { SessionContext } from './context.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 import { leftBytes } from './status.ts'
 
 /** Target number of connected peers. Announces request the difference. */
-const PEERS_WANTED = 50
+const TARGET_PEER_COUNT = 50
 const MAX_DHT_NODES = 20
 
 /**
@@ -30,11 +30,11 @@ const LEFT_ASSUMED_BYTES = 16 * 1024
  */
 export function announceStatsOf(run: TorrentRun | null, metadataPeers: number): AnnounceStats {
   if (run === null) {
-    const peersWanted = Math.max(0, PEERS_WANTED - metadataPeers)
+    const peersWanted = Math.max(0, TARGET_PEER_COUNT - metadataPeers)
     return { uploaded: 0, downloaded: 0, left: LEFT_ASSUMED_BYTES, peersWanted }
   }
   const { complete, peers, upBytes, downBytes } = run.torrent
-  const peersWanted = complete ? 0 : Math.max(0, PEERS_WANTED - peers.size)
+  const peersWanted = complete ? 0 : Math.max(0, TARGET_PEER_COUNT - peers.size)
   const bytesLeft = leftBytes(run)
   return {
     uploaded: upBytes,
@@ -54,7 +54,7 @@ export const peersToRemember = ({ torrent }: TorrentRun): Candidate[] =>
     ? []
     : [...torrent.peers.values()]
         .filter(({ port }) => port > 0)
-        .slice(0, PEERS_WANTED)
+        .slice(0, TARGET_PEER_COUNT)
         .map(({ address, port }) => ({ address, port }))
 
 export type PeerDiscoveryOptions = {
@@ -93,7 +93,7 @@ export function watchSwarm(
     onTrackerChange,
   }: Pick<PeerDiscoveryOptions, 'infoHashes' | 'record' | 'isPrivate' | 'onTrackerChange'>,
 ): PeerDiscovery {
-  const others = mayUse('other-trackers', isPrivate) ? extraTrackers : []
+  const others = isSourceAllowed('other-trackers', isPrivate) ? extraTrackers : []
   let views: readonly TrackerView[] = []
   trackers.allow(record.trackers)
   const ownUrls = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackers]).flat()
@@ -118,7 +118,7 @@ export function addDhtNodes(
   { dht, addressPolicy }: SessionContext,
   torrent: Pick<Metainfo, 'private'> & Partial<Pick<Metainfo, 'nodes'>>,
 ): void {
-  if (dht === null || !mayUse('dht', torrent.private)) return
+  if (dht === null || !isSourceAllowed('dht', torrent.private)) return
   for (const node of torrent.nodes?.slice(0, MAX_DHT_NODES) ?? [])
     void addressPolicy.resolve(node).then((resolved) => {
       for (const address of resolved.ok ? resolved.addresses.slice(0, 2) : []) dht.addNode(address, node.port)
@@ -131,7 +131,7 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
     options
   let { record } = options
   let dhtSubscriptions: readonly DhtSubscription[] = []
-  const others = mayUse('other-trackers', isPrivate)
+  const others = isSourceAllowed('other-trackers', isPrivate)
   /** Announce tiers of the clusters discovered on the local network. */
   let localTiers: readonly (readonly string[])[] = []
   const lists = () => {
@@ -155,7 +155,7 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
       for (const subscription of dhtSubscriptions) subscription.trackersFail(announced.isFailing())
     },
   })
-  if (dht !== null && mayUse('dht', isPrivate))
+  if (dht !== null && isSourceAllowed('dht', isPrivate))
     dhtSubscriptions = infoHashes.map((infoHash) =>
       dht.subscribe({
         infoHash,
@@ -175,7 +175,7 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
           setLists()
         })
       : undefined
-  const leaveLocal = mayUse('lsd', isPrivate)
+  const leaveLocal = isSourceAllowed('lsd', isPrivate)
     ? localDiscovery?.subscribe(infoHashes, (peers) => onPeers('lsd', peers))
     : undefined
   return {

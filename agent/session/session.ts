@@ -2,7 +2,14 @@
 // survive restarts and crashes. Per-torrent state is in torrent-handle.ts.
 
 import { join } from 'node:path'
-import type { Added, AgentRow, KeptFile, Removed, Settings, TorrentRow } from '@skep/wire/agent/control.ts'
+import type {
+  AddResult,
+  AgentRow,
+  KeptFile,
+  Removed,
+  Settings,
+  TorrentRow,
+} from '@skep/wire/agent/control.ts'
 import { slowSeedingLimit } from '@skep/wire/agent/seeding.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { CommandError } from '../api/auth/command-error.ts'
@@ -10,7 +17,7 @@ import { exists } from '../storage/fs/file-state.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { Deletion } from '../storage/ownership/remove.ts'
 import type { SessionContext } from './context.ts'
-import { readTorrent, STORED_LIMITS, type TorrentSource } from './sources.ts'
+import { readTorrent, STORED_TORRENT_LIMITS, type TorrentSource } from './sources.ts'
 import { agentStoppingError } from './state/errors.ts'
 import type { LimitsUpdate } from './state/priorities.ts'
 import { type ActiveLimits, activeLimitsAt } from './state/speed-schedule.ts'
@@ -19,14 +26,14 @@ import { keptFiles } from './status.ts'
 import { TorrentHandle } from './torrent-handle.ts'
 
 /** Interval at which the alternative limit schedule and slow seeding are reevaluated, in milliseconds. */
-const SCHEDULE_MS = 10_000
+const LIMITS_CHECK_INTERVAL_MS = 10_000
 /** Interval between saves of the transfer counters, in milliseconds. */
 const SAVE_COUNTERS_MS = 5 * 60_000
 /**
  * Every `SCAN_MS`, up to `SCAN_FILES` files of running torrents are checked for changes by other programs.
  */
-const SCAN_MS = 2000
-const SCAN_FILES = 100
+const FILE_SCAN_INTERVAL_MS = 2000
+const FILES_PER_SCAN = 100
 const MAX_TORRENTS = 100_000
 const MAX_LABELS = 20
 
@@ -84,12 +91,12 @@ export class Session {
   private readonly settingsPath: string
   private activeLimits: ActiveLimits
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
-  private readonly removing = new Map<string, Promise<unknown>>()
+  private readonly pendingRemovals = new Map<string, Promise<unknown>>()
   private readonly timers: NodeJS.Timeout[] = []
   /** Removals run one at a time, so that torrents with shared files see each other's outcome. */
-  private removals: Promise<unknown> = Promise.resolve()
+  private removalQueue: Promise<unknown> = Promise.resolve()
   /** The torrents that the current round of `scan` has not finished, last one first. */
-  private unscanned: TorrentHandle[] = []
+  private torrentsToScan: TorrentHandle[] = []
   private scanTimer: NodeJS.Timeout | undefined
   private stopped = false
 
@@ -106,11 +113,13 @@ export class Session {
     const saved = await readFileIfExists(this.settingsPath)
     if (saved !== null) this.settings = { ...this.settings, ...(JSON.parse(String(saved)) as Settings) }
     this.applyLimits()
-    const all = await recordStore.all((path, reason) => log.error({ path, reason }, 'cannot load a torrent'))
+    const all = await recordStore.loadAll((path, reason) =>
+      log.error({ path, reason }, 'cannot load a torrent'),
+    )
     for (const record of all) {
       const bytes = await recordStore.torrent(record.infoHash)
       try {
-        const contents = bytes === null ? null : readTorrent(bytes, STORED_LIMITS).file!.contents
+        const contents = bytes === null ? null : readTorrent(bytes, STORED_TORRENT_LIMITS).file!.contents
         const entry = new TorrentHandle(record, contents, this.context)
         await entry.files?.load()
         this.entries.set(record.infoHash, entry)
@@ -118,12 +127,12 @@ export class Session {
         log.error({ torrent: record.name, reason: (error as Error).message }, 'cannot load a torrent')
       }
     }
-    this.timers.push(setInterval(() => this.applyLimits(), SCHEDULE_MS))
+    this.timers.push(setInterval(() => this.applyLimits(), LIMITS_CHECK_INTERVAL_MS))
     this.timers.push(setInterval(() => void this.saveCounters(), SAVE_COUNTERS_MS))
     // `--adopted` is not repeated: the user may have put files there since.
     const interrupted = [...this.entries.values()].filter(({ record }) => record.removing)
     this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
-    this.scanTimer = setTimeout(() => void this.scan(), SCAN_MS)
+    this.scanTimer = setTimeout(() => void this.scanForChangedFiles(), FILE_SCAN_INTERVAL_MS)
     void this.startAll()
   }
 
@@ -131,11 +140,11 @@ export class Session {
     for (const entry of this.entries.values()) await entry.reconcile()
   }
 
-  private async scan(): Promise<void> {
-    if (this.unscanned.length === 0) this.unscanned = [...this.entries.values()].reverse()
-    for (let filesLeft = SCAN_FILES; filesLeft > 0 && this.unscanned.length > 0; ) {
-      const checked = await this.unscanned.at(-1)!.scan(filesLeft)
-      if (checked < filesLeft) this.unscanned.pop()
+  private async scanForChangedFiles(): Promise<void> {
+    if (this.torrentsToScan.length === 0) this.torrentsToScan = [...this.entries.values()].reverse()
+    for (let filesLeft = FILES_PER_SCAN; filesLeft > 0 && this.torrentsToScan.length > 0; ) {
+      const checked = await this.torrentsToScan.at(-1)!.scan(filesLeft)
+      if (checked < filesLeft) this.torrentsToScan.pop()
       filesLeft -= checked
     }
     if (!this.stopped) this.scanTimer!.refresh()
@@ -149,12 +158,12 @@ export class Session {
    * Adds a torrent, or merges it into an existing one. Rejects if the agent is stopping, the torrent limit is
    * reached or saving fails.
    */
-  async add(found: TorrentSource, options: AddOptions): Promise<Added> {
+  async add(found: TorrentSource, options: AddOptions): Promise<AddResult> {
     const { infoHashV1, infoHashV2, name, tiers, webSeeds, file, link } = found
     const infoHash = (infoHashV1 ?? infoHashV2!.subarray(0, INFO_HASH_BYTES)).toHex()
-    while (this.removing.has(infoHash)) await this.removing.get(infoHash)
+    while (this.pendingRemovals.has(infoHash)) await this.pendingRemovals.get(infoHash)
     if (this.stopped) throw agentStoppingError()
-    const [known, ...duplicates] = this.matching(found)
+    const [known, ...duplicates] = this.findByInfoHashes(found)
     if (known !== undefined) return await this.mergeIntoExisting(known, duplicates, found, options)
     if (this.entries.size >= MAX_TORRENTS)
       throw new CommandError('busy', `the limit of ${MAX_TORRENTS} torrents is reached; remove some first`)
@@ -199,7 +208,7 @@ export class Session {
   }
 
   /** The entries for this torrent, those with metadata first. Either hash identifies a hybrid torrent. */
-  private matching({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
+  private findByInfoHashes({ infoHashV1, infoHashV2 }: TorrentSource): TorrentHandle[] {
     const [v1, v2] = [infoHashV1?.toHex(), infoHashV2?.toHex()]
     const keys = [v1, v2?.slice(0, 2 * INFO_HASH_BYTES)]
     const matches = ({ record, contents }: TorrentHandle): boolean =>
@@ -216,7 +225,7 @@ export class Session {
     duplicates: readonly TorrentHandle[],
     found: TorrentSource,
     options: AddOptions,
-  ): Promise<Added> {
+  ): Promise<AddResult> {
     const { folder, whole, names = {}, origin = null } = options
     // A hybrid torrent can have been added twice, by one magnet link for each hash.
     const waiting = duplicates.filter(({ contents }) => contents === null)
@@ -235,7 +244,7 @@ export class Session {
     if (more !== null) await entry.change(more)
     const webSeeds = withWebSeeds(entry.record, found.webSeeds)
     if (webSeeds !== null) await entry.change({ webSeeds })
-    if (options.labels.length > 0) await this.label([entry], options.labels, [])
+    if (options.labels.length > 0) await this.updateLabels([entry], options.labels, [])
     const { infoHash, name } = entry.record
     return { infoHash, name, known: true, ...(metadataAdded && { metadataAdded }) }
   }
@@ -251,7 +260,7 @@ export class Session {
     })
   }
 
-  async label(
+  async updateLabels(
     entries: readonly TorrentHandle[],
     add: readonly string[],
     remove: readonly string[],
@@ -288,16 +297,16 @@ export class Session {
     const removals = [...new Set(entries)].map((entry) => {
       const { infoHash } = entry.record
       this.entries.delete(infoHash)
-      const removal = Promise.all([entry.end(), this.removals]).then(() => entry.remove(data, adopted))
-      this.removals = removal.catch(() => {})
-      this.removing.set(
+      const removal = Promise.all([entry.end(), this.removalQueue]).then(() => entry.remove(data, adopted))
+      this.removalQueue = removal.catch(() => {})
+      this.pendingRemovals.set(
         infoHash,
-        this.removals.then(() => this.removing.delete(infoHash)),
+        this.removalQueue.then(() => this.pendingRemovals.delete(infoHash)),
       )
       return removal
     })
     await Promise.allSettled(removals)
-    return await summarize((await Promise.all(removals)).filter((deletion) => deletion !== null))
+    return await combineDeletions((await Promise.all(removals)).filter((deletion) => deletion !== null))
   }
 
   async updateSettings(changed: SettingsUpdate): Promise<Settings> {
@@ -315,7 +324,7 @@ export class Session {
 
   private applyLimits(): void {
     this.activeLimits = activeLimitsAt(this.settings, new Date(this.context.now()))
-    this.context.peers.limit(this.activeLimits)
+    this.context.peers.setRateLimits(this.activeLimits)
     for (const entry of this.entries.values())
       entry.setSlowSeedingLimit(slowSeedingLimit(this.settings.slowSeeding, entry.toRow()))
   }
@@ -350,12 +359,12 @@ export class Session {
     for (const timer of this.timers) clearInterval(timer)
     clearTimeout(this.scanTimer)
     await Promise.all([...this.entries.values()].map((entry) => entry.end()))
-    await this.removals
+    await this.removalQueue
   }
 }
 
 /** Combines the results of several deletions. Throws if any of them failed. */
-async function summarize(deletions: readonly Deletion[]): Promise<Removed> {
+async function combineDeletions(deletions: readonly Deletion[]): Promise<Removed> {
   const error = deletions.find((deletion) => deletion.error !== null)?.error
   if (error)
     throw new CommandError(

@@ -13,13 +13,13 @@ import { type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import type { AgentClient } from '../commands/connection.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
-import { agent, folder, seeding, until } from '../running-agent.case.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
 import { hash } from '../storage/hashing/hash.ts'
-import { findSource, peersOf, readTorrent } from './sources.ts'
+import { peersOf, readTorrent, resolveSource } from './sources.ts'
 
 const DATA = randomBytes(1000)
 
-function torrent(name: string, top: Record<string, Encodable> = {}, isPrivate = false) {
+function makeTorrentFile(name: string, top: Record<string, Encodable> = {}, isPrivate = false) {
   const pieces = hash('sha1', DATA)
   const info = { name, length: DATA.length, 'piece length': 16_384, pieces, private: Number(isPrivate) }
   const bytes = encode({ ...top, info })
@@ -31,9 +31,9 @@ const addFile = (link: AgentClient, bytes: Uint8Array, start: 'now' | 'paused' =
   link.request({ command: 'add', source: { kind: 'torrent', torrent: bytes.toBase64() }, start })
 const addLink = (link: AgentClient, magnet: string, start: 'now' | 'paused' = 'now') =>
   link.request({ command: 'add', source: { kind: 'magnet', magnet }, start })
-const rows = async (link: AgentClient) => (await link.request({ command: 'list' })).torrents
+const listTorrentRows = async (link: AgentClient) => (await link.request({ command: 'list' })).torrents
 
-async function serve(t: TestContext, listener: RequestListener): Promise<string> {
+async function startHttpServer(t: TestContext, listener: RequestListener): Promise<string> {
   const server = createServer(listener).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => server.close().closeAllConnections())
@@ -41,19 +41,19 @@ async function serve(t: TestContext, listener: RequestListener): Promise<string>
 }
 
 test('a .torrent file completes a waiting magnet link, with its private flag, trackers and web seeds', async (t) => {
-  const origin = await serve(t, (_, response) => response.end(DATA))
-  const baseDir = await folder(t)
-  const first = await agent(baseDir, { trackers: [`${origin}/all`] })
+  const origin = await startHttpServer(t, (_, response) => response.end(DATA))
+  const baseDir = await makeTempDir(t)
+  const first = await startTestAgent(baseDir, { trackers: [`${origin}/all`] })
   const top = { announce: `${origin}/own`, 'url-list': `${origin}/data` }
-  const { bytes, infoHash, magnet } = torrent('film', top, true)
+  const { bytes, infoHash, magnet } = makeTorrentFile('film', top, true)
   await addLink(first.client, `${magnet}&tr=http://127.0.0.1:1/public`)
   const added = await addFile(first.client, bytes)
   assert.deepEqual(added, { infoHash, name: 'film', known: true, metadataAdded: true })
-  assert.equal((await until(first.client, seeding)).private, true)
+  assert.equal((await waitForTorrent(first.client, isSeeding)).private, true)
   await first.stop()
 
-  const { client } = await agent(baseDir)
-  await until(client, seeding)
+  const { client } = await startTestAgent(baseDir)
+  await waitForTorrent(client, isSeeding)
   const { trackers } = await client.request({ command: 'show', torrent: infoHash, parts: ['trackers'] })
   assert.deepEqual(
     trackers!.map(({ url }) => url),
@@ -62,15 +62,15 @@ test('a .torrent file completes a waiting magnet link, with its private flag, tr
 })
 
 test('the magnet link stays paused, and a file that is added paused does not start it', async (t) => {
-  const { client } = await agent(await folder(t))
+  const { client } = await startTestAgent(await makeTempDir(t))
   for (const [first, second] of [
     ['paused', 'now'],
     ['now', 'paused'],
   ] as const) {
-    const { bytes, infoHash, magnet } = torrent(first)
+    const { bytes, infoHash, magnet } = makeTorrentFile(first)
     await addLink(client, magnet, first)
     await addFile(client, bytes, second)
-    const row = (await rows(client)).find((row) => row.infoHash === infoHash)!
+    const row = (await listTorrentRows(client)).find((row) => row.infoHash === infoHash)!
     assert.deepEqual([row.name, row.state, row.sizeBytes], [first, 'paused', DATA.length])
   }
 })
@@ -80,14 +80,14 @@ test('a hybrid torrent is one torrent, whichever hash its magnet links name', as
   const { infoHashV1, infoHashV2, name } = readTorrent(bytes)
   const v1 = magnetLink({ infoHashV1, infoHashV2: null })
   const v2 = magnetLink({ infoHashV1: null, infoHashV2 })
-  const { client } = await agent(await folder(t))
+  const { client } = await startTestAgent(await makeTempDir(t))
   for (const links of [[v2], [v1], [v2, v1]]) {
     for (const magnet of links) await addLink(client, magnet)
     const { infoHash } = await addFile(client, bytes)
     for (const magnet of [v1, v2])
       assert.deepEqual(await addLink(client, magnet), { infoHash, name, known: true })
     assert.deepEqual(
-      (await rows(client)).map((row) => row.name),
+      (await listTorrentRows(client)).map((row) => row.name),
       [name],
     )
     await client.request({ command: 'remove', torrents: [infoHash] })
@@ -95,8 +95,8 @@ test('a hybrid torrent is one torrent, whichever hash its magnet links name', as
 })
 
 test('publishing the files of a waiting magnet link seeds them', async (t) => {
-  const baseDir = await folder(t)
-  const { client } = await agent(baseDir)
+  const baseDir = await makeTempDir(t)
+  const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
   await writeFile(path, DATA)
   const { infoHash, magnet } = await client.request({ command: 'publish', path })
@@ -107,71 +107,74 @@ test('publishing the files of a waiting magnet link seeds them', async (t) => {
     folder: join(baseDir, 'files/other'),
   })
   await client.request({ command: 'publish', path })
-  assert.equal((await rows(client))[0]!.state, 'seeding')
+  assert.equal((await listTorrentRows(client))[0]!.state, 'seeding')
 })
 
 test('a web seed of a torrent that is added again is used', async (t) => {
-  const origin = await serve(t, (_, response) => response.end(DATA))
-  const { client } = await agent(await folder(t), { trackers: [origin] })
-  const { bytes, magnet } = torrent('film')
+  const origin = await startHttpServer(t, (_, response) => response.end(DATA))
+  const { client } = await startTestAgent(await makeTempDir(t), { trackers: [origin] })
+  const { bytes, magnet } = makeTorrentFile('film')
   await addFile(client, bytes)
-  await until(client, ({ state }) => state === 'downloading')
+  await waitForTorrent(client, ({ state }) => state === 'downloading')
   await addLink(client, `${magnet}&ws=${origin}/data`)
-  await until(client, seeding)
+  await waitForTorrent(client, isSeeding)
 })
 
 test('xs supplies the metadata; a forbidden address and a wrong file are reported and skipped', async (t) => {
-  const { bytes, infoHash, magnet } = torrent('film')
-  const forbidden = await serve(t, () => assert.fail('a loopback address was requested'))
-  const origin = await serve(t, ({ url }, response) =>
-    response.end(url === '/a' ? bytes : torrent('b').bytes),
+  const { bytes, infoHash, magnet } = makeTorrentFile('film')
+  const forbidden = await startHttpServer(t, () => assert.fail('a loopback address was requested'))
+  const origin = await startHttpServer(t, ({ url }, response) =>
+    response.end(url === '/a' ? bytes : makeTorrentFile('b').bytes),
   )
-  const { client } = await agent(await folder(t), { trackers: [origin] })
+  const { client } = await startTestAgent(await makeTempDir(t), { trackers: [origin] })
   await addLink(client, `${magnet}&xs=${forbidden}/a&xs=${origin}/b&xs=${origin}/a`)
-  await until(client, ({ name }) => name === 'film')
+  await waitForTorrent(client, ({ name }) => name === 'film')
   const { log } = await client.request({ command: 'show', torrent: infoHash, parts: ['log'] })
   const errors = log!.filter(({ kind }) => kind === 'source-error').map(({ detail }) => detail)
   assert.match(errors.join('\n'), /is a loopback address.*\n.*not the .torrent file of this link$/)
 })
 
 test('at most 8 xs downloads run at once, and the others follow', async (t) => {
-  const torrents = Array.from({ length: 12 }, (_, index) => torrent(`film${index}`))
+  const torrents = Array.from({ length: 12 }, (_, index) => makeTorrentFile(`film${index}`))
   const [full, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   let requests = 0
-  const origin = await serve(t, ({ url }, response) => {
+  const origin = await startHttpServer(t, ({ url }, response) => {
     const wanted = torrents.find(({ infoHash }) => url === `/${infoHash}`)
     if (wanted === undefined) return void response.end()
     if (++requests === 8) full.resolve()
     void released.promise.then(() => response.end(wanted.bytes))
   })
-  const { client } = await agent(await folder(t), { trackers: [origin] })
+  const { client } = await startTestAgent(await makeTempDir(t), { trackers: [origin] })
   for (const { magnet, infoHash } of torrents) await addLink(client, `${magnet}&xs=${origin}/${infoHash}`)
   await full.promise
   // A request that had been sent by now would arrive before this one.
   await assert.rejects(client.request({ command: 'add', source: { kind: 'url', url: origin } }))
   assert.equal(requests, 8)
   released.resolve()
-  await until(client, ({ name }) => name === 'film11')
+  await waitForTorrent(client, ({ name }) => name === 'film11')
 })
 
 test('a torrent without any bytes gives its metadata to a magnet link', async (t) => {
-  const [seed, other] = [await agent(await folder(t)), await agent(await folder(t))]
+  const [seed, other] = [
+    await startTestAgent(await makeTempDir(t)),
+    await startTestAgent(await makeTempDir(t)),
+  ]
   const info = { name: 'empty', length: 0, 'piece length': 16_384, pieces: '' }
   const { infoHash } = await addFile(seed.client, encode({ info }))
-  await until(seed.client, seeding)
+  await waitForTorrent(seed.client, isSeeding)
   const { listenPort } = (await seed.client.request({ command: 'list' })).agent
   await addLink(other.client, `magnet:?xt=urn:btih:${infoHash}&x.pe=127.0.0.1:${listenPort}`)
-  assert.equal((await until(other.client, seeding)).name, 'empty')
+  assert.equal((await waitForTorrent(other.client, isSeeding)).name, 'empty')
 })
 
 test('a URL can redirect to a magnet link', async (t) => {
-  const { magnet, infoHash } = torrent('film')
-  const origin = await serve(t, ({ url, headers }, response) => {
+  const { magnet, infoHash } = makeTorrentFile('film')
+  const origin = await startHttpServer(t, ({ url, headers }, response) => {
     assert.equal(headers['user-agent'], 'Skep/1')
     const location = url === '/get' ? '/next' : `${magnet}&dn=film&x.pe=127.0.0.1:1&x.pe=224.0.0.1:1`
     response.writeHead(302, { location }).end()
   })
-  const found = await findSource(
+  const found = await resolveSource(
     { kind: 'url', url: `${origin}/get` },
     (url) => newAddressPolicy([url]),
     'Skep/1',
@@ -181,11 +184,11 @@ test('a URL can redirect to a magnet link', async (t) => {
 })
 
 test('a server that switches protocols fails the request', async (t) => {
-  const url = await serve(t, ({ socket }) =>
+  const url = await startHttpServer(t, ({ socket }) =>
     socket.end('HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n'),
   )
   await assert.rejects(
-    findSource({ kind: 'url', url }, () => newAddressPolicy([url]), 'test'),
+    resolveSource({ kind: 'url', url }, () => newAddressPolicy([url]), 'test'),
     /switches to another protocol/,
   )
 })
@@ -202,9 +205,9 @@ test('DHT nodes of a torrent are contacted, unless it is private or their addres
     allowed.on('message', (bytes) => isDht(bytes) && resolve()),
   )
   const trackers = [allowed, ofPrivate].map((socket) => `udp://${node(socket).join(':')}`)
-  const { client } = await agent(await folder(t), { dht: 'on', dhtBootstrap: [], trackers })
-  await addFile(client, torrent('private', { nodes: [node(ofPrivate)] }, true).bytes)
-  await until(client, ({ state }) => state === 'downloading')
-  await addFile(client, torrent('public', { nodes: ['junk', node(forbidden), node(allowed)] }).bytes)
+  const { client } = await startTestAgent(await makeTempDir(t), { dht: 'on', dhtBootstrap: [], trackers })
+  await addFile(client, makeTorrentFile('private', { nodes: [node(ofPrivate)] }, true).bytes)
+  await waitForTorrent(client, ({ state }) => state === 'downloading')
+  await addFile(client, makeTorrentFile('public', { nodes: ['junk', node(forbidden), node(allowed)] }).bytes)
   await contacted
 })

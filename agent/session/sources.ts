@@ -20,13 +20,13 @@ import type { TorrentRecord } from './state/state-store.ts'
  * For the agent's own copies of .torrent files. Metadata from peers can reach `METAINFO_LIMITS` by itself,
  * and is stored with the trackers and piece layers around it.
  */
-export const STORED_LIMITS = {
+export const STORED_TORRENT_LIMITS = {
   depth: METAINFO_LIMITS.depth + 1,
   bytes: Infinity,
   values: Infinity,
   lenient: true,
 }
-const FETCH_MS = 30_000
+const FETCH_TIMEOUT_MS = 30_000
 const MAX_EXACT_SOURCES = 8
 /** For the whole agent. Each download can buffer `METAINFO_LIMITS.bytes`. */
 export const MAX_CONCURRENT_EXACT_SOURCES = 8
@@ -52,14 +52,14 @@ type Source = Extract<Command, { command: 'add' }>['source']
  * Resolves a source. `addressPolicy` returns the address policy for a user-supplied URL. Rejects if the
  * source is invalid or cannot be downloaded.
  */
-export async function findSource(
+export async function resolveSource(
   source: Source,
   addressPolicy: (url: string) => AddressPolicy,
   userAgent: string,
 ): Promise<TorrentSource> {
   switch (source.kind) {
     case 'magnet':
-      return readLink(source.magnet)
+      return parseMagnetLink(source.magnet)
     case 'torrent':
       return readTorrent(Uint8Array.fromBase64(source.torrent))
     case 'url':
@@ -83,10 +83,10 @@ async function fetchSource(url: string, { userAgent, ...options }: FetchOptions)
     ...options,
     headers,
     maxBytes: METAINFO_LIMITS.bytes,
-    timeoutMs: FETCH_MS,
+    timeoutMs: FETCH_TIMEOUT_MS,
   })
   if (!response.ok && response.magnet !== undefined)
-    return readLink(withAllowedPeers(response.magnet.link, response.magnet.address))
+    return parseMagnetLink(withAllowedPeers(response.magnet.link, response.magnet.address))
   if (!response.ok)
     throw new CommandError('impossible', `cannot download the .torrent file: ${response.reason}`)
   if (response.status !== 200)
@@ -143,7 +143,7 @@ export async function fetchExactSource(
 }
 
 /** Parses a magnet link. Throws a `malformed` error if it is invalid. */
-export function readLink(link: string): TorrentSource {
+export function parseMagnetLink(link: string): TorrentSource {
   const read = readMagnet(link)
   if (!read.ok) throw new CommandError('malformed', `invalid magnet link: ${read.reason}`)
   const { infoHashV1, infoHashV2, name, trackers, webSeeds } = read.magnet
@@ -187,7 +187,7 @@ export function readTorrent(bytes: Uint8Array, limits = METAINFO_LIMITS): Torren
   const read = readMetainfo(bytes, hash, limits)
   if (!read.ok) {
     const link = readMagnetStub(bytes)
-    if (link !== null) return readLink(link)
+    if (link !== null) return parseMagnetLink(link)
     throw new CommandError('malformed', `invalid .torrent file: ${read.reason}`)
   }
   const { infoHashV1, infoHashV2, name, tiers, webSeeds } = read.metainfo

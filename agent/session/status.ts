@@ -24,7 +24,7 @@ import type { TorrentRecord } from './state/state-store.ts'
 
 /** Maximum number of partial pieces listed in a piece map. */
 const MAX_PARTIAL_PIECES = 1000
-const MAX_BYTE = 255
+const MAX_UINT8 = 255
 
 const hasPiece = (bits: Uint8Array, piece: number): boolean =>
   (bits[piece >> 3]! & (0x80 >> (piece & 7))) !== 0
@@ -186,14 +186,14 @@ export const peerRows = ({ torrent, connections }: TorrentRun, record: TorrentRe
  * Returns why a peer is unchoked, or null if it is not being served. Mirrors the logic of
  * agent/torrent/choker.ts.
  */
-function unchokeReason(peer: Peer, { peers, settings, optimistic }: Torrent): PeerRow['unchokeReason'] {
+function unchokeReason(peer: Peer, { peers, settings, optimisticPeer }: Torrent): PeerRow['unchokeReason'] {
   if (!peer.peerInterested || peer.amChoking) return null
   if (peer.rank === 'pinned' || peer.rank === 'boosted') return peer.rank
   let interestedCount = 0
   for (const { peerInterested, rank } of peers.values())
     if (peerInterested && rank !== 'pinned') interestedCount++
   if (interestedCount <= settings.uploadSlots) return 'free-slot'
-  return peer.number === optimistic ? 'optimistic' : 'rate'
+  return peer.number === optimisticPeer ? 'optimistic' : 'rate'
 }
 
 function peerRow(
@@ -207,7 +207,7 @@ function peerRow(
   return {
     peer: name,
     name: connection?.extendedHandshake?.name || null,
-    client: connection?.extendedHandshake?.client || clientOf(peer.peerId),
+    client: connection?.extendedHandshake?.client || clientNameFromPeerId(peer.peerId),
     source: peer.incoming ? 'incoming' : 'dialled',
     incoming: peer.incoming,
     encrypted: connection?.transport.encrypted ?? false,
@@ -229,7 +229,7 @@ function peerRow(
  * Derives a client name from a peer ID (BEP 20): `-SK0300-` becomes `SK 0.3.0.0`. Other formats yield their
  * printable prefix.
  */
-function clientOf(peerId: string): string {
+function clientNameFromPeerId(peerId: string): string {
   const [, letters, digits] = /^-([A-Za-z~]{2})([0-9A-Za-z]{4})-/.exec(peerId) ?? []
   if (letters === undefined) return peerId.slice(0, 8).replaceAll(/[^\x21-\x7e]/g, '') || 'unknown'
   return `${letters} ${[...digits!].join('.')}`
@@ -243,25 +243,25 @@ export function pieceMap(
   const have = run?.torrent.have ?? stoppedHave
   if (have === null) return {}
   const counts = new Uint8Array(piecesCount)
-  const partial = run === null ? [] : countPeers(run.torrent, counts)
+  const partial = run === null ? [] : countAvailability(run.torrent, counts)
   const [count, lengthBytes] = [piecesCount, pieceLengthBytes]
   return { pieces: { count, lengthBytes, partial, have: have.toBase64(), peers: counts.toBase64() } }
 }
 
 /** Writes the availability of each piece to `counts` and returns the partial pieces. */
-function countPeers({ peers, picker, inFlight }: Torrent, counts: Uint8Array): number[] {
+function countAvailability({ peers, picker, inFlight }: Torrent, counts: Uint8Array): number[] {
   const partial: number[] = []
   let seeds = 0
   for (const { bitfield } of peers.values()) if (bitfield === null) seeds++
   for (let piece = 0; piece < counts.length; piece++) {
-    counts[piece] = Math.min(MAX_BYTE, seeds + picker.availabilityOf(piece))
+    counts[piece] = Math.min(MAX_UINT8, seeds + picker.availabilityOf(piece))
     if (partial.length < MAX_PARTIAL_PIECES && inFlight.get(piece) !== null) partial.push(piece)
   }
   return partial
 }
 
 /** Maps internal tracker states to those of the control protocol. */
-const STATES = {
+const PROTOCOL_TRACKER_STATES = {
   idle: 'waiting',
   queued: 'announcing',
   announcing: 'announcing',
@@ -275,7 +275,7 @@ export const trackerRows = (views: readonly TrackerView[], nowMs: number): Track
   views.map(({ tracker, tier, state, message, lastEndpoint, seeders, leechers, nextMs }) => ({
     url: tracker,
     tier,
-    state: STATES[state],
+    state: PROTOCOL_TRACKER_STATES[state],
     seeders,
     leechers,
     problem: message === '' ? null : message,

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { DataUnavailableError } from '../storage/guard/errors.ts'
 import { Disk } from '../storage/io/disk.ts'
-import { begin, downloadAll, newStoragePaths } from '../storage/sim/restarts.ts'
+import { downloadAll, newStoragePaths, openTestStore } from '../storage/sim/restarts.ts'
 import { fingerprintOf } from './torrent-files.ts'
 
 test('a missing file that is restored while the check still hashes counts as a change', async (t) => {
@@ -19,7 +19,7 @@ test('a missing file that is restored while the check still hashes counts as a c
   const progress = (): void => {
     if (!existsSync(path)) renameSync(`${path}.away`, path)
   }
-  const error = await begin(paths, { progress }, disk).catch((error: Error) => error)
+  const error = await openTestStore(paths, { progress }, disk).catch((error: Error) => error)
   assert.ok(error instanceof DataUnavailableError)
   assert.notEqual(await fingerprintOf(error.paths, error.states), await fingerprintOf(error.paths))
 })

@@ -6,7 +6,7 @@ import { setTimeout } from 'node:timers/promises'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Metainfo, swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import { skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
-import { publishedName } from '@skep/wire/tracker/published-name.ts'
+import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import type { SessionContext } from './context.ts'
 
 const SERVICE_PATH = '/skep.tracker.v1.Tracker/'
@@ -21,23 +21,27 @@ const UNSUPPORTED_STATUSES: readonly unknown[] = [404, 405, 501]
 /** Interval at which the name is reported again. A replica forgets it after three intervals. */
 const NAME_REFRESH_MS = 10 * 60_000
 
-type Caller = Pick<SessionContext, 'peers' | 'signer' | 'log'>
+type ApiCallContext = Pick<SessionContext, 'peers' | 'signer' | 'log'>
 
 /** An API endpoint: its origin, such as `http://127.0.0.1:8168`, and its passkey or null. */
-export type Service = { readonly origin: string; readonly passkey: string | null }
+export type ApiEndpoint = { readonly origin: string; readonly passkey: string | null }
 
 /** Returns the distinct endpoints among `origins` and the origins of the HTTP trackers in `urls`. */
-export function servicesOf(origins: readonly string[], urls: readonly string[]): Service[] {
+export function distinctApiEndpoints(origins: readonly string[], urls: readonly string[]): ApiEndpoint[] {
   const passkeys = new Map<string, string | null>(origins.map((origin) => [origin, null]))
   for (const url of urls)
     if (/^https?:/i.test(url) && URL.canParse(url)) passkeys.set(new URL(url).origin, skepPasskeyOf(url))
   return [...passkeys].map(([origin, passkey]) => ({ origin, passkey }))
 }
 
-export function reportPublication(caller: Caller, services: readonly Service[], metainfo: Metainfo): void {
+export function reportPublication(
+  caller: ApiCallContext,
+  services: readonly ApiEndpoint[],
+  metainfo: Metainfo,
+): void {
   const { sizeBytes, pieceLengthBytes, filesCount } = metainfo
   const request = {
-    name: publishedName(metainfo.name),
+    name: sanitizePublishedName(metainfo.name),
     sizeBytes: String(sizeBytes),
     pieceLengthBytes,
     filesCount,
@@ -46,7 +50,7 @@ export function reportPublication(caller: Caller, services: readonly Service[], 
   }
   for (const service of services)
     for (const infoHash of swarmHashes(metainfo))
-      void call(caller, service, 'Publish', { ...request, infoHash: infoHash.toBase64() })
+      void callTrackerApi(caller, service, 'Publish', { ...request, infoHash: infoHash.toBase64() })
 }
 
 /**
@@ -55,13 +59,13 @@ export function reportPublication(caller: Caller, services: readonly Service[], 
  * and the next torrent. It gives up on servers that lack the method.
  */
 export function reportAgentName(
-  caller: Caller,
-  services: readonly Service[],
+  caller: ApiCallContext,
+  services: readonly ApiEndpoint[],
   peerName: string,
   torrents: () => Iterable<TorrentRow>,
 ): () => void {
   const ended = new AbortController()
-  const reportTo = async (service: Service): Promise<void> => {
+  const reportTo = async (service: ApiEndpoint): Promise<void> => {
     let [waitMs, failures] = [FIRST_RETRY_MS, 0]
     while (await setTimeout(waitMs, true, { signal: ended.signal }).catch(() => false)) {
       const announced = [...torrents()].filter(isAnnounced)
@@ -70,7 +74,7 @@ export function reportAgentName(
         waitMs = Math.min(2 * waitMs, MAX_IDLE_RETRY_MS)
         continue
       }
-      const outcome = await call(caller, service, 'Announce', { peerName, infoHash, numwant: 0 })
+      const outcome = await callTrackerApi(caller, service, 'Announce', { peerName, infoHash, numwant: 0 })
       if (UNSUPPORTED_STATUSES.includes(outcome)) return
       if (outcome !== 200) failures++
       waitMs = Math.min(outcome === 200 ? NAME_REFRESH_MS : FIRST_RETRY_MS * 2 ** failures, NAME_REFRESH_MS)
@@ -84,16 +88,16 @@ const isAnnounced = (row: TorrentRow): boolean =>
   !row.private && (row.state === 'downloading' || row.state === 'seeding')
 
 /** Calls an API method. Resolves to the HTTP status, or to an error message if there was no response. */
-async function call(
-  { peers, signer, log }: Caller,
-  { origin, passkey }: Service,
+async function callTrackerApi(
+  { peers, signer, log }: ApiCallContext,
+  { origin, passkey }: ApiEndpoint,
   method: string,
   request: object,
 ): Promise<number | string> {
   // Trackers up to 0.4.0 know the passkey field only by its deprecated name, which newer ones still accept.
   const credentials = passkey === null ? {} : { ticket: passkey }
   const body = Buffer.from(JSON.stringify({ ...request, ...credentials, peerId: peers.peerId.toBase64() }))
-  const signed = passkey === null ? signer?.headers(SERVICE_PATH + method, body) : {}
+  const signed = passkey === null ? signer?.signatureHeaders(SERVICE_PATH + method, body) : {}
   const response = await fetch(origin + SERVICE_PATH + method, {
     method: 'POST',
     headers: { 'content-type': 'application/json', ...signed },

@@ -7,13 +7,13 @@ import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Member, MemberOptions } from './member.ts'
 import { World } from './world.ts'
 
-const PIECES = 64
+const PIECE_COUNT = 64
 const PIECE_BYTES = 256 * 1024
-const ALL = new Uint8Array(PIECES / 8).fill(255)
+const FULL_BITFIELD = new Uint8Array(PIECE_COUNT / 8).fill(255)
 
 /** Creates a simulation. A private torrent disables PEX, so peers connect only where the test says. */
 function newWorld(isPrivate = false): { world: World; join: (more?: Partial<MemberOptions>) => Member } {
-  const world = new World(new Random(7), PIECES, PIECE_BYTES)
+  const world = new World(new Random(7), PIECE_COUNT, PIECE_BYTES)
   Object.assign(world.contents, { private: isPrivate })
   let count = 0
   const join = (more: Partial<MemberOptions> = {}): Member =>
@@ -38,14 +38,17 @@ const bytesDownloadedIn = (world: World, member: Member, ms: number): number => 
 
 test('pausing stops all downloads within a round trip, and resuming completes the torrent', () => {
   const { world, join } = newWorld()
-  const [seeder, leecher] = [join({ have: ALL }), join()]
+  const [seeder, leecher] = [join({ have: FULL_BITFIELD }), join()]
   world.connect(leecher, seeder)
   world.clock.advance(3000)
   leecher.handleEvent({ kind: 'pause' })
   // One round trip, plus the block that is being sent.
   world.clock.advance(40 + 10)
   assert.equal(bytesDownloadedIn(world, leecher, 5000), 0)
-  assert.ok(leecher.wasted <= 50 / ((16384 * 1000) / 2e6) + 1, `${leecher.wasted} blocks were wasted`)
+  assert.ok(
+    leecher.wastedBlocks <= 50 / ((16384 * 1000) / 2e6) + 1,
+    `${leecher.wastedBlocks} blocks were wasted`,
+  )
   leecher.handleEvent({ kind: 'resume' })
   world.clock.advance(10_000)
   assert.equal(leecher.torrent.complete, true)
@@ -53,7 +56,7 @@ test('pausing stops all downloads within a round trip, and resuming completes th
 
 test('snubs an unresponsive peer within a second of the timeout and gets its blocks elsewhere', () => {
   const { world, join } = newWorld()
-  const [silent, seeder, leecher] = [join({ have: ALL }), join({ have: ALL }), join()]
+  const [silent, seeder, leecher] = [join({ have: FULL_BITFIELD }), join({ have: FULL_BITFIELD }), join()]
   world.connect(leecher, silent)
   world.clock.advance(1000)
   silent.hasLeft = true
@@ -63,14 +66,14 @@ test('snubs an unresponsive peer within a second of the timeout and gets its blo
   world.connect(leecher, seeder)
   world.clock.advance(lastProgressMs + 8000 + 1000 - world.clock.now())
   assert.equal(leecher.torrent.peers.get(number)!.snubbed, true)
-  assert.equal(leecher.torrent.peers.get(number)!.outstanding <= 1, true)
+  assert.equal(leecher.torrent.peers.get(number)!.outstandingRequests <= 1, true)
   world.clock.advance(10_000)
   assert.equal(leecher.torrent.complete, true)
 })
 
 test("requests a disconnected peer's blocks from another peer immediately", () => {
   const { world, join } = newWorld()
-  const [first, second, leecher] = [join({ have: ALL }), join({ have: ALL }), join()]
+  const [first, second, leecher] = [join({ have: FULL_BITFIELD }), join({ have: FULL_BITFIELD }), join()]
   world.connect(leecher, first)
   world.connect(leecher, second)
   world.clock.advance(2000)
@@ -83,7 +86,7 @@ test("requests a disconnected peer's blocks from another peer immediately", () =
 
 test('bans the sole sender of a corrupt piece and keeps none of its data', () => {
   const { world, join } = newWorld()
-  const [corrupter, leecher] = [join({ have: ALL, corruptsBlock: () => true }), join()]
+  const [corrupter, leecher] = [join({ have: FULL_BITFIELD, corruptsBlock: () => true }), join()]
   leecher.handleEvent({
     kind: 'found',
     source: 'tracker',
@@ -99,8 +102,8 @@ test('smart ban identifies the corrupting peer among several contributors and ke
   const { world, join } = newWorld()
   // One block in 16 is corrupt, so piece hashes alone cannot identify the sender.
   const corruptsBlock = (piece: number, begin: number): boolean => (piece * 16 + begin / 16384) % 16 === 3
-  const corrupter = join({ have: ALL, corruptsBlock, upBytesPerSecond: 4e6 })
-  const honest = [join({ have: ALL }), join({ have: ALL }), join({ have: ALL })]
+  const corrupter = join({ have: FULL_BITFIELD, corruptsBlock, upBytesPerSecond: 4e6 })
+  const honest = [join({ have: FULL_BITFIELD }), join({ have: FULL_BITFIELD }), join({ have: FULL_BITFIELD })]
   const leecher = join()
   for (const one of [corrupter, ...honest]) world.connect(leecher, one)
   world.clock.advance(30_000)
@@ -111,7 +114,7 @@ test('smart ban identifies the corrupting peer among several contributors and ke
 
 test('downloads a piece again after it is lost on disk', () => {
   const { world, join } = newWorld()
-  const [seeder, leecher] = [join({ have: ALL }), join()]
+  const [seeder, leecher] = [join({ have: FULL_BITFIELD }), join()]
   leecher.handleEvent({ kind: 'found', source: 'tracker', peers: [{ address: seeder.address, port: 6881 }] })
   world.clock.advance(30_000)
   assert.equal(leecher.torrent.complete, true)
@@ -124,7 +127,7 @@ test('downloads a piece again after it is lost on disk', () => {
 
 test('prioritizes the pieces that a reader is waiting for', () => {
   const { world, join } = newWorld()
-  const [seeder, leecher] = [join({ have: ALL }), join()]
+  const [seeder, leecher] = [join({ have: FULL_BITFIELD }), join()]
   world.connect(leecher, seeder)
   world.clock.advance(1000)
   leecher.handleEvent({ kind: 'read', reader: 1, first: 40, last: 49 })
@@ -136,7 +139,7 @@ test('prioritizes the pieces that a reader is waiting for', () => {
 test('user-assigned peer ranks override the choking algorithm', () => {
   const { world, join } = newWorld(true)
   const settings = { uploadSlots: 2 }
-  const seeder = join({ have: ALL, settings, upBytesPerSecond: 1e6 })
+  const seeder = join({ have: FULL_BITFIELD, settings, upBytesPerSecond: 1e6 })
   const leechers = Array.from({ length: 6 }, () => join({ downBytesPerSecond: 0.3e6 }))
   const [boosted, pinned, banned] = leechers as [Member, Member, Member]
   for (const one of leechers) world.connect(one, seeder)
@@ -166,7 +169,7 @@ test('many idle connections from one address do not lock out another peer', () =
   const { world, join } = newWorld(true)
   const leecher = join({ settings: { maxConnections: 10 } })
   for (let i = 0; i < 30; i++) world.connect(join({ address: '10.0.0.66', upBytesPerSecond: 1 }), leecher)
-  world.connect(join({ have: ALL }), leecher)
+  world.connect(join({ have: FULL_BITFIELD }), leecher)
   world.clock.advance(20_000)
   assert.equal(leecher.torrent.complete, true)
 })

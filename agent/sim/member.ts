@@ -8,12 +8,12 @@ import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Effects, PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import { newTorrent, type Settings, type Torrent } from '../torrent/state/torrent.ts'
-import { expects, step } from '../torrent/step.ts'
+import { blockReceiveMode, step } from '../torrent/step.ts'
 import type { Link, World } from './world.ts'
 
 /** Block contents: valid or corrupt. */
-const VALID = 1
-const CORRUPT = 2
+const VALID_BLOCK = 1
+const CORRUPT_BLOCK = 2
 /** Size of a SHA-1 hash. */
 const HASH_BYTES = 20
 
@@ -47,11 +47,11 @@ export class Member {
   /** True once the member is complete and the simulation has decided whether it leaves. */
   leaving = false
   /** Number of blocks received that were cancelled or never requested. */
-  wasted = 0
+  wastedBlocks = 0
   private readonly world: World
-  private readonly queues = new Map<PeerNumber, QueuedUpload[]>()
-  private readonly buffers = new Map<number, Uint32Array>()
-  private sending = false
+  private readonly uploadQueues = new Map<PeerNumber, QueuedUpload[]>()
+  private readonly pieceBuffers = new Map<number, Uint32Array>()
+  private isSending = false
   /** Round-robin queue of peers with pending uploads. */
   private readonly uploadOrder: PeerNumber[] = []
   downlinkFreeAtMs = 0
@@ -64,7 +64,7 @@ export class Member {
     this.address = options.address
     this.peerId = random.bytes(20)
     const settings = { peerId: this.peerId, ...options.settings }
-    this.torrent = newTorrent(contents, options.have, () => random.unit(), settings)
+    this.torrent = newTorrent(contents, options.have, () => random.nextFraction(), settings)
     this.effects = this.makeEffects()
     this.handleEvent({ kind: 'buffers', pieces: options.buffers })
   }
@@ -82,27 +82,28 @@ export class Member {
 
   private deliverBlock(event: Extract<TorrentEvent, { kind: 'block' }>, data: number): void {
     const { peer, piece, begin, length } = event
-    if (expects(this.torrent, peer, piece, begin, length) === 0) {
-      this.wasted++
+    if (blockReceiveMode(this.torrent, peer, piece, begin, length) === 0) {
+      this.wastedBlocks++
       this.handleEvent({ kind: 'unrequested-block', peer, bytes: length })
       return
     }
-    let buffer = this.buffers.get(piece)
+    let buffer = this.pieceBuffers.get(piece)
     if (buffer === undefined) {
       buffer = new Uint32Array(Math.ceil(this.torrent.contents.pieceLengthBytes / BLOCK_BYTES))
-      this.buffers.set(piece, buffer)
-      if (this.buffers.size > this.options.buffers) this.world.fail(`${this.name} exceeded its buffer limit`)
+      this.pieceBuffers.set(piece, buffer)
+      if (this.pieceBuffers.size > this.options.buffers)
+        this.world.fail(`${this.name} exceeded its buffer limit`)
     }
     buffer[begin / BLOCK_BYTES] = data
     this.handleEvent(event)
   }
 
-  private verify(piece: number, withHashes: boolean): void {
-    const buffer = this.buffers.get(piece)!
+  private verifyPiece(piece: number, withHashes: boolean): void {
+    const buffer = this.pieceBuffers.get(piece)!
     const blocks = Math.ceil(this.torrent.lengthOf(piece) / BLOCK_BYTES)
-    const ok = buffer.subarray(0, blocks).every((data) => data === VALID)
+    const ok = buffer.subarray(0, blocks).every((data) => data === VALID_BLOCK)
     this.world.clock.after(this.world.diskMs, () => {
-      this.buffers.delete(piece)
+      this.pieceBuffers.delete(piece)
       if (ok && hasBit(this.torrent.have, piece))
         this.world.fail(`${this.name} has written piece ${piece} twice`)
       this.handleEvent({
@@ -117,7 +118,7 @@ export class Member {
   private makeEffects(): Effects {
     const sendTo = (peer: PeerNumber, event: (peer: PeerNumber) => TorrentEvent): void => {
       const link = this.links.get(peer)
-      link?.send(this, event(link.numberAt(link.other(this))), 0)
+      link?.send(this, event(link.numberAt(link.otherEnd(this))), 0)
     }
     const simple = (kind: 'unchoke' | 'interested' | 'not-interested') => (to: PeerNumber) =>
       sendTo(to, (peer) => ({ kind, peer }))
@@ -128,7 +129,7 @@ export class Member {
     const reject = block('reject')
     return {
       choke: (to) => {
-        const queue = this.queues.get(to) ?? []
+        const queue = this.uploadQueues.get(to) ?? []
         sendTo(to, (peer) => ({ kind: 'choke', peer }))
         for (const { piece, begin, length } of queue.splice(0)) reject(to, piece, begin, length)
       },
@@ -146,27 +147,27 @@ export class Member {
       cancel: block('cancel'),
       reject,
       serve: (to, piece, begin, length) => {
-        const queue = this.queues.get(to)
-        if (queue === undefined) this.queues.set(to, [{ piece, begin, length }])
+        const queue = this.uploadQueues.get(to)
+        if (queue === undefined) this.uploadQueues.set(to, [{ piece, begin, length }])
         else queue.push({ piece, begin, length })
         if (!this.uploadOrder.includes(to)) this.uploadOrder.push(to)
         this.sendNext()
       },
       cancelUpload: (to, piece, begin, length) => {
-        const queue = this.queues.get(to) ?? []
+        const queue = this.uploadQueues.get(to) ?? []
         const at = queue.findIndex((one) => one.piece === piece && one.begin === begin)
         if (at < 0) return
         queue.splice(at, 1)
         reject(to, piece, begin, length)
         this.world.clock.after(0, () => this.handleEvent({ kind: 'served', peer: to, blocks: 1, bytes: 0 }))
       },
-      verify: (piece, withHashes) => this.verify(piece, withHashes),
-      discard: (piece) => this.buffers.delete(piece),
+      verify: (piece, withHashes) => this.verifyPiece(piece, withHashes),
+      discard: (piece) => this.pieceBuffers.delete(piece),
       suggest: (to, piece) => sendTo(to, (peer) => ({ kind: 'suggest', peer, piece })),
       allowedFast: (to, piece) => sendTo(to, (peer) => ({ kind: 'allowed-fast', peer, piece })),
       pex: (to, added) => sendTo(to, (peer) => ({ kind: 'pex', peer, added })),
       connect: (candidate) => this.world.dial(this, candidate),
-      disconnect: (peer, reason) => this.links.get(peer)?.cut(reason),
+      disconnect: (peer, reason) => this.links.get(peer)?.disconnect(reason),
       onComplete: () => {
         this.finishedMs = this.world.clock.now()
       },
@@ -175,20 +176,20 @@ export class Member {
 
   /** Sends one block at a time, rotating through the peers. */
   private sendNext(): void {
-    if (this.sending || this.hasLeft || this.isStalled) return
+    if (this.isSending || this.hasLeft || this.isStalled) return
     let to = this.uploadOrder.shift()
-    while (to !== undefined && !this.queues.get(to)?.length) to = this.uploadOrder.shift()
+    while (to !== undefined && !this.uploadQueues.get(to)?.length) to = this.uploadOrder.shift()
     if (to === undefined) return
-    const queue = this.queues.get(to)!
+    const queue = this.uploadQueues.get(to)!
     const { piece, begin, length } = queue.shift()!
     if (queue.length > 0) this.uploadOrder.push(to)
-    this.sending = true
+    this.isSending = true
     this.world.clock.after((length * 1000) / this.options.upBytesPerSecond, () => {
-      this.sending = false
+      this.isSending = false
       const link = this.links.get(to)
       if (link !== undefined) {
-        const peer = link.numberAt(link.other(this))
-        const data = this.options.corruptsBlock?.(piece, begin) ? CORRUPT : VALID
+        const peer = link.numberAt(link.otherEnd(this))
+        const data = this.options.corruptsBlock?.(piece, begin) ? CORRUPT_BLOCK : VALID_BLOCK
         link.send(this, { kind: 'block', peer, piece, begin, length }, data)
       }
       this.handleEvent({ kind: 'served', peer: to, blocks: 1, bytes: length })
@@ -202,9 +203,9 @@ export class Member {
     this.sendNext()
   }
 
-  forget(peer: PeerNumber): void {
+  forgetPeer(peer: PeerNumber): void {
     this.links.delete(peer)
-    this.queues.delete(peer)
+    this.uploadQueues.delete(peer)
     this.handleEvent({ kind: 'disconnected', peer })
   }
 }

@@ -3,11 +3,17 @@
 
 import { parseArgs } from 'node:util'
 import { costOfBlock } from './speed.ts'
-import { type Outcome, SWARM, Swarm } from './swarm.ts'
+import { DEFAULT_SWARM_OPTIONS, Swarm, type SwarmOutcome } from './swarm.ts'
 
 const USAGE = `npm run sim -- agent [--seeds 3] [--from 1] [--agents 200] [--pieces 512] [--liars 0]\n\n--seeds N    number of swarms to simulate\n--from N     first random seed\n--agents N   agents per swarm; some crash and restart, and some leave when complete\n--pieces N   number of 64 KiB pieces\n--liars N    number of agents that send corrupt blocks\n--in-order   all agents download sequentially; the run is expected to fail\n--stays      the seeder does not leave\n--trace      print why each connection closed\n`
 
-const DEFAULTS = { seeds: '3', from: '1', agents: `${SWARM.agents}`, pieces: `${SWARM.pieces}`, liars: '0' }
+const DEFAULTS = {
+  seeds: '3',
+  from: '1',
+  agents: `${DEFAULT_SWARM_OPTIONS.agents}`,
+  pieces: `${DEFAULT_SWARM_OPTIONS.pieces}`,
+  liars: '0',
+}
 const stringOption = (value: string): { type: 'string'; default: string } => ({
   type: 'string',
   default: value,
@@ -44,7 +50,7 @@ function main(): number {
   const [from, seeds] = [Number(values.from), Number(values.seeds)]
   for (let seed = from; seed < from + seeds; seed++) {
     const startedAt = performance.now()
-    const swarm = new Swarm({ ...SWARM, ...overrides, seed })
+    const swarm = new Swarm({ ...DEFAULT_SWARM_OPTIONS, ...overrides, seed })
     const outcome = swarm.run()
     if (values.trace) for (const line of swarm.world.traceLines) print(line)
     print(
@@ -69,7 +75,7 @@ function main(): number {
   return failed === 0 ? 0 : 1
 }
 
-const formatOutcome = (o: Outcome): string =>
+const formatOutcome = (o: SwarmOutcome): string =>
   [
     `${o.seconds === null ? 'not all finished' : `all finished after ${o.seconds} s`}`,
     o.copies === null

@@ -6,27 +6,27 @@ import { Random } from '@skep/testing/sim/random.ts'
 import type { Effects, TorrentEvent } from '../torrent/state/events.ts'
 import { newTorrent } from '../torrent/state/torrent.ts'
 import { step } from '../torrent/step.ts'
-import { contentsOf } from './world.ts'
+import { makeContents } from './world.ts'
 
 const PIECE_LENGTH_BYTES = 1024 * 1024
 const BLOCKS_PER_PIECE = 64
-const BUFFERS = 64
+const PIECE_BUFFER_COUNT = 64
 /** Capacity of the ring of outstanding requests. */
-const RING = 1 << 18
+const REQUEST_RING_CAPACITY = 1 << 18
 
-export type Cost = { readonly nanoseconds: number; readonly bytes: number }
+export type BlockCost = { readonly nanoseconds: number; readonly bytes: number }
 
 /** Downloads `pieces` pieces from `peers` seeders and returns the average cost per block. */
-export function costOfBlock(peers: number, pieces: number): Cost {
+export function costOfBlock(peers: number, pieces: number): BlockCost {
   const random = new Random(1)
-  const ring = new Uint32Array(4 * RING)
+  const ring = new Uint32Array(4 * REQUEST_RING_CAPACITY)
   let [head, tail] = [0, 0]
   const toVerify: number[] = []
   const nothing = (): void => {}
   const effects: Effects = {
     ...(Object.fromEntries(IGNORED_EFFECTS.map((name) => [name, nothing])) as unknown as Effects),
     request: (peer, piece, begin, length) => {
-      const at = 4 * (head++ & (RING - 1))
+      const at = 4 * (head++ & (REQUEST_RING_CAPACITY - 1))
       ring[at] = peer
       ring[at + 1] = piece
       ring[at + 2] = begin
@@ -34,12 +34,12 @@ export function costOfBlock(peers: number, pieces: number): Cost {
     },
     verify: (piece) => toVerify.push(piece),
   }
-  const t = newTorrent(contentsOf(pieces, PIECE_LENGTH_BYTES), null, () => random.unit(), {
+  const t = newTorrent(makeContents(pieces, PIECE_LENGTH_BYTES), null, () => random.nextFraction(), {
     maxConnections: peers,
   })
   let now = 0
   const dispatch = (event: TorrentEvent): void => step(t, event, now, effects)
-  dispatch({ kind: 'buffers', pieces: BUFFERS })
+  dispatch({ kind: 'buffers', pieces: PIECE_BUFFER_COUNT })
   for (let peer = 1; peer <= peers; peer++) {
     const endpoint = { address: `10.1.${peer >> 8}.${peer & 255}`, port: 6881, incoming: false }
     dispatch({ kind: 'connected', peer, ...endpoint, peerId: random.bytes(20), fast: true, extended: true })
@@ -48,11 +48,11 @@ export function costOfBlock(peers: number, pieces: number): Cost {
   }
   const block: TorrentEvent = { kind: 'block', peer: 0, piece: 0, begin: 0, length: 0 }
   const verified = { kind: 'verified' as const, piece: 0, ok: true, hashes: null }
-  const before = allocated()
+  const before = totalAllocatedBytes()
   const startedAt = performance.now()
   let blocks = 0
   while (tail < head) {
-    const at = 4 * (tail++ & (RING - 1))
+    const at = 4 * (tail++ & (REQUEST_RING_CAPACITY - 1))
     block.peer = ring[at]!
     block.piece = ring[at + 1]!
     block.begin = ring[at + 2]!
@@ -68,7 +68,7 @@ export function costOfBlock(peers: number, pieces: number): Cost {
   }
   const nanoseconds = ((performance.now() - startedAt) * 1e6) / blocks
   if (!t.complete) throw new Error(`${t.picker.missingCount} pieces are missing`)
-  return { nanoseconds, bytes: (allocated() - before) / blocks }
+  return { nanoseconds, bytes: (totalAllocatedBytes() - before) / blocks }
 }
 
 /** Effects that the benchmark ignores. */
@@ -87,5 +87,5 @@ const IGNORED_EFFECTS = [
   ...(['disconnect', 'complete'] as const),
 ]
 
-const allocated = (): number =>
+const totalAllocatedBytes = (): number =>
   (getHeapStatistics() as { total_allocated_bytes?: number }).total_allocated_bytes ?? 0

@@ -20,7 +20,7 @@ export type SwarmOptions = {
   readonly seederStays: boolean
 }
 
-export const SWARM: Omit<SwarmOptions, 'seed'> = {
+export const DEFAULT_SWARM_OPTIONS: Omit<SwarmOptions, 'seed'> = {
   agents: 200,
   pieces: 512,
   pieceLengthBytes: 64 * 1024,
@@ -29,7 +29,7 @@ export const SWARM: Omit<SwarmOptions, 'seed'> = {
   seederStays: false,
 }
 
-export type Outcome = {
+export type SwarmOutcome = {
   /** Descriptions of the failed checks. Empty on success. */
   readonly failures: readonly string[]
   /** Simulated seconds until all agents were complete, or null if they never were. */
@@ -45,31 +45,31 @@ export type Outcome = {
 }
 
 /** Copies that the seeder uploads before it leaves. With corrupting peers it uploads one more. */
-const SEEDER_COPIES = 1.2
+const COPIES_BEFORE_SEEDER_LEAVES = 1.2
 /** Required number of copies of every piece when the seeder leaves. */
-const MIN_COPIES = 2
+const MIN_COPIES_PER_PIECE = 2
 /** Bytes per second. */
-const SEEDER_SPEED = 1e6
+const SEEDER_BYTES_PER_SECOND = 1e6
 /** Fraction of agents that join early, while only the seeder has most pieces. */
-const EARLY_SHARE = 0.8
+const EARLY_JOINER_FRACTION = 0.8
 /** Interval of the simulated tracker announces. */
-const ANNOUNCE_MS = 60_000
+const ANNOUNCE_INTERVAL_MS = 60_000
 const NUMWANT = 50
 /** Connection limit per agent. */
 const MAX_CONNECTIONS = 40
 /** Fraction of agents that get an injected fault. */
-const FAULT_SHARE = 0.3
+const FAULTY_AGENT_FRACTION = 0.3
 /** Fraction of agents that crash once and return. */
-const CRASH_SHARE = 0.15
+const CRASHING_AGENT_FRACTION = 0.15
 /** Faults and crashes are scheduled within this time after joining. */
 const FAULT_WINDOW_MS = 30_000
 const RESTART_DELAY_MS = 20_000
 /** Fraction of complete agents that leave after a while. */
-const LEAVE_SHARE = 0.5
-const STAY_MS = 30_000
+const LEAVING_AGENT_FRACTION = 0.5
+const STAY_AFTER_COMPLETE_MS = 30_000
 /** Time limit in simulated seconds. */
 const TIME_LIMIT_SECONDS = 1800
-const MAX_WASTED = 0.02
+const MAX_WASTED_FRACTION = 0.02
 /** Fairness bounds, in copies: the maximum upload of any agent and the minimum median upload. */
 const MAX_COPIES_SENT = 8
 const MIN_MEDIAN_COPIES_SENT = 0.3
@@ -81,26 +81,26 @@ export class Swarm {
   private readonly seeder: Member
   /** All honest agents, including those that have left, but not the seeder. */
   private readonly agents: Member[] = []
-  private readonly expected: number
-  private copies: number | null = null
-  private crashes = 0
+  private readonly honestAgentCount: number
+  private copiesWhenSeederLeft: number | null = null
+  private crashCount = 0
 
   constructor(options: SwarmOptions) {
     this.options = options
     this.random = new Random(options.seed)
     this.world = new World(this.random.fork(), options.pieces, options.pieceLengthBytes)
-    this.expected = options.agents - options.corrupters
+    this.honestAgentCount = options.agents - options.corrupters
     const all = new Uint8Array(bytesOfBits(options.pieces))
     for (let piece = 0; piece < options.pieces; piece++) setBit(all, piece)
     this.seeder = this.join({
       ...this.newMemberOptions('seeder', 1),
-      upBytesPerSecond: SEEDER_SPEED,
+      upBytesPerSecond: SEEDER_BYTES_PER_SECOND,
       have: all,
     })
-    const copyMs = (this.world.contents.lengthBytes * 1000) / SEEDER_SPEED
+    const copyMs = (this.world.contents.lengthBytes * 1000) / SEEDER_BYTES_PER_SECOND
     for (let i = 0; i < options.agents; i++) {
-      const maxDelayMs = this.random.chance(EARLY_SHARE) ? copyMs / 3 : 3 * copyMs
-      this.world.clock.after(this.random.below(maxDelayMs), () => this.arrive(i))
+      const maxDelayMs = this.random.chance(EARLY_JOINER_FRACTION) ? copyMs / 3 : 3 * copyMs
+      this.world.clock.after(this.random.below(maxDelayMs), () => this.addArrivingAgent(i))
     }
   }
 
@@ -118,7 +118,7 @@ export class Swarm {
     }
   }
 
-  private arrive(i: number): void {
+  private addArrivingAgent(i: number): void {
     const options = this.newMemberOptions(`agent ${i}`, i + 2)
     const { random, world } = this
     if (i < this.options.corrupters) {
@@ -127,11 +127,11 @@ export class Swarm {
     }
     const member = this.join(options)
     this.agents.push(member)
-    if (random.chance(FAULT_SHARE))
+    if (random.chance(FAULTY_AGENT_FRACTION))
       world.clock.after(random.below(FAULT_WINDOW_MS), () =>
         this.afterSeederLeft(() => injectRandomFault(member, world, random)),
       )
-    if (random.chance(CRASH_SHARE))
+    if (random.chance(CRASHING_AGENT_FRACTION))
       world.clock.after(random.below(FAULT_WINDOW_MS), () =>
         this.afterSeederLeft(() => this.crash(member, options)),
       )
@@ -159,13 +159,13 @@ export class Swarm {
     const others = this.random.shuffle([...this.world.members.values()].filter((other) => other !== member))
     const peers = others.slice(0, NUMWANT).map(({ address }) => ({ address, port: 6881 }))
     member.handleEvent({ kind: 'found', source: 'tracker', peers })
-    this.world.clock.after(ANNOUNCE_MS, () => this.announce(member))
+    this.world.clock.after(ANNOUNCE_INTERVAL_MS, () => this.announce(member))
   }
 
   /** Crashes an agent and restarts it later with its verified pieces. */
   private crash(member: Member, options: MemberOptions): void {
     if (member.hasLeft || member.torrent.complete) return
-    this.crashes++
+    this.crashCount++
     this.world.leave(member)
     this.agents.splice(this.agents.indexOf(member), 1)
     this.world.clock.after(RESTART_DELAY_MS, () =>
@@ -176,20 +176,20 @@ export class Swarm {
   /** Runs once per simulated second and lets the seeder and complete agents leave. */
   private tick(): void {
     const { seeder, world, random } = this
-    const enough = SEEDER_COPIES + Number(this.options.corrupters > 0)
+    const enough = COPIES_BEFORE_SEEDER_LEAVES + Number(this.options.corrupters > 0)
     if (
       !this.options.seederStays &&
       !seeder.hasLeft &&
       seeder.torrent.upBytes >= enough * world.contents.lengthBytes
     ) {
-      this.copies = this.rarestCopies()
+      this.copiesWhenSeederLeft = this.rarestCopies()
       world.leave(seeder)
     }
     for (const member of this.agents) {
       if (member.finishedMs === null || member.leaving) continue
       member.leaving = true
-      if (random.chance(LEAVE_SHARE))
-        world.clock.after(random.exponential(STAY_MS), () => {
+      if (random.chance(LEAVING_AGENT_FRACTION))
+        world.clock.after(random.exponential(STAY_AFTER_COMPLETE_MS), () => {
           // The last few complete agents stay to seed.
           if (this.agents.filter((agent) => !agent.hasLeft && agent.torrent.complete).length > 3)
             world.leave(member)
@@ -209,10 +209,11 @@ export class Swarm {
     return min
   }
 
-  run(): Outcome {
+  run(): SwarmOutcome {
     const { clock } = this.world
     const done = (): boolean =>
-      this.agents.length === this.expected && this.agents.every(({ finishedMs }) => finishedMs !== null)
+      this.agents.length === this.honestAgentCount &&
+      this.agents.every(({ finishedMs }) => finishedMs !== null)
     while (!done() && clock.now() < TIME_LIMIT_SECONDS * 1000) {
       clock.advance(1000)
       this.tick()
@@ -220,8 +221,8 @@ export class Swarm {
     return this.evaluate(done() ? clock.now() / 1000 : null)
   }
 
-  private evaluate(seconds: number | null): Outcome {
-    const { agents, copies, crashes, world } = this
+  private evaluate(seconds: number | null): SwarmOutcome {
+    const { agents, copiesWhenSeederLeft, crashCount, world } = this
     const sum = (measure: (member: Member) => number): number =>
       agents.reduce((total, member) => total + measure(member), 0)
     const wasted = sum(({ torrent }) => torrent.wastedBytes) / sum(({ torrent }) => torrent.downBytes)
@@ -232,13 +233,23 @@ export class Swarm {
     const failures = [...world.failures]
     const unfinished = agents.filter(({ finishedMs }) => finishedMs === null).length
     if (seconds === null) failures.push(`${unfinished} agents have not finished`)
-    if (copies !== null && copies < MIN_COPIES)
-      failures.push(`a piece had ${copies} copies when the seeder left; expected at least ${MIN_COPIES}`)
-    if (wasted > MAX_WASTED)
+    if (copiesWhenSeederLeft !== null && copiesWhenSeederLeft < MIN_COPIES_PER_PIECE)
+      failures.push(
+        `a piece had ${copiesWhenSeederLeft} copies when the seeder left; expected at least ${MIN_COPIES_PER_PIECE}`,
+      )
+    if (wasted > MAX_WASTED_FRACTION)
       failures.push(`${(100 * wasted).toFixed(1)} % of the downloaded bytes were wasted`)
     if (sentMax > MAX_COPIES_SENT) failures.push(`an agent sent ${sentMax.toFixed(1)} copies`)
     if (sentMedian < MIN_MEDIAN_COPIES_SENT)
       failures.push(`the median agent uploaded ${sentMedian.toFixed(2)} copies`)
-    return { failures, seconds, copies, wasted, sentMedian, sentMax, crashes }
+    return {
+      failures,
+      seconds,
+      copies: copiesWhenSeederLeft,
+      wasted,
+      sentMedian,
+      sentMax,
+      crashes: crashCount,
+    }
   }
 }

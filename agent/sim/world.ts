@@ -22,7 +22,7 @@ export class Link {
     this.numbers = numbers
   }
 
-  other(member: Member): Member {
+  otherEnd(member: Member): Member {
     return this.ends[0] === member ? this.ends[1] : this.ends[0]
   }
 
@@ -32,7 +32,7 @@ export class Link {
   }
 
   send(from: Member, event: TorrentEvent, data: number): void {
-    const to = this.other(from)
+    const to = this.otherEnd(from)
     const side = this.ends[0] === from ? 0 : 1
     let at = this.world.clock.now() + from.options.latencyMs + to.options.latencyMs
     if (event.kind === 'block') {
@@ -46,11 +46,11 @@ export class Link {
     })
   }
 
-  cut(reason: string): void {
+  disconnect(reason: string): void {
     if (!this.open) return
     this.open = false
     this.world.trace(`${this.ends[0].name} - ${this.ends[1].name}: ${reason}`)
-    for (const end of this.ends) this.world.clock.after(0, () => end.forget(this.numberAt(end)))
+    for (const end of this.ends) this.world.clock.after(0, () => end.forgetPeer(this.numberAt(end)))
   }
 }
 
@@ -60,7 +60,7 @@ export class World {
   readonly contents: Contents
   /** Current members by address. */
   readonly members = new Map<string, Member>()
-  private readonly ticks = new Map<Member, Timer>()
+  private readonly tickTimers = new Map<Member, Timer>()
   readonly failures: string[] = []
   readonly traceLines: string[] = []
   readonly diskMs = 5
@@ -68,13 +68,13 @@ export class World {
 
   constructor(random: Random, piecesCount: number, pieceLengthBytes: number) {
     this.random = random
-    this.contents = contentsOf(piecesCount, pieceLengthBytes)
+    this.contents = makeContents(piecesCount, pieceLengthBytes)
   }
 
   join(options: MemberOptions): Member {
     const member = new Member(this, this.contents, options, this.random.fork())
     this.members.set(options.address, member)
-    this.ticks.set(
+    this.tickTimers.set(
       member,
       this.clock.every(1000, () => member.handleEvent({ kind: 'tick' })),
     )
@@ -88,7 +88,7 @@ export class World {
       [a, false],
       [b, true],
     ] as const) {
-      const { address, peerId } = link.other(end)
+      const { address, peerId } = link.otherEnd(end)
       const peer = link.numberAt(end)
       end.handleEvent({
         kind: 'connected',
@@ -125,11 +125,11 @@ export class World {
 
   leave(member: Member): void {
     if (member.hasLeft) return
-    for (const link of [...member.links.values()]) link.cut(`${member.name} leaves`)
+    for (const link of [...member.links.values()]) link.disconnect(`${member.name} leaves`)
     member.hasLeft = true
     this.members.delete(member.address)
-    this.clock.cancel(this.ticks.get(member)!)
-    this.ticks.delete(member)
+    this.clock.cancel(this.tickTimers.get(member)!)
+    this.tickTimers.delete(member)
   }
 
   fail(message: string): void {
@@ -141,7 +141,7 @@ export class World {
   }
 }
 
-export const contentsOf = (piecesCount: number, pieceLengthBytes: number): Contents => {
+export const makeContents = (piecesCount: number, pieceLengthBytes: number): Contents => {
   // Make the last piece and its last block short.
   const lengthBytes = (piecesCount - 1) * pieceLengthBytes + Math.min(pieceLengthBytes, BLOCK_BYTES + 1000)
   const file = { path: ['swarm'], lengthBytes, offsetBytes: 0 }

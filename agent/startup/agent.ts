@@ -12,13 +12,13 @@ import { DEFAULT_ADD_OPTIONS, Session } from '../session/session.ts'
 import type { TorrentSource } from '../session/sources.ts'
 import { AllowedPaths } from '../session/state/allowed-paths.ts'
 import { agentStoppingError } from '../session/state/errors.ts'
-import { reportAgentName, servicesOf } from '../session/tracker-api.ts'
+import { distinctApiEndpoints, reportAgentName } from '../session/tracker-api.ts'
 import { FreeSpaceMonitor } from '../storage/fs/free-space.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { Boundary } from '../storage/guard/boundary.ts'
-import { openPublishDir, publishFolder } from '../watchers/publish-dir.ts'
+import { openPublishDir, watchPublishFolder } from '../watchers/publish-dir.ts'
 import { watchFolder } from '../watchers/watch-dir.ts'
-import { openControl } from './api.ts'
+import { openControlApi } from './api.ts'
 import { lockDataDir } from './data-dir-lock.ts'
 import { openSharedServices } from './services.ts'
 
@@ -54,7 +54,7 @@ export type RunningAgent = {
 export class DataDirInUseError extends Error {}
 
 /** Returns the directories that torrents may use, and those that hold Skep's own state. */
-function boundaryOf({ config, cluster }: StartupContext): Boundary {
+function directoryBoundaryOf({ config, cluster }: StartupContext): Boundary {
   const { dataDir } = config
   // `skep start` puts the agent's data directory inside the tracker's.
   const reserved = cluster ? [dataDir, dirname(resolve(dataDir))] : [dataDir]
@@ -81,12 +81,12 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
       throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)
     cleanups.push(unlock)
 
-    const boundary = boundaryOf(context)
+    const boundary = directoryBoundaryOf(context)
     const shared = await openSharedServices(context, boundary)
     const session = new Session({ context: shared, dataDir, limits: { down: maxDown, up: maxUp } })
     await session.open()
     cleanups.push(() => session.stop())
-    const services = servicesOf(context.services ?? [], shared.extraTrackers)
+    const services = distinctApiEndpoints(context.services ?? [], shared.extraTrackers)
     if (config.name !== null)
       cleanups.push(reportAgentName(shared, services, config.name, () => session.rows()))
 
@@ -97,7 +97,7 @@ export async function openAgent(options: Omit<StartupContext, 'cleanups'>): Prom
     }
 
     const commands = await openCommandHandler(context, shared, session, boundary)
-    const control = await openControl(context, {
+    const control = await openControlApi(context, {
       agent: commands,
       totals: () => shared.peers.totals(),
       dht: () => shared.dht?.view() ?? null,
@@ -148,7 +148,7 @@ async function openCommandHandler(
     addressPolicy: (url) => newAddressPolicy([url]),
   })
   if (folder !== null)
-    publishing = publishFolder({
+    publishing = watchPublishFolder({
       folder,
       log: context.log,
       signal: stopping.signal,

@@ -5,8 +5,8 @@ import { readFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
-import { endpointText } from '@skep/cli/options/values.ts'
-import { type ProbeHandlers, serve } from '@skep/cli/probe-server.ts'
+import { formatEndpoint } from '@skep/cli/options/values.ts'
+import { type ProbeHandlers, startProbeServer } from '@skep/cli/probe-server.ts'
 import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
 import { enableTls } from '@skep/cli/tls/server-tls.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
@@ -16,20 +16,20 @@ import { ClusterProxy } from '../api/cluster-proxy.ts'
 import type { RelaySessionOptions } from '../api/relayed-session.ts'
 import { type ControlResponse, ControlServer } from '../api/server.ts'
 import type { AgentConfig } from '../options.ts'
-import { openPushes } from '../push/open.ts'
+import { openPushNotifier } from '../push/open.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { StartupContext } from './agent.ts'
 import { openDevices } from './devices.ts'
-import { agentMetrics, type MetricSources } from './metrics.ts'
+import { createAgentMetrics, type MetricSources } from './metrics.ts'
 import { openPort } from './ports.ts'
-import { type OpenRelay, openRelay } from './relay.ts'
-import { openToken } from './token.ts'
+import { openRelay, type RunningRelay } from './relay.ts'
+import { loadOrCreateToken } from './token.ts'
 import { webUiOrigins } from './ui-origins.ts'
 
 /** Interval between checks for certificate warnings, in milliseconds. */
 const CERTIFICATE_CHECK_MS = 60_000
 
-export type OpenControl = {
+export type RunningControlApi = {
   /** The control address, as `HOST:PORT`. */
   readonly address: string
   /** Creates a pairing code on behalf of the local user. */
@@ -37,22 +37,22 @@ export type OpenControl = {
 }
 
 /** Opens the ports. Rejects if a port cannot be bound. */
-export async function openControl(
+export async function openControlApi(
   { config, isDefault, log, cleanups, cluster = null }: StartupContext,
   sources: MetricSources & { readonly agent: ControlledAgent },
-): Promise<OpenControl> {
+): Promise<RunningControlApi> {
   const { agent } = sources
   const { controlHost: host, healthHost, healthPort, dataDir } = config
   const certificate = await openTls(config, log)
   cleanups.push(() => certificate?.stop())
-  const metrics = agentMetrics(sources)
+  const metrics = createAgentMetrics(sources)
   const handlers: ProbeHandlers = {
     live: () => '',
     ready: () => '',
     metricsType: metrics.contentType,
     metrics: () => metrics.metrics(),
   }
-  const push = await openPushes({
+  const push = await openPushNotifier({
     dataDir,
     name: config.name,
     log,
@@ -69,7 +69,7 @@ export async function openControl(
     push,
     now: Date.now,
     cluster: cluster === null ? null : new ClusterProxy(cluster.origins, await readToken(cluster.tokenFile)),
-    access: new Access(await openToken(dataDir), names, devices),
+    access: new Access(await loadOrCreateToken(dataDir), names, devices),
     webUiAddresses: () => ({
       ...webUiOrigins({
         host,
@@ -88,9 +88,9 @@ export async function openControl(
     name: config.name ?? hostname(),
     devices,
     now: Date.now,
-    attach: (principal, socket) => control.attach(principal, socket, true),
+    attach: (principal, socket) => control.attachConnection(principal, socket, true),
   }
-  const relay: OpenRelay | null = await openRelay(config, sessionOptions, log)
+  const relay: RunningRelay | null = await openRelay(config, sessionOptions, log)
   cleanups.push(() => relay?.client.stop())
   const port: number = await openPort(
     { flag: '--control-port', port: config.controlPort, isDefault: isDefault('controlPort') },
@@ -100,13 +100,13 @@ export async function openControl(
   cleanups.push(() => control.stop())
   if (healthPort !== null) {
     const wanted = { flag: '--health-port', port: healthPort, isDefault: false }
-    const health = await openPort(wanted, log, (port) => serve(healthHost, port, handlers))
+    const health = await openPort(wanted, log, (port) => startProbeServer(healthHost, port, handlers))
     cleanups.push(() => health.close())
   }
-  const address = endpointText({ host, port })
+  const address = formatEndpoint({ host, port })
   // Lets the CLI find the control port from the data directory alone.
   await writeFileAtomic(join(dataDir, 'control-place'), `${address}\n`)
-  return { address, offer: () => control.offer(LOCAL_USER) }
+  return { address, offer: () => control.issuePairingOffer(LOCAL_USER) }
 }
 
 /** Reads the cluster token that was issued for this agent. */

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 
 /** SQLITE_BUSY. */
-const BUSY = 5
+const SQLITE_BUSY = 5
 
 /**
  * Locks the data directory and returns a function that unlocks it, or null if another agent holds the lock.
@@ -21,7 +21,7 @@ export function lockDataDir(dataDir: string): (() => void) | null {
     return () => file.close()
   } catch (error) {
     file.close()
-    if ((error as { errcode?: number }).errcode === BUSY) return null
+    if ((error as { errcode?: number }).errcode === SQLITE_BUSY) return null
     throw error
   }
 }

@@ -8,7 +8,7 @@ import { CommandError } from '../api/auth/command-error.ts'
 import { Devices, type StoredDevice } from '../api/auth/devices.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 
-const FILE = 'devices.json'
+const DEVICES_FILE = 'devices.json'
 
 /**
  * Loads the paired devices. `revoked` is called for each device that is later revoked. Rejects with a
@@ -19,7 +19,7 @@ export async function openDevices(
   log: Logger,
   revoked: (device: string) => void,
 ): Promise<Devices> {
-  const path = join(dataDir, FILE)
+  const path = join(dataDir, DEVICES_FILE)
   const text = await readFileIfExists(path)
   return new Devices({
     stored: text === null ? [] : readDevices(String(text), path),

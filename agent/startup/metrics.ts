@@ -6,15 +6,15 @@ import type { TorrentState } from '@skep/wire/agent/control.ts'
 import { Counter, Gauge, Registry } from 'prom-client'
 import type { ControlledAgent } from '../api/agent.ts'
 import type { DhtView } from '../discovery/dht/dht.ts'
-import type { Totals } from '../engine/peer-manager.ts'
+import type { TransferTotals } from '../engine/peer-manager.ts'
 
-const STATES: readonly TorrentState[] = [
+const TORRENT_STATES: readonly TorrentState[] = [
   ...(['metadata', 'checking', 'downloading', 'seeding', 'paused', 'failed'] as const),
 ]
 
 export type MetricSources = {
   readonly agent: Pick<ControlledAgent, 'torrentRows' | 'agentRow'>
-  readonly totals: () => Totals
+  readonly totals: () => TransferTotals
   /** Returns the DHT's status, or null if the DHT is disabled. */
   readonly dht: () => DhtView | null
 }
@@ -29,7 +29,7 @@ const DHT_REJECT_REASONS = [
   ['dropped', 'evicted'],
 ] as const
 
-const TOTALS: readonly (readonly [name: string, help: string, total: keyof Totals])[] = [
+const TRANSFER_COUNTERS: readonly (readonly [name: string, help: string, total: keyof TransferTotals])[] = [
   ['skep_agent_downloaded_bytes_total', 'Payload bytes downloaded', 'down'],
   ['skep_agent_uploaded_bytes_total', 'Payload bytes uploaded', 'up'],
   ['skep_agent_wasted_bytes_total', 'Downloaded bytes that were corrupt or duplicate', 'wastedBytes'],
@@ -38,7 +38,7 @@ const TOTALS: readonly (readonly [name: string, help: string, total: keyof Total
 ]
 
 /** Returns the metrics registry. Values are collected at scrape time. */
-export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
+export function createAgentMetrics({ agent, totals, dht }: MetricSources): Registry {
   const registry = new Registry()
   const registers = [registry]
   new Gauge({
@@ -47,7 +47,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
     labelNames: ['state'],
     registers,
     collect() {
-      const counts = new Map(STATES.map((state) => [state, 0]))
+      const counts = new Map(TORRENT_STATES.map((state) => [state, 0]))
       for (const { state } of agent.torrentRows()) counts.set(state, counts.get(state)! + 1)
       for (const [state, count] of counts) this.set({ state }, count)
     },
@@ -70,8 +70,8 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
       this.set(agent.agentRow().dhtNodes ?? 0)
     },
   })
-  registry.registerMetric(dhtRejected(dht))
-  for (const [name, help, total] of TOTALS)
+  registry.registerMetric(createDhtRejectionCounter(dht))
+  for (const [name, help, total] of TRANSFER_COUNTERS)
     new Counter({
       name,
       help,
@@ -93,7 +93,7 @@ export function agentMetrics({ agent, totals, dht }: MetricSources): Registry {
   return registry
 }
 
-function dhtRejected(dht: MetricSources['dht']): Counter {
+function createDhtRejectionCounter(dht: MetricSources['dht']): Counter {
   return new Counter({
     name: 'skep_agent_dht_rejected_total',
     help: 'DHT input that was rejected, by reason: malformed messages, unsolicited responses, rate-limited queries, invalid tokens, addresses more local than their sender, and evicted peers',

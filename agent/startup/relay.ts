@@ -15,7 +15,7 @@ import type { AgentConfig } from '../options.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import { openSigner } from './client-key.ts'
 
-export type OpenRelay = {
+export type RunningRelay = {
   /** The relay origin and the agent's public key, for pairing offers. */
   readonly pairingInfo: NonNullable<PairingOffer['relay']>
   readonly client: RelayClient
@@ -29,15 +29,16 @@ export async function openRelay(
   { relays, dataDir, clientKeyFile }: AgentConfig,
   sessionOptions: Omit<RelaySessionOptions, 'secret'>,
   log: Logger,
-): Promise<OpenRelay | null> {
+): Promise<RunningRelay | null> {
   if (relays.length === 0) return null
-  const secret = await openSecret(join(dataDir, 'relay-key'))
+  const secret = await loadOrCreateSecret(join(dataDir, 'relay-key'))
   const signer = await openSigner(clientKeyFile, true)
   const urls = relays.map((relayUrl) => {
     const { origin } = new URL(relayUrl)
     const passkey = skepPasskeyOf(relayUrl)
     const url = `${origin}${passkey === null ? '' : `/t/${passkey}`}${RELAY_PATH}`
-    return (): string => (passkey === null && signer !== null ? signer.url(url) : url).replace(/^http/, 'ws')
+    return (): string =>
+      (passkey === null && signer !== null ? signer.signUrl(url) : url).replace(/^http/, 'ws')
   })
   let lastReason = ''
   const client = new RelayClient({
@@ -54,7 +55,7 @@ export async function openRelay(
   return { pairingInfo: { origin, key: encodeKey(publicKeyOf(secret)) }, client }
 }
 
-async function openSecret(path: string): Promise<Uint8Array> {
+async function loadOrCreateSecret(path: string): Promise<Uint8Array> {
   const text = (await readFileIfExists(path))?.toString().trim()
   if (text === undefined) {
     const secret = newSecret()

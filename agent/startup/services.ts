@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { trustCaFile } from '@skep/cli/tls/trust.ts'
 import { newAddressPolicy } from '../discovery/address-policy.ts'
 import { limitConcurrency } from '../discovery/concurrency.ts'
-import { BOOTSTRAP, type Dht, openDht } from '../discovery/dht/dht.ts'
+import { DEFAULT_BOOTSTRAP_NODES, type Dht, openDht } from '../discovery/dht/dht.ts'
 import { openClusters } from '../discovery/local/clusters.ts'
-import { openLocal } from '../discovery/local/local.ts'
+import { openLocalDiscovery } from '../discovery/local/local.ts'
 import { createDnsCache } from '../discovery/resolver.ts'
 import { openTrackers } from '../discovery/trackers/trackers.ts'
 import { openPeerManager, type PeerManager, type PeerManagerOptions } from '../engine/peer-manager.ts'
@@ -16,7 +16,7 @@ import { colocatedKeyFile } from '../options.ts'
 import type { SessionContext } from '../session/context.ts'
 import { MAX_CONCURRENT_EXACT_SOURCES } from '../session/sources.ts'
 import { TorrentRecordStore } from '../session/state/state-store.ts'
-import { preallocator } from '../storage/fs/preallocate.ts'
+import { createPreallocator } from '../storage/fs/preallocate.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import type { Boundary } from '../storage/guard/boundary.ts'
 import { Disk } from '../storage/io/disk.ts'
@@ -38,7 +38,7 @@ export async function openSharedServices(
       ? await openSigner(colocatedKeyFile(process.env), false)
       : await openSigner(config.clientKeyFile, true)
   await trustCaFile(config.ca)
-  const preallocate = config.allocation === 'full' ? preallocator() : null
+  const preallocate = config.allocation === 'full' ? createPreallocator() : null
   if (config.allocation === 'full' && preallocate === null)
     log.warn('--allocation full needs Linux; using sparse files')
   const disk = new Disk({ recheckAll: config.recheck === 'all', preallocate, boundary })
@@ -47,7 +47,7 @@ export async function openSharedServices(
     { flag: '--listen-port', port: config.listenPort, isDefault: isDefault('listenPort') },
     log,
     (listenPort) =>
-      listen(
+      openPeerListener(
         {
           disk,
           listenPort,
@@ -75,7 +75,7 @@ export async function openSharedServices(
     signer,
   })
   cleanups.push(() => trackers.stop())
-  const localDiscovery = config.lsd ? openLocal({ port: () => peers.port }) : null
+  const localDiscovery = config.lsd ? openLocalDiscovery({ port: () => peers.port }) : null
   cleanups.push(() => localDiscovery?.stop())
   const clusters = config.lsd ? openClusters({ saved: found.tiers, onFound: found.onTiers }) : null
   cleanups.push(() => clusters?.stop())
@@ -97,7 +97,7 @@ export async function openSharedServices(
 }
 
 /** Opens the peer listener. Falls back from `::` to `0.0.0.0` on machines without IPv6. */
-async function listen(options: PeerManagerOptions, listenHost: string): Promise<PeerManager> {
+async function openPeerListener(options: PeerManagerOptions, listenHost: string): Promise<PeerManager> {
   try {
     return await openPeerManager({ ...options, listenHost })
   } catch (error) {
@@ -124,7 +124,7 @@ async function startDht({ config, log, cleanups }: StartupContext, peers: PeerMa
       mode,
       saved,
       readOnly,
-      bootstrap: dhtBootstrap.length > 0 ? dhtBootstrap : BOOTSTRAP,
+      bootstrap: dhtBootstrap.length > 0 ? dhtBootstrap : DEFAULT_BOOTSTRAP_NODES,
       warn: (line) => log.warn(line),
     })
   try {

@@ -11,7 +11,7 @@ const MIN_TOKEN_LENGTH = 32
  * Returns the token, generating it at the first start. Rejects if the stored token is too short or has
  * invalid characters.
  */
-export async function openToken(dataDir: string): Promise<string> {
+export async function loadOrCreateToken(dataDir: string): Promise<string> {
   const path = join(dataDir, 'control-token')
   const found = (await readFileIfExists(path))?.toString().trim()
   if (found === undefined) {

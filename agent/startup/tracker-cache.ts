@@ -8,12 +8,12 @@ import { hostPortOf } from '../discovery/address-policy.ts'
 import type { AnnounceTiers } from '../discovery/local/clusters.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 
-type Saved = {
+type SavedTrackerCache = {
   readonly names: Record<string, readonly string[]>
   tiers: AnnounceTiers
 }
 
-export type TrackerCache = Saved & {
+export type TrackerCache = SavedTrackerCache & {
   /**
    * Records the addresses of a host. Only user-configured tracker hosts are saved, not those from torrents.
    */
@@ -29,7 +29,7 @@ export async function openTrackerCache(
 ): Promise<TrackerCache> {
   const path = join(dataDir, 'found-trackers.json')
   const hosts = new Set(configuredUrls.map((url) => hostPortOf(url)?.host))
-  const saved = await read(path).catch((): Saved => ({ names: {}, tiers: [] }))
+  const saved = await readCacheFile(path).catch((): SavedTrackerCache => ({ names: {}, tiers: [] }))
   let writing = Promise.resolve()
   const save = (): void => {
     writing = writing
@@ -51,8 +51,8 @@ export async function openTrackerCache(
   }
 }
 
-async function read(path: string): Promise<Saved> {
-  const { names, tiers } = JSON.parse(String(await readFileIfExists(path))) as Saved
+async function readCacheFile(path: string): Promise<SavedTrackerCache> {
+  const { names, tiers } = JSON.parse(String(await readFileIfExists(path))) as SavedTrackerCache
   // The file may have been edited, so validate its shape.
   if (![...Object.values(names), ...tiers].flat().every((one) => typeof one === 'string'))
     throw new Error('no such file')

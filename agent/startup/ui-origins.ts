@@ -1,10 +1,10 @@
 // Computes the origins at which other devices can open this agent's web UI. With TLS, it prefers the names
 // and addresses that the certificate covers.
 
-import { addressesOf } from '@skep/cli/addresses.ts'
+import { addressesForHost } from '@skep/cli/addresses.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 
-const LOOPBACK = /^(localhost|127\..*|\[::1\])$/i
+const LOOPBACK_HOST_PATTERN = /^(localhost|127\..*|\[::1\])$/i
 
 export type ControlEndpoint = {
   readonly host: string
@@ -22,8 +22,9 @@ export function webUiOrigins({
   certificateNames,
 }: ControlEndpoint): Pick<PairingOffer, 'origins' | 'local'> {
   // `::` also accepts IPv4. List those addresses first, because they are easier to type.
-  const addresses = host === '::' ? [...addressesOf('0.0.0.0'), ...addressesOf('::')] : addressesOf(host)
-  const outside = addresses.filter((address) => !LOOPBACK.test(address))
+  const addresses =
+    host === '::' ? [...addressesForHost('0.0.0.0'), ...addressesForHost('::')] : addressesForHost(host)
+  const outside = addresses.filter((address) => !LOOPBACK_HOST_PATTERN.test(address))
   const local = outside.length === 0
   const all = local ? addresses : [...outside, ...names]
   const scheme = certificateNames === null ? 'http' : 'https'

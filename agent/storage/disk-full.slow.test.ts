@@ -6,25 +6,25 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { preallocator } from './fs/preallocate.ts'
+import { createPreallocator } from './fs/preallocate.ts'
 import { Disk } from './io/disk.ts'
 import {
-  ALL,
-  BYTES,
-  begin,
   CONTENTS,
-  end,
-  fetch,
+  closeTestStore,
+  downloadPieces,
   newStoragePaths,
+  openTestStore,
+  PIECE_COUNT,
   range,
+  TORRENT_DATA,
   verifiedPieces,
 } from './sim/restarts.ts'
-import { filesOf } from './sim/torrent.ts'
+import { readConcatenatedFiles } from './sim/torrent.ts'
 
 /** The test torrent is about 1.2 MB. */
 const DISK_BYTES = 2 * 1024 * 1024
 
-function smallDisk(t: TestContext, folder: string): boolean {
+function mountSmallDisk(t: TestContext, folder: string): boolean {
   mkdirSync(folder, { recursive: true })
   const options = ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]
   if (spawnSync('mount', options).status !== 0) return false
@@ -34,35 +34,35 @@ function smallDisk(t: TestContext, folder: string): boolean {
 
 test('pauses a download when the disk is full and resumes it automatically', async (t) => {
   const paths = newStoragePaths()
-  if (!smallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
+  if (!mountSmallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
   const ballast = join(paths.folder, 'ballast')
-  const opened = await begin(paths)
-  await fetch(opened, range(0, 3))
+  const opened = await openTestStore(paths)
+  await downloadPieces(opened, range(0, 3))
   const { bavail, bsize } = statfsSync(paths.folder)
   writeFileSync(ballast, Buffer.alloc((bavail - 20) * bsize))
-  const rest = fetch(opened, range(3, ALL))
+  const rest = downloadPieces(opened, range(3, PIECE_COUNT))
   const [reason] = await opened.events.next('onDiskError')
   assert.equal(reason, 'the disk is full; the download resumes automatically when space is available')
   rmSync(ballast)
   await opened.events.next('onDiskReady')
   await rest
-  assert.ok(filesOf(paths.folder, CONTENTS).equals(BYTES))
-  await end(opened)
-  const reopened = await begin(paths)
-  assert.deepEqual(verifiedPieces(reopened), range(0, ALL))
-  await end(reopened)
+  assert.ok(readConcatenatedFiles(paths.folder, CONTENTS).equals(TORRENT_DATA))
+  await closeTestStore(opened)
+  const reopened = await openTestStore(paths)
+  assert.deepEqual(verifiedPieces(reopened), range(0, PIECE_COUNT))
+  await closeTestStore(reopened)
 })
 
 test('preallocation waits until the whole file fits, and then keeps the space reserved', async (t) => {
   const paths = newStoragePaths()
-  if (!smallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
+  if (!mountSmallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
   const ballast = join(paths.folder, 'ballast')
   const { path, lengthBytes } = CONTENTS.files[0]!
   const file = join(paths.folder, 'torrent', ...path)
   writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes / 2))
-  const opened = await begin(paths, {}, new Disk({ preallocate: preallocator() }))
-  t.after(() => end(opened))
-  const first = fetch(opened, [3])
+  const opened = await openTestStore(paths, {}, new Disk({ preallocate: createPreallocator() }))
+  t.after(() => closeTestStore(opened))
+  const first = downloadPieces(opened, [3])
   assert.match(
     String(await Promise.race([opened.events.next('onDiskError'), first])),
     /when space is available|free some space to continue/,
@@ -72,19 +72,19 @@ test('preallocation waits until the whole file fits, and then keeps the space re
   await first
   assert.equal(statSync(file).blocks * 512, lengthBytes)
   writeFileSync(ballast, Buffer.alloc(DISK_BYTES - lengthBytes))
-  await fetch(opened, [...range(0, 3), ...range(4, 10)])
+  await downloadPieces(opened, [...range(0, 3), ...range(4, 10)])
   rmSync(ballast)
-  await fetch(opened, range(10, ALL))
-  assert.ok(filesOf(paths.folder, CONTENTS).equals(BYTES))
+  await downloadPieces(opened, range(10, PIECE_COUNT))
+  assert.ok(readConcatenatedFiles(paths.folder, CONTENTS).equals(TORRENT_DATA))
 })
 
 test('skipping a file that cannot be preallocated unblocks the download', async (t) => {
   const paths = newStoragePaths()
-  if (!smallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
+  if (!mountSmallDisk(t, paths.folder)) return t.skip('root: needed to mount a small file system')
   writeFileSync(join(paths.folder, 'ballast'), Buffer.alloc(DISK_BYTES - CONTENTS.files[0]!.lengthBytes / 2))
-  const opened = await begin(paths, {}, new Disk({ preallocate: preallocator() }))
-  t.after(() => end(opened))
-  const first = fetch(opened, [3])
+  const opened = await openTestStore(paths, {}, new Disk({ preallocate: createPreallocator() }))
+  t.after(() => closeTestStore(opened))
+  const first = downloadPieces(opened, [3])
   assert.match(String(await opened.events.next('onDiskError')), /needs 655360 bytes more/)
   await opened.store.skip(new Set([0]))
   await first

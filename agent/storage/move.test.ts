@@ -22,37 +22,37 @@ import { test } from 'node:test'
 import { moveFiles, renameTorrentFile } from './ownership/move.ts'
 import { deleteFiles } from './ownership/remove.ts'
 import {
-  ALL,
-  BYTES,
-  begin,
   CONTENTS,
+  closeTestStore,
   downloadAll,
-  end,
-  fetch,
+  downloadPieces,
   newStoragePaths,
-  PIECE,
+  openTestStore,
+  PIECE_BYTES,
+  PIECE_COUNT,
   range,
   type StoragePaths,
+  TORRENT_DATA,
   verifiedPieces,
   withData,
 } from './sim/restarts.ts'
-import { filesOf } from './sim/torrent.ts'
+import { readConcatenatedFiles } from './sim/torrent.ts'
 
 /** Moves the torrent and opens it at its new location. */
-async function move(paths: StoragePaths, folder: string): ReturnType<typeof begin> {
+async function moveAndReopen(paths: StoragePaths, folder: string): ReturnType<typeof openTestStore> {
   await withData(paths, (data) => moveFiles(data, folder, async () => {}))
-  return await begin({ ...paths, folder })
+  return await openTestStore({ ...paths, folder })
 }
 
 test('moves all files without a recheck and removes the old directories', async () => {
   const paths = newStoragePaths()
   await downloadAll(paths)
   const folder = `${paths.folder}-new`
-  const moved = await move(paths, folder)
-  assert.deepEqual([verifiedPieces(moved), moved.hashedCount], [range(0, ALL), 0])
-  assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
+  const moved = await moveAndReopen(paths, folder)
+  assert.deepEqual([verifiedPieces(moved), moved.hashedCount], [range(0, PIECE_COUNT), 0])
+  assert.ok(readConcatenatedFiles(folder, CONTENTS).equals(TORRENT_DATA))
   assert.deepEqual(readdirSync(paths.folder), [])
-  await end(moved)
+  await closeTestStore(moved)
 })
 
 test('resumes an interrupted move and does not overwrite an unrelated file', async () => {
@@ -62,24 +62,24 @@ test('resumes an interrupted move and does not overwrite an unrelated file', asy
   mkdirSync(join(folder, 'torrent/in'), { recursive: true })
   renameSync(join(paths.folder, 'torrent/in/0'), join(folder, 'torrent/in/0'))
   writeFileSync(join(folder, 'torrent/in/2'), 'written by another program')
-  await assert.rejects(move(paths, folder), /in\/2: another file has that name/)
+  await assert.rejects(moveAndReopen(paths, folder), /in\/2: another file has that name/)
   assert.deepEqual(readdirSync(join(paths.folder, 'torrent/in')), ['1', '2'])
   rmSync(join(folder, 'torrent/in/2'))
-  const moved = await move(paths, folder)
-  assert.deepEqual(verifiedPieces(moved), range(0, ALL))
-  assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
-  await end(moved)
+  const moved = await moveAndReopen(paths, folder)
+  assert.deepEqual(verifiedPieces(moved), range(0, PIECE_COUNT))
+  assert.ok(readConcatenatedFiles(folder, CONTENTS).equals(TORRENT_DATA))
+  await closeTestStore(moved)
 })
 
-const SHM = '/dev/shm'
-const twoDisks = existsSync(SHM) && statSync(SHM).dev !== statSync(tmpdir()).dev
+const SHM_DIR = '/dev/shm'
+const hasSecondFileSystem = existsSync(SHM_DIR) && statSync(SHM_DIR).dev !== statSync(tmpdir()).dev
 
 test('copies files to another file system and resumes a move interrupted before the source was deleted', {
-  skip: !twoDisks && 'shm: needs /dev/shm as a second file system',
+  skip: !hasSecondFileSystem && 'shm: needs /dev/shm as a second file system',
 }, async (t) => {
   const paths = newStoragePaths()
   await downloadAll(paths)
-  const folder = mkdtempSync(join(SHM, 'skep-move-'))
+  const folder = mkdtempSync(join(SHM_DIR, 'skep-move-'))
   t.after(() => rmSync(folder, { recursive: true }))
   const old = join(paths.folder, 'torrent/in')
   // A timestamp that cannot be represented exactly in floating-point seconds.
@@ -100,9 +100,9 @@ test('copies files to another file system and resumes a move interrupted before 
     }
     return moveFiles(data, folder, async () => {})
   })
-  const first = await begin({ ...paths, folder })
-  assert.deepEqual(verifiedPieces(first), range(0, ALL))
-  await end(first)
+  const first = await openTestStore({ ...paths, folder })
+  assert.deepEqual(verifiedPieces(first), range(0, PIECE_COUNT))
+  await closeTestStore(first)
   assert.deepEqual(readdirSync(paths.folder), [])
   assert.equal(statSync(join(folder, 'torrent/in/0')).mode & 0o777, 0o640)
 
@@ -112,10 +112,10 @@ test('copies files to another file system and resumes a move interrupted before 
   for (const name of ['1', '2']) rmSync(join(folder, 'torrent/in', name))
   const temporary = `.skep-${basename(ledger.pathOf(ledger.partsFile))}-1.part`
   writeFileSync(join(folder, 'torrent/in', temporary), 'a part', { mode: 0o444 })
-  const second = await move(crashed, folder)
-  assert.deepEqual(verifiedPieces(second), range(0, ALL))
-  assert.ok(filesOf(folder, CONTENTS).equals(BYTES))
-  await end(second)
+  const second = await moveAndReopen(crashed, folder)
+  assert.deepEqual(verifiedPieces(second), range(0, PIECE_COUNT))
+  assert.ok(readConcatenatedFiles(folder, CONTENTS).equals(TORRENT_DATA))
+  await closeTestStore(second)
   assert.deepEqual(
     [readdirSync(paths.folder), readdirSync(join(folder, 'torrent/in'))],
     [[], ['0', '1', '2']],
@@ -130,9 +130,9 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
   await assert.rejects(rename('1'), /the name is taken/)
   for (const name of ['../x', 'a/b', '', '..']) await assert.rejects(rename(name), /would work/)
   await rename('new')
-  const renamed = await begin(paths)
-  assert.deepEqual([verifiedPieces(renamed), renamed.hashedCount], [range(0, ALL), 0])
-  await end(renamed)
+  const renamed = await openTestStore(paths)
+  assert.deepEqual([verifiedPieces(renamed), renamed.hashedCount], [range(0, PIECE_COUNT), 0])
+  await closeTestStore(renamed)
   assert.deepEqual(readdirSync(join(paths.folder, 'torrent/in')).sort(), ['1', '2', 'new'])
   // The state after a crash between the rename and its record.
   await withData(paths, ({ ledger }) => {
@@ -140,9 +140,9 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
     return ledger.commit()
   })
   renameSync(join(paths.folder, 'torrent/in/new'), join(paths.folder, 'torrent/in/last'))
-  const reopened = await begin(paths)
-  assert.deepEqual(verifiedPieces(reopened), range(0, ALL))
-  await end(reopened)
+  const reopened = await openTestStore(paths)
+  assert.deepEqual(verifiedPieces(reopened), range(0, PIECE_COUNT))
+  await closeTestStore(reopened)
 })
 
 test('deleting the data leaves other files, and files behind a link that leads outside', async () => {
@@ -167,20 +167,20 @@ test('deleting the data leaves other files, and files behind a link that leads o
 test('does not create a skipped file, and restores its downloaded bytes once it is selected again', async () => {
   const paths = newStoragePaths()
   const file = join(paths.folder, 'torrent/in/2')
-  const first = await begin(paths)
+  const first = await openTestStore(paths)
   await first.store.skip(new Set([2]))
-  await fetch(first, range(0, 15))
-  await end(first)
+  await downloadPieces(first, range(0, 15))
+  await closeTestStore(first)
   assert.equal(existsSync(file), false)
-  const second = await begin(paths)
+  const second = await openTestStore(paths)
   assert.deepEqual([verifiedPieces(second), second.hashedCount], [range(0, 15), 0])
   await second.store.skip(new Set())
-  assert.ok(readFileSync(file).equals(BYTES.subarray(15 * PIECE - 100, 15 * PIECE)))
+  assert.ok(readFileSync(file).equals(TORRENT_DATA.subarray(15 * PIECE_BYTES - 100, 15 * PIECE_BYTES)))
   assert.equal(existsSync(join(paths.folder, '.skep-parts')), false)
-  await fetch(second, range(15, ALL))
-  await end(second)
-  const third = await begin(paths)
-  assert.deepEqual([verifiedPieces(third), third.hashedCount], [range(0, ALL), 0])
-  assert.ok(filesOf(paths.folder, CONTENTS).equals(BYTES))
-  await end(third)
+  await downloadPieces(second, range(15, PIECE_COUNT))
+  await closeTestStore(second)
+  const third = await openTestStore(paths)
+  assert.deepEqual([verifiedPieces(third), third.hashedCount], [range(0, PIECE_COUNT), 0])
+  assert.ok(readConcatenatedFiles(paths.folder, CONTENTS).equals(TORRENT_DATA))
+  await closeTestStore(third)
 })

@@ -4,7 +4,7 @@
 
 import { LEAF_BYTES } from '../../wire/bittorrent/merkle.ts'
 import { hasBit, setBit } from '../torrent/state/bitfield.ts'
-import { pause } from './fs/sleep.ts'
+import { sleepUnlessAborted } from './fs/sleep.ts'
 import { FileChangedError } from './guard/errors.ts'
 import type { Part } from './hashing/job.ts'
 import type { PieceVerifier } from './io/digest.ts'
@@ -16,9 +16,9 @@ import { ReadCache } from './io/read-cache.ts'
 import type { Resume } from './io/resume.ts'
 
 /** Retry interval after a disk error. */
-const RETRY_MS = 1000
+const DISK_RETRY_INTERVAL_MS = 1000
 /** Maximum delay between a change and saving the resume data. */
-const SAVE_MS = 30_000
+const MAX_SAVE_DELAY_MS = 30_000
 /** Shorter save delay once the download or a read-back check completes. */
 const SAVE_COMPLETE_MS = 500
 
@@ -49,7 +49,7 @@ export type StoreEvents = {
   setMaxPartialPieces(pieces: number): void
 }
 
-class Closed extends Error {}
+class StoreClosedError extends Error {}
 
 /** The state found when the storage was opened, and the piece verifier. */
 export type InitialStoreState = Pick<Resume, 'have' | 'partial' | 'unverified' | 'extra'> & {
@@ -76,14 +76,14 @@ export class Store implements MemoryConsumer {
   private readonly pieceBuffers: PieceBuffers
   private readonly readCache: ReadCache
   private readonly readBackCheck: ReadBackCheck
-  private readonly closing = new AbortController()
+  private readonly closeController = new AbortController()
   /** Pieces that this process has hashed. */
-  private readonly hashed: Uint8Array
-  private missing: number
-  private saving: Promise<void> = Promise.resolve()
+  private readonly hashedPieces: Uint8Array
+  private missingPieceCount: number
+  private saveQueue: Promise<void> = Promise.resolve()
   private saveAt: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
   /** Number of disk operations that have failed and are being retried. */
-  private retrying = 0
+  private retryingOperationCount = 0
 
   constructor(
     files: Folder,
@@ -96,10 +96,10 @@ export class Store implements MemoryConsumer {
     this.pieceLengthBytes = contents.pieceLengthBytes
     this.have = found.have
     files.guard.ledger.have = found.have
-    this.hashed = found.hashed
+    this.hashedPieces = found.hashed
     this.partial = found.partial
     this.extra = found.extra
-    this.missing = contents.piecesCount - countSetBits(found.have)
+    this.missingPieceCount = contents.piecesCount - countSetBits(found.have)
     this.disk = disk
     this.events = events
     this.files = files
@@ -124,9 +124,9 @@ export class Store implements MemoryConsumer {
       files,
       verifier,
       pool: disk.hashPool,
-      signal: this.closing.signal,
+      signal: this.closeController.signal,
       has: (piece: number) => this.has(piece),
-      wasHashed: (piece: number) => hasBit(this.hashed, piece),
+      wasHashed: (piece: number) => hasBit(this.hashedPieces, piece),
       all: disk.recheckAll,
       onHashFailure: (piece: number) =>
         this.markLost(piece, 'the data read back differs from the data written'),
@@ -137,7 +137,7 @@ export class Store implements MemoryConsumer {
       },
     }
     this.readBackCheck = new ReadBackCheck(readBackOptions, found.unverified)
-    disk.register(this, this.missing > 0)
+    disk.register(this, this.missingPieceCount > 0)
   }
 
   /** Progress of the read-back check of completed files, from 0 to 1. Null if no check is pending. */
@@ -168,14 +168,14 @@ export class Store implements MemoryConsumer {
     this.pieceBuffers.verify(piece, withHashes).then(
       ({ ok, blockHashes: hashes }) => {
         if (ok) {
-          setBit(this.hashed, piece)
+          setBit(this.hashedPieces, piece)
           this.setHave(piece, true)
         }
-        if (!this.closing.signal.aborted) this.events.onVerified(piece, ok, hashes)
+        if (!this.closeController.signal.aborted) this.events.onVerified(piece, ok, hashes)
       },
       // The store was closed, or reading the piece back failed. In the second case it is downloaded again.
       () => {
-        if (!this.closing.signal.aborted) this.events.onVerified(piece, false, null)
+        if (!this.closeController.signal.aborted) this.events.onVerified(piece, false, null)
       },
     )
   }
@@ -215,7 +215,7 @@ export class Store implements MemoryConsumer {
   }
 
   onMemoryAvailable(): void {
-    this.readCache.retry()
+    this.readCache.retryPendingReads()
   }
 
   /**
@@ -237,14 +237,14 @@ export class Store implements MemoryConsumer {
   /** Checks up to `limit` files for changes by other programs. See `FileGuard.scan` for the result. */
   async scan(limit: number): Promise<number> {
     const { checked, changed } = await this.files.guard.scan(limit)
-    if (changed !== null && !this.closing.signal.aborted) this.events.onFileChanged(changed)
+    if (changed !== null && !this.closeController.signal.aborted) this.events.onFileChanged(changed)
     return checked
   }
 
   /** Saves the current resume data. The store also saves automatically some time after each change. */
   save(): Promise<void> {
-    const next = this.saving.catch(() => {}).then(() => this.saveNow())
-    this.saving = next
+    const next = this.saveQueue.catch(() => {}).then(() => this.saveNow())
+    this.saveQueue = next
     return next
   }
 
@@ -253,7 +253,7 @@ export class Store implements MemoryConsumer {
    * resume data.
    */
   async close(): Promise<void> {
-    this.closing.abort()
+    this.closeController.abort()
     if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
     this.files.guard.stop()
     this.disk.unregister(this)
@@ -283,21 +283,21 @@ export class Store implements MemoryConsumer {
     if (present) this.readBackCheck.onPieceWritten(piece)
     else this.readBackCheck.onPieceLost(piece)
     this.have[piece >> 3]! ^= 0x80 >> (piece & 7)
-    this.missing += present ? -1 : 1
-    if (!this.closing.signal.aborted) this.disk.register(this, this.missing > 0)
-    this.scheduleSave(this.missing === 0 ? SAVE_COMPLETE_MS : SAVE_MS)
+    this.missingPieceCount += present ? -1 : 1
+    if (!this.closeController.signal.aborted) this.disk.register(this, this.missingPieceCount > 0)
+    this.scheduleSave(this.missingPieceCount === 0 ? SAVE_COMPLETE_MS : MAX_SAVE_DELAY_MS)
   }
 
   private markLost(piece: number, reason: string): void {
     this.readCache.clear(piece)
-    if (this.closing.signal.aborted || !this.has(piece)) return
+    if (this.closeController.signal.aborted || !this.has(piece)) return
     this.setHave(piece, false)
     this.events.onPieceLost(piece, reason)
   }
 
   /** Writes the bytes, retrying indefinitely after disk errors. Throws only if the store is closed. */
   private write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
-    return this.persist(
+    return this.retryOnDiskError(
       () => this.files.write(offsetBytes, views),
       () => true,
     )
@@ -305,13 +305,13 @@ export class Store implements MemoryConsumer {
 
   /** Waits if the file or its directory has changed. Other errors, such as a bad sector, are thrown. */
   private read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
-    return this.persist(
+    return this.retryOnDiskError(
       () => this.files.read(offsetBytes, views),
       async (error) => error instanceof FileChangedError || !(await this.files.guard.rootExists()),
     )
   }
 
-  private async persist(
+  private async retryOnDiskError(
     work: () => Promise<void>,
     shouldWait: (error: Error) => boolean | Promise<boolean>,
   ): Promise<void> {
@@ -324,20 +324,21 @@ export class Store implements MemoryConsumer {
         )
         if (error === null) return
         if (!(await shouldWait(error))) throw error
-        if (error instanceof FileChangedError && !this.closing.signal.aborted)
+        if (error instanceof FileChangedError && !this.closeController.signal.aborted)
           this.events.onFileChanged(error.path)
-        if (!waiting && this.retrying++ === 0) this.events.onDiskError(describe(error))
+        if (!waiting && this.retryingOperationCount++ === 0) this.events.onDiskError(describeDiskError(error))
         waiting = true
-        if (!(await pause(RETRY_MS, this.closing.signal)))
-          throw new Closed('the torrent was closed during a disk error')
+        if (!(await sleepUnlessAborted(DISK_RETRY_INTERVAL_MS, this.closeController.signal)))
+          throw new StoreClosedError('the torrent was closed during a disk error')
       }
     } finally {
-      if (waiting && --this.retrying === 0 && !this.closing.signal.aborted) this.events.onDiskReady()
+      if (waiting && --this.retryingOperationCount === 0 && !this.closeController.signal.aborted)
+        this.events.onDiskReady()
     }
   }
 
   private scheduleSave(withinMs: number): void {
-    if (this.resumeWriter === null || this.closing.signal.aborted) return
+    if (this.resumeWriter === null || this.closeController.signal.aborted) return
     const atMs = performance.now() + withinMs
     if (this.saveAt !== null && this.saveAt.atMs <= atMs) return
     if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
@@ -345,7 +346,7 @@ export class Store implements MemoryConsumer {
       this.saveAt = null
       // Writes already report disk errors. The previous resume data is outdated but still valid, so just
       // retry later.
-      this.save().catch(() => this.scheduleSave(SAVE_MS))
+      this.save().catch(() => this.scheduleSave(MAX_SAVE_DELAY_MS))
     }, withinMs)
     this.saveAt = { atMs, timer: timer.unref() }
   }
@@ -356,13 +357,13 @@ export class Store implements MemoryConsumer {
     const { files, pieceBuffers: arrivals } = this
     const { guard } = files
     const partial = await arrivals
-      .flushPartialPieces(this.retrying === 0)
+      .flushPartialPieces(this.retryingOperationCount === 0)
       .catch(() => arrivals.flushPartialPieces(false))
     await guard.settle()
     // A file that is written from here on no longer matches its saved stamp, so the next start hashes it.
     // The same goes for all files if a co-writer may have added pieces that this torrent lacks. Their
     // stamps keep the size and mtime, which still reveal an edit.
-    const mayLag = guard.ledger.coWriters.size > 0 && this.missing > 0
+    const mayLag = guard.ledger.coWriters.size > 0 && this.missingPieceCount > 0
     const stamps = guard.stamps.map((stamp) => (mayLag && stamp !== null ? { ...stamp, inode: 0n } : stamp))
     const have = Uint8Array.from(this.have)
     const unverified = new Set(this.readBackCheck.unverified)
@@ -375,7 +376,7 @@ export class Store implements MemoryConsumer {
       for (const file of written) files.dirty.add(file)
       throw error
     }
-    if (files.dirty.size > 0) this.scheduleSave(SAVE_MS)
+    if (files.dirty.size > 0) this.scheduleSave(MAX_SAVE_DELAY_MS)
     await guard.ledger.sync()
     await this.resumeWriter.write({
       have,
@@ -396,7 +397,7 @@ function countSetBits(bits: Uint8Array): number {
 }
 
 /** Returns an actionable message for a disk error. */
-function describe(error: NodeJS.ErrnoException): string {
+function describeDiskError(error: NodeJS.ErrnoException): string {
   if (error.code === 'ENOSPC' || error.code === 'EDQUOT')
     return 'the disk is full; the download resumes automatically when space is available'
   return error.message

@@ -7,7 +7,16 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Disk } from './io/disk.ts'
-import { BLOCK, filesOf, KIB, newFolder, read, recordStoreEvents, send, torrent } from './sim/torrent.ts'
+import {
+  BLOCK,
+  KIB,
+  newFolder,
+  readBlock,
+  readConcatenatedFiles,
+  recordStoreEvents,
+  send,
+  torrent,
+} from './sim/torrent.ts'
 import { openStore } from './store.ts'
 
 for (const [name, lengths, pieceLength, memory] of [
@@ -31,13 +40,13 @@ for (const [name, lengths, pieceLength, memory] of [
       store.verify(piece)
       assert.deepEqual(await events.next('onVerified'), [piece, true, null])
     }
-    assert.ok(filesOf(folder, contents).equals(bytes))
+    assert.ok(readConcatenatedFiles(folder, contents).equals(bytes))
     for (let i = 0; i < 50; i++) {
       const piece = random.below(contents.piecesCount)
       const pieceData = bytes.subarray(piece * pieceLength, (piece + 1) * pieceLength)
       const begin = random.below(pieceData.length)
       const length = Math.min(BLOCK, pieceData.length - begin)
-      const actual = await read(disk, store, events, piece, begin, length)
+      const actual = await readBlock(disk, store, events, piece, begin, length)
       assert.ok(actual.equals(pieceData.subarray(begin, begin + length)), `piece ${piece} from ${begin}`)
     }
     await store.close()
@@ -96,7 +105,7 @@ for (const [name, length, memory] of [
       await send(disk, store, 0, begin, bytes.subarray(begin, begin + BLOCK))
     store.verify(0)
     assert.deepEqual(await events.next('onVerified'), [0, true, null])
-    assert.ok(filesOf(folder, contents).equals(bytes))
+    assert.ok(readConcatenatedFiles(folder, contents).equals(bytes))
     await store.close()
     await disk.close()
   })

@@ -74,7 +74,7 @@ export async function loadData(contents: Contents, disk: Disk, options: DataOpti
 }
 
 /** Returns a store without files or pieces, for a torrent that must get its piece hashes from peers first. */
-async function openIdle(
+async function openEmptyStore(
   { layout, ledger, disk, verifier }: TorrentData,
   events: StoreEvents,
 ): Promise<Store> {
@@ -107,7 +107,7 @@ export async function openStore(
 ): Promise<Store> {
   const data = await loadData(contents, disk, options)
   const { layout, ledger, verifier, saved } = data
-  if (await awaitsHashes(data, root, options)) return await openIdle(data, events)
+  if (await awaitsHashes(data, root, options)) return await openEmptyStore(data, events)
   const { states, have, hashed, partial } = await placeFiles(data, root, options)
   const rootId = (await directoryId(root)) ?? ''
   // An unchanged file keeps its saved stamp, so that a new hard link does not become the baseline.

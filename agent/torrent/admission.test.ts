@@ -2,32 +2,38 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { contentsOf } from '../sim/world.ts'
+import { makeContents } from '../sim/world.ts'
 import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
 import { newTorrent, type Torrent } from './state/torrent.ts'
 import { step } from './step.ts'
 
-type End = {
+type TestSide = {
   readonly torrent: Torrent
   readonly closed: PeerNumber[]
   handleEvent(event: TorrentEvent): void
 }
 
 /** Creates one side. Both sides share `clock`. */
-function newEnd(id: number, clock: { nowMs: number }): End {
+function newTestSide(id: number, clock: { nowMs: number }): TestSide {
   const closed: PeerNumber[] = []
   const effects = new Proxy({} as Effects, {
     get: (_, name) => (name === 'disconnect' ? (peer: PeerNumber) => closed.push(peer) : () => {}),
   })
-  const torrent = newTorrent(contentsOf(4, 65_536), null, () => 0.5, { peerId: new Uint8Array(20).fill(id) })
+  const torrent = newTorrent(makeContents(4, 65_536), null, () => 0.5, {
+    peerId: new Uint8Array(20).fill(id),
+  })
   return { torrent, closed, handleEvent: (event) => step(torrent, event, clock.nowMs, effects) }
 }
 
 /** Returns which of connections 1 and 2 each side still has after 20 seconds. */
-function survivors(dialedByA: readonly [boolean, boolean], firstAtB: 1 | 2, busy: boolean): number[][] {
+function survivingConnections(
+  dialedByA: readonly [boolean, boolean],
+  firstAtB: 1 | 2,
+  busy: boolean,
+): number[][] {
   const clock = { nowMs: 1000 }
-  const [a, b] = [newEnd(1, clock), newEnd(2, clock)]
-  const meet = (end: End, peer: 1 | 2): void => {
+  const [a, b] = [newTestSide(1, clock), newTestSide(2, clock)]
+  const meet = (end: TestSide, peer: 1 | 2): void => {
     const id = end === a ? 2 : 1
     const incoming = dialedByA[peer - 1] !== (end === a)
     const endpoint = { address: `10.0.0.${id}`, port: 6881, incoming }
@@ -54,7 +60,7 @@ test('both sides keep the same one of two duplicate connections', () => {
       for (const firstAtB of [1, 2] as const)
         for (const busy of [true, false]) {
           const dialed = [firstDialedByA, secondDialedByA] as const
-          const [atA, atB] = survivors(dialed, firstAtB, busy)
+          const [atA, atB] = survivingConnections(dialed, firstAtB, busy)
           const label = `dialled by A: ${dialed}, first at B: ${firstAtB}, busy: ${busy}`
           assert.equal(atA!.length, 1, label)
           assert.deepEqual(atA, atB, label)
@@ -63,7 +69,7 @@ test('both sides keep the same one of two duplicate connections', () => {
 
 test('allows at most two connections with the same peer ID, and then keeps the first', () => {
   const clock = { nowMs: 1000 }
-  const end = newEnd(1, clock)
+  const end = newTestSide(1, clock)
   const same = { port: 6881, incoming: true, peerId: new Uint8Array(20).fill(2), fast: true, extended: true }
   for (let peer = 1; peer <= 9; peer++)
     end.handleEvent({ kind: 'connected', peer, address: `10.0.0.${peer}`, ...same })

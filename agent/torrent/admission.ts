@@ -1,39 +1,39 @@
 // Connection policy of a torrent: which peers to dial, accept and disconnect. It drops connections to itself,
 // duplicate connections and connections between two seeders.
 
-import { fillSlots, rechoke } from './choker.ts'
+import { fillUploadSlots, rechoke } from './choker.ts'
 import { removeAvailability, updateInterest } from './picking/interest.ts'
 import { releaseRequests } from './picking/requests.ts'
-import type { Effects, PeerInfo, Rank } from './state/events.ts'
+import type { Effects, PeerInfo, PeerRank } from './state/events.ts'
 import { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Dialing stops at this share of the connection limit. The rest is left for incoming connections. */
-const OUTGOING_SHARE = 0.7
+const MAX_OUTGOING_FRACTION = 0.7
 /** A peer that has been connected this long and transfers less than the rate below may be replaced. */
-const IDLE_MS = 120_000
+const IDLE_AFTER_MS = 120_000
 const IDLE_BYTES_PER_SECOND = 100
 /** When all slots are taken, one candidate is dialed per interval to replace an idle peer. */
-const REPLACE_MS = 10_000
+const REPLACE_INTERVAL_MS = 10_000
 const DUPLICATE_IDLE_MS = 30_000
 /** Time that the remote side has to close one of two duplicate connections. */
 const DUPLICATE_GRACE_MS = 5000
 
 /** True if a connection with the address is allowed. Checked before the handshake. */
-export const admits = (t: Torrent, address: string): boolean => !t.candidates.isBanned(address)
+export const admitsAddress = (t: Torrent, address: string): boolean => !t.candidates.isBanned(address)
 
 /** Handles a completed handshake by accepting or rejecting the peer. */
-export function connected(t: Torrent, info: PeerInfo, effects: Effects): void {
+export function onPeerConnected(t: Torrent, info: PeerInfo, effects: Effects): void {
   const peer = new Peer(info, t.contents.piecesCount, t.nowMs)
-  peer.rank = t.ranks.get(peer.address) ?? 'normal'
+  peer.rank = t.rankByAddress.get(peer.address) ?? 'normal'
   const reason = rejectionReason(t, peer, effects)
   if (reason !== null) {
-    if (!peer.incoming) t.candidates.unreachable(peer.address, peer.port, t.nowMs)
+    if (!peer.incoming) t.candidates.recordUnreachable(peer.address, peer.port, t.nowMs)
     effects.disconnect(peer.number, reason)
     return
   }
   t.peers.set(peer.number, peer)
-  if (!peer.incoming) t.candidates.connected(peer.address, peer.port, peer.number)
+  if (!peer.incoming) t.candidates.recordConnected(peer.address, peer.port, peer.number)
   effects.sendBitfield(peer.number)
 }
 
@@ -49,12 +49,12 @@ function rejectionReason(t: Torrent, peer: Peer, effects: Effects): string | nul
     // The side with the greater peer ID decides. If both did, each could close the connection that the other
     // keeps.
     if (t.peerId < peer.peerId && another === undefined) peer.duplicateOf = duplicate.number
-    else if (!replaces(t, peer, duplicate)) {
-      if (!peer.incoming) listensAt(t, duplicate, peer.port)
+    else if (!newerDuplicateWins(t, peer, duplicate)) {
+      if (!peer.incoming) recordListenPort(t, duplicate, peer.port)
       return 'already connected'
     } else dropPeer(t, duplicate, 'duplicate connection', effects)
   } else if (t.peers.size >= t.settings.maxConnections) {
-    const idle = idlest(t) ?? overrepresentedPeer(t, peer)
+    const idle = worstIdlePeer(t) ?? overrepresentedPeer(t, peer)
     if (idle !== null) dropPeer(t, idle, 'evicted for a new peer', effects)
     else if (peer.rank !== 'pinned') return 'connection limit reached'
   }
@@ -69,7 +69,7 @@ const duplicatesOf = (t: Torrent, { peerId }: Peer): Peer[] =>
  * by the greater peer ID survives, as in other clients. An old connection without any traffic is replaced,
  * because an attacker could spoof a peer ID to lock that peer out.
  */
-function replaces(t: Torrent, peer: Peer, duplicate: Peer): boolean {
+function newerDuplicateWins(t: Torrent, peer: Peer, duplicate: Peer): boolean {
   if (duplicate.downBytes + duplicate.upBytes > 0) return false
   if (peer.connectedMs - duplicate.connectedMs > DUPLICATE_IDLE_MS) return true
   if (peer.incoming === duplicate.incoming) return false
@@ -83,23 +83,23 @@ export function resolveDuplicates(t: Torrent, effects: Effects): void {
     const duplicate = t.peers.get(peer.duplicateOf)
     peer.duplicateOf = 0
     if (duplicate !== undefined)
-      dropPeer(t, replaces(t, peer, duplicate) ? duplicate : peer, 'duplicate connection', effects)
+      dropPeer(t, newerDuplicateWins(t, peer, duplicate) ? duplicate : peer, 'duplicate connection', effects)
   }
 }
 
 /** Returns the least promising idle peer, or null if none is idle. */
-function idlest(t: Torrent): Peer | null {
+function worstIdlePeer(t: Torrent): Peer | null {
   let worst: Peer | null = null
   for (const peer of t.peers.values()) {
-    if (peer.rank === 'pinned' || t.nowMs - peer.connectedMs < IDLE_MS) continue
+    if (peer.rank === 'pinned' || t.nowMs - peer.connectedMs < IDLE_AFTER_MS) continue
     if (peer.downRate + peer.upRate >= IDLE_BYTES_PER_SECOND) continue
-    if (worst === null || potentialOf(peer) < potentialOf(worst)) worst = peer
+    if (worst === null || transferPotentialOf(peer) < transferPotentialOf(worst)) worst = peer
   }
   return worst
 }
 
 /** Scores how likely an idle peer is to transfer data later. */
-const potentialOf = (peer: Peer): number =>
+const transferPotentialOf = (peer: Peer): number =>
   Number(peer.amInterested && !peer.snubbed) + Number(peer.peerInterested)
 
 /**
@@ -122,12 +122,12 @@ function overrepresentedPeer(t: Torrent, newcomer: Peer): Peer | null {
 /** Disconnects a peer and removes its state immediately. */
 export function dropPeer(t: Torrent, peer: Peer, reason: string, effects: Effects): void {
   if (t.peers.get(peer.number) !== peer) return
-  disconnected(t, peer, effects)
+  onPeerDisconnected(t, peer, effects)
   effects.disconnect(peer.number, reason)
 }
 
 /** Cleans up after a connection has ended. */
-export function disconnected(t: Torrent, peer: Peer, effects: Effects): void {
+export function onPeerDisconnected(t: Torrent, peer: Peer, effects: Effects): void {
   t.peers.delete(peer.number)
   releaseRequests(t, peer, null)
   removeAvailability(t, peer)
@@ -137,28 +137,29 @@ export function disconnected(t: Torrent, peer: Peer, effects: Effects): void {
   const [duplicate] = duplicatesOf(t, peer)
   if (duplicate?.address === peer.address && (duplicate.port || peer.port) === peer.port) {
     duplicate.port = peer.port
-    t.candidates.connected(peer.address, peer.port, duplicate.number)
-  } else if (peer.port !== 0) t.candidates.disconnected(peer, seeder, useless, t.nowMs)
-  if (!peer.amChoking) fillSlots(t, effects)
+    t.candidates.recordConnected(peer.address, peer.port, duplicate.number)
+  } else if (peer.port !== 0) t.candidates.recordDisconnected(peer, seeder, useless, t.nowMs)
+  if (!peer.amChoking) fillUploadSlots(t, effects)
 }
 
 /** Records the listen port of an incoming peer, so that it can be dialed and shared by PEX (BEP 11). */
-export function listensAt(t: Torrent, peer: Peer, port: number): void {
+export function recordListenPort(t: Torrent, peer: Peer, port: number): void {
   if (peer.port !== 0 || port === 0) return
   peer.port = port
-  if (t.candidates.add(peer, 'incoming')) t.candidates.connected(peer.address, port, peer.number)
+  if (t.candidates.add(peer, 'incoming')) t.candidates.recordConnected(peer.address, port, peer.number)
 }
 
 /** Dials candidates until the outgoing slots are full. */
-export function dial(t: Torrent, effects: Effects): void {
+export function dialCandidates(t: Torrent, effects: Effects): void {
   if (t.paused) return
-  let freeSlots = Math.ceil(t.settings.maxConnections * OUTGOING_SHARE) - t.peers.size - t.candidates.dialing
-  if (freeSlots <= 0 && t.nowMs - t.replacedMs >= REPLACE_MS && idlest(t) !== null) {
-    t.replacedMs = t.nowMs
+  let freeSlots =
+    Math.ceil(t.settings.maxConnections * MAX_OUTGOING_FRACTION) - t.peers.size - t.candidates.dialingCount
+  if (freeSlots <= 0 && t.nowMs - t.lastReplacementAtMs >= REPLACE_INTERVAL_MS && worstIdlePeer(t) !== null) {
+    t.lastReplacementAtMs = t.nowMs
     freeSlots = 1
   }
   for (; freeSlots > 0; freeSlots--) {
-    const candidate = t.candidates.next(t.nowMs, t.complete)
+    const candidate = t.candidates.takeNextToDial(t.nowMs, t.complete)
     if (candidate === null) return
     effects.connect(candidate)
   }
@@ -168,7 +169,7 @@ export function dial(t: Torrent, effects: Effects): void {
  * Once the torrent is complete, disconnects the peer if it is a seeder, or upload-only (BEP 21) and not
  * interested.
  */
-export function dropUseless(t: Torrent, peer: Peer, effects: Effects): void {
+export function dropIfUseless(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.complete || peer.rank === 'pinned') return
   // In a torrent without pieces every peer has all of them, even a peer that still needs the metadata.
   const full = peer.pieces > 0 && peer.pieces === t.contents.piecesCount
@@ -177,9 +178,9 @@ export function dropUseless(t: Torrent, peer: Peer, effects: Effects): void {
 }
 
 /** Applies a user-assigned rank to an address. */
-export function rank(t: Torrent, address: string, to: Rank, effects: Effects): void {
-  if (to === 'normal') t.ranks.delete(address)
-  else t.ranks.set(address, to)
+export function applyPeerRank(t: Torrent, address: string, to: PeerRank, effects: Effects): void {
+  if (to === 'normal') t.rankByAddress.delete(address)
+  else t.rankByAddress.set(address, to)
   if (to === 'banned') t.candidates.ban(address)
   else t.candidates.unban(address)
   for (const peer of t.peers.values()) {
@@ -189,5 +190,5 @@ export function rank(t: Torrent, address: string, to: Rank, effects: Effects): v
     else updateInterest(t, peer, effects)
   }
   rechoke(t, effects)
-  fillSlots(t, effects)
+  fillUploadSlots(t, effects)
 }

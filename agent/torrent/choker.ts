@@ -2,15 +2,15 @@
 // fastest (when seeding, those that download fastest), plus one rotating optimistic unchoke. A free slot is
 // filled immediately instead of at the next round.
 
-import { suggestFirst } from './initial-seeding.ts'
+import { sendInitialSuggestions } from './initial-seeding.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Interval between choking rounds. */
-const ROUND_MS = 10_000
+const CHOKE_ROUND_INTERVAL_MS = 10_000
 /** The optimistic unchoke rotates after this many rounds. */
-const OPTIMISTIC_ROUNDS = 3
+const ROUNDS_PER_OPTIMISTIC_UNCHOKE = 3
 /** Peers connected for less than this are three times as likely to get the optimistic unchoke. */
 const NEW_PEER_MS = 60_000
 const NEW_PEER_WEIGHT = 3
@@ -18,7 +18,7 @@ const NEW_PEER_WEIGHT = 3
 function unchoke(t: Torrent, peer: Peer, effects: Effects): void {
   if (!peer.amChoking) return
   peer.amChoking = false
-  suggestFirst(t, peer, effects)
+  sendInitialSuggestions(t, peer, effects)
   effects.unchoke(peer.number)
 }
 
@@ -31,7 +31,7 @@ export function choke(peer: Peer, effects: Effects): void {
 }
 
 /** Gives free upload slots to interested peers, in connection order. Pinned peers do not use a slot. */
-export function fillSlots(t: Torrent, effects: Effects): void {
+export function fillUploadSlots(t: Torrent, effects: Effects): void {
   if (t.paused) return
   let free = t.settings.uploadSlots
   for (const peer of t.peers.values())
@@ -47,12 +47,12 @@ export function fillSlots(t: Torrent, effects: Effects): void {
 
 /** Runs a choking round if one is due. Call it frequently. */
 export function rechoke(t: Torrent, effects: Effects): void {
-  if (t.paused || t.nowMs - t.chokedMs < ROUND_MS) return
-  const seconds = Math.min((t.nowMs - t.chokedMs) / 1000, 3600)
-  t.chokedMs = t.nowMs
+  if (t.paused || t.nowMs - t.lastChokeRoundAtMs < CHOKE_ROUND_INTERVAL_MS) return
+  const seconds = Math.min((t.nowMs - t.lastChokeRoundAtMs) / 1000, 3600)
+  t.lastChokeRoundAtMs = t.nowMs
   const interestedPeers: Peer[] = []
   for (const peer of t.peers.values()) {
-    measure(peer, seconds, t.complete)
+    updateRateAndScore(peer, seconds, t.complete)
     peer.floodCost = 0
     if (peer.peerInterested && peer.rank !== 'pinned') interestedPeers.push(peer)
   }
@@ -62,14 +62,14 @@ export function rechoke(t: Torrent, effects: Effects): void {
   if (contested) unchoked.add(pickOptimistic(t, interestedPeers, unchoked))
   for (const peer of t.peers.values()) if (!unchoked.has(peer) && peer.rank !== 'pinned') choke(peer, effects)
   for (const peer of unchoked) unchoke(t, peer, effects)
-  fillSlots(t, effects)
+  fillUploadSlots(t, effects)
 }
 
 /**
  * Updates the peer's rate and score. The rate is a moving average in which the latest round has half the
  * weight.
  */
-function measure(peer: Peer, seconds: number, complete: boolean): void {
+function updateRateAndScore(peer: Peer, seconds: number, complete: boolean): void {
   const bytes = complete ? peer.upBytes : peer.downBytes
   // The counter switches from download to upload on completion, so it may be below the previous mark.
   const rate = Math.max(0, bytes - peer.lastRoundBytes) / seconds
@@ -85,15 +85,16 @@ function measure(peer: Peer, seconds: number, complete: boolean): void {
  * slot.
  */
 function pickOptimistic(t: Torrent, interestedPeers: readonly Peer[], unchoked: ReadonlySet<Peer>): Peer {
-  const now = t.peers.get(t.optimistic)
+  const now = t.peers.get(t.optimisticPeer)
   t.optimisticRounds++
-  if (now?.peerInterested && !unchoked.has(now) && t.optimisticRounds < OPTIMISTIC_ROUNDS) return now
+  if (now?.peerInterested && !unchoked.has(now) && t.optimisticRounds < ROUNDS_PER_OPTIMISTIC_UNCHOKE)
+    return now
   t.optimisticRounds = 0
   const weight = (peer: Peer): number =>
     unchoked.has(peer) ? 0 : t.nowMs - peer.connectedMs < NEW_PEER_MS ? NEW_PEER_WEIGHT : 1
   let left = t.random() * interestedPeers.reduce((sum, peer) => sum + weight(peer), 0)
   const chosen =
     interestedPeers.find((peer) => (left -= weight(peer)) < 0 && weight(peer) > 0) ?? interestedPeers.at(-1)!
-  t.optimistic = chosen.number
+  t.optimisticPeer = chosen.number
   return chosen
 }

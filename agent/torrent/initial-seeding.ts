@@ -5,20 +5,20 @@
 import { bytesOfBits, hasBit, setBit } from './state/bitfield.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
-import type { Spread, Torrent } from './state/torrent.ts'
+import type { InitialSeedingState, Torrent } from './state/torrent.ts'
 
 /** Number of pieces suggested when a peer is unchoked. */
-const SUGGESTED = 8
+const INITIAL_SUGGESTION_COUNT = 8
 /** Maximum number of pieces scanned per suggestion. */
-const MAX_SCAN = 256
+const MAX_PIECES_SCANNED = 256
 
 /** Sends the initial suggestions to a peer that is about to be unchoked. */
-export function suggestFirst(t: Torrent, peer: Peer, effects: Effects): void {
+export function sendInitialSuggestions(t: Torrent, peer: Peer, effects: Effects): void {
   if (!t.seeding || !peer.fast || peer.bitfield === null) return
   const { piecesCount } = t.contents
   const next = t.initialSeeding === null ? Math.floor(t.random() * piecesCount) : 0
   t.initialSeeding ??= { distributed: new Uint8Array(bytesOfBits(piecesCount)), remaining: piecesCount, next }
-  for (let i = 0; i < SUGGESTED; i++) suggestOne(t, t.initialSeeding, peer, effects)
+  for (let i = 0; i < INITIAL_SUGGESTION_COUNT; i++) suggestNextPiece(t, t.initialSeeding, peer, effects)
 }
 
 /** Records that a peer requested a piece's first block, and suggests another piece. */
@@ -26,17 +26,17 @@ export function recordUpload(t: Torrent, peer: Peer, piece: number, effects: Eff
   const { initialSeeding: state } = t
   if (state === null || state.remaining === 0) return
   markDistributed(state, piece)
-  if (peer.fast) suggestOne(t, state, peer, effects)
+  if (peer.fast) suggestNextPiece(t, state, peer, effects)
 }
 
-function markDistributed(state: Spread, piece: number): void {
+function markDistributed(state: InitialSeedingState, piece: number): void {
   if (hasBit(state.distributed, piece)) return
   setBit(state.distributed, piece)
   state.remaining--
 }
 
-function suggestOne(t: Torrent, state: Spread, peer: Peer, effects: Effects): void {
-  for (let scanned = 0; scanned < MAX_SCAN && state.remaining > 0; scanned++) {
+function suggestNextPiece(t: Torrent, state: InitialSeedingState, peer: Peer, effects: Effects): void {
+  for (let scanned = 0; scanned < MAX_PIECES_SCANNED && state.remaining > 0; scanned++) {
     const piece = state.next
     state.next = (piece + 1) % t.contents.piecesCount
     if (hasBit(state.distributed, piece)) continue

@@ -11,12 +11,12 @@ import { step } from './step.ts'
 
 /** Transfers the peers, which keep their numbers. `metadata` must not receive any more events. */
 export function transferPeers(metadata: Metadata, t: Torrent, nowMs: number, effects: Effects): void {
-  t.candidates.inherit(metadata.candidates)
+  t.candidates.inheritFrom(metadata.candidates)
   // The first message has already been sent, so announce our pieces with `have` instead of a bitfield.
   const replayEffects = { ...effects, sendBitfield: (peer: PeerNumber) => sendAllHaves(t, peer, effects) }
   for (const { info, extendedHandshake, bitfield, peerChoking, interested } of metadata.peers.values()) {
     const { peer, incoming, address, port } = info
-    if (!incoming && !t.candidates.knows(address, port)) {
+    if (!incoming && !t.candidates.hasEndpoint(address, port)) {
       effects.disconnect(peer, 'was not found by a tracker, and the torrent is private')
       continue
     }

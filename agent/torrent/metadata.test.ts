@@ -10,25 +10,26 @@ import { transferPeers } from './metadata-handoff.ts'
 import type { Effects, PeerNumber } from './state/events.ts'
 import { newTorrent } from './state/torrent.ts'
 
-const PART = 16 * 1024
-const INFO = new Random(1).bytes(5 * PART + 100)
-const same = (a: Uint8Array, b: Uint8Array): boolean => Buffer.from(a).equals(b)
+const METADATA_PART_SIZE = 16 * 1024
+const INFO = new Random(1).bytes(5 * METADATA_PART_SIZE + 100)
+const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => Buffer.from(a).equals(b)
 
 /** A scripted peer. `part` returns the bytes that it sends for a metadata piece, or null for no response. */
 type ScriptedPeer = { readonly size: number; readonly part: (part: number) => Uint8Array | null }
-const honest: ScriptedPeer = {
+const honestPeer: ScriptedPeer = {
   size: INFO.length,
-  part: (part) => INFO.subarray(part * PART, Math.min(INFO.length, (part + 1) * PART)),
+  part: (part) =>
+    INFO.subarray(part * METADATA_PART_SIZE, Math.min(INFO.length, (part + 1) * METADATA_PART_SIZE)),
 }
-const silent: ScriptedPeer = { size: INFO.length, part: () => null }
-const corrupt: ScriptedPeer = {
+const silentPeer: ScriptedPeer = { size: INFO.length, part: () => null }
+const corruptPeer: ScriptedPeer = {
   size: INFO.length,
-  part: (part) => honest.part(part)!.map((byte) => byte ^ 1),
+  part: (part) => honestPeer.part(part)!.map((byte) => byte ^ 1),
 }
-const small: ScriptedPeer = { size: 10, part: () => new Uint8Array(10) }
-const huge: ScriptedPeer = { size: 16 * 1024 * 1024, part: () => new Uint8Array(PART) }
+const smallSizePeer: ScriptedPeer = { size: 10, part: () => new Uint8Array(10) }
+const hugeSizePeer: ScriptedPeer = { size: 16 * 1024 * 1024, part: () => new Uint8Array(METADATA_PART_SIZE) }
 
-function magnet(scriptedPeers: readonly ScriptedPeer[]) {
+function simulateMetadataDownload(scriptedPeers: readonly ScriptedPeer[]) {
   const requests: [PeerNumber, number][] = []
   const disconnected: PeerNumber[] = []
   let metadata: Uint8Array | null = null
@@ -41,7 +42,10 @@ function magnet(scriptedPeers: readonly ScriptedPeer[]) {
       metadata = info
     },
   }
-  const state = new Metadata({ peerId: new Uint8Array(20), matchesInfoHash: (info) => same(info, INFO) })
+  const state = new Metadata({
+    peerId: new Uint8Array(20),
+    matchesInfoHash: (info) => bytesEqual(info, INFO),
+  })
   let nowMs = 0
   const handleEvent = (event: Parameters<typeof stepMetadata>[1]): void =>
     stepMetadata(state, event, nowMs, effects)
@@ -76,17 +80,30 @@ function magnet(scriptedPeers: readonly ScriptedPeer[]) {
 }
 
 test('gets the metadata although most peers are corrupt, unresponsive or claim a huge size', () => {
-  const scriptedPeers = [corrupt, silent, silent, silent, huge, small, corrupt, honest]
-  const { run, disconnected, onMetadata: metadata, nowMs } = magnet(scriptedPeers)
+  const scriptedPeers = [
+    corruptPeer,
+    silentPeer,
+    silentPeer,
+    silentPeer,
+    hugeSizePeer,
+    smallSizePeer,
+    corruptPeer,
+    honestPeer,
+  ]
+  const { run, disconnected, onMetadata: metadata, nowMs } = simulateMetadataDownload(scriptedPeers)
   run()
-  assert.ok(metadata() !== null && same(metadata()!, INFO))
+  assert.ok(metadata() !== null && bytesEqual(metadata()!, INFO))
   assert.ok(nowMs() < 10_000, `${nowMs()} ms`)
   assert.ok(disconnected.includes(6), 'the peer that sent a false size is disconnected')
   assert.ok(!disconnected.includes(8), 'the honest peer stays connected')
 })
 
 test('accepts no metadata and disconnects all peers when all are corrupt', () => {
-  const { run, disconnected, onMetadata: metadata } = magnet([corrupt, small, corrupt])
+  const {
+    run,
+    disconnected,
+    onMetadata: metadata,
+  } = simulateMetadataDownload([corruptPeer, smallSizePeer, corruptPeer])
   run()
   assert.ok(metadata() === null)
   assert.deepEqual(disconnected.toSorted(), [1, 2, 3])
@@ -99,15 +116,15 @@ const contents: Contents = {
   private: false,
   folder: false,
   files: [],
-  lengthBytes: 20 * PART,
-  pieceLengthBytes: PART,
+  lengthBytes: 20 * METADATA_PART_SIZE,
+  pieceLengthBytes: METADATA_PART_SIZE,
   piecesCount: 20,
   pieceHashes: null,
   infoBytes: new Uint8Array(),
 }
 
 test('replays peer state from the metadata phase on the same connections', () => {
-  const { state, handleEvent, run } = magnet([honest, honest, honest])
+  const { state, handleEvent, run } = simulateMetadataDownload([honestPeer, honestPeer, honestPeer])
   handleEvent({ kind: 'have-all', peer: 1 })
   handleEvent({ kind: 'unchoke', peer: 1 })
   handleEvent({ kind: 'have', peer: 2, piece: 17 })
@@ -137,7 +154,7 @@ test('replays peer state from the metadata phase on the same connections', () =>
 })
 
 test('a private torrent drops peers that were found through the DHT', () => {
-  const { state, handleEvent } = magnet([honest])
+  const { state, handleEvent } = simulateMetadataDownload([honestPeer])
   handleEvent({ kind: 'found', source: 'dht', peers: [{ address: '10.0.1.1', port: 1 }] })
   const peerId = new Uint8Array(20).fill(9)
   handleEvent({
@@ -161,7 +178,7 @@ test('a private torrent drops peers that were found through the DHT', () => {
 })
 
 test("copies a peer's bitfield out of the reused read buffer", () => {
-  const { state, handleEvent } = magnet([honest])
+  const { state, handleEvent } = simulateMetadataDownload([honestPeer])
   const bytes = Buffer.from([0xff, 0x80])
   handleEvent({ kind: 'bitfield', peer: 1, bitfield: bytes })
   bytes.fill(0)
@@ -169,11 +186,11 @@ test("copies a peer's bitfield out of the reused read buffer", () => {
 })
 
 const MIB = 1024 * 1024
-const part = (peer: PeerNumber, part: number, totalBytes: number) =>
+const makePartEvent = (peer: PeerNumber, part: number, totalBytes: number) =>
   ({
     kind: 'metadata',
     peer,
-    message: { kind: 'data', part, totalBytes, bytes: new Uint8Array(PART) },
+    message: { kind: 'data', part, totalBytes, bytes: new Uint8Array(METADATA_PART_SIZE) },
   }) as const
 
 test('a peer that claims the maximum size and stalls does not hold up an honest peer', () => {
@@ -182,35 +199,37 @@ test('a peer that claims the maximum size and stalls does not hold up an honest 
     run,
     onMetadata: metadata,
     nowMs,
-  } = magnet([{ size: 32 * MIB, part: () => null }, honest])
-  handleEvent(part(1, 0, 32 * MIB))
+  } = simulateMetadataDownload([{ size: 32 * MIB, part: () => null }, honestPeer])
+  handleEvent(makePartEvent(1, 0, 32 * MIB))
   run()
   assert.ok(metadata() !== null && nowMs() <= 1000)
 })
 
 test('unverified metadata of all peers together stays within 64 MiB', () => {
   const size = 32 * MIB
-  const { state, handleEvent, disconnected } = magnet(
+  const { state, handleEvent, disconnected } = simulateMetadataDownload(
     Array.from({ length: 6 }, () => ({ size, part: () => null })),
   )
   let peak = 0
-  for (let i = 0; i < size / PART; i++)
+  for (let i = 0; i < size / METADATA_PART_SIZE; i++)
     for (const peer of [...state.peers.keys()]) {
-      handleEvent(part(peer, i, size))
+      handleEvent(makePartEvent(peer, i, size))
       const held = [...state.peers.values()].reduce(
         (sum, { parts, receivedCount }) => sum + (parts ? receivedCount : 0),
         0,
       )
-      peak = Math.max(peak, held * PART)
+      peak = Math.max(peak, held * METADATA_PART_SIZE)
     }
   assert.equal(peak, 64 * MIB)
   assert.ok(disconnected.length > 0, 'a transfer is still completed and checked')
 })
 
 test('a peer that changes the metadata size during the transfer starts over', () => {
-  const { state, handleEvent } = magnet([{ size: 2 * PART, part: () => null }])
-  handleEvent(part(1, 1, 2 * PART))
-  handleEvent({ ...state.peers.get(1)!.extendedHandshake!, metadataBytes: PART })
-  handleEvent(part(1, 0, PART))
+  const { state, handleEvent } = simulateMetadataDownload([
+    { size: 2 * METADATA_PART_SIZE, part: () => null },
+  ])
+  handleEvent(makePartEvent(1, 1, 2 * METADATA_PART_SIZE))
+  handleEvent({ ...state.peers.get(1)!.extendedHandshake!, metadataBytes: METADATA_PART_SIZE })
+  handleEvent(makePartEvent(1, 0, METADATA_PART_SIZE))
   assert.equal(state.peers.get(1)!.parts, null)
 })

@@ -13,7 +13,7 @@ import type { Effects, PeerInfo, PeerNumber, TorrentEvent } from './state/events
 const PART_BYTES = 16 * 1024
 /** Maximum number of concurrent transfers, not counting stalled ones. */
 const MAX_TRANSFERS = 3
-const STALLED_MS = 3000
+const STALLED_AFTER_MS = 3000
 /** A transfer with no progress for this long is abandoned, and restarted later. */
 const TRANSFER_TIMEOUT_MS = 20_000
 const RETRY_MS = 30_000
@@ -26,7 +26,7 @@ const MAX_CONNECTIONS = 30
  */
 const MAX_HELD_PARTS = (2 * MAX_METADATA_BYTES) / PART_BYTES
 /** Weight of the latest interval in `partMs`. */
-const SMOOTHING = 0.1
+const PART_TIME_SMOOTHING_WEIGHT = 0.1
 /** Maximum piece count accepted from a peer while the real count is unknown. */
 const MAX_PIECES = 2 ** 21
 
@@ -62,7 +62,7 @@ type MetadataPeer = {
   notBeforeMs: number
 }
 
-type Options = {
+type MetadataOptions = {
   /** Our 20-byte peer ID. */
   readonly peerId: Uint8Array
   /** True if the bytes match the infohash. */
@@ -70,14 +70,14 @@ type Options = {
 }
 
 export class Metadata {
-  readonly options: Options
+  readonly options: MetadataOptions
   readonly peerId: string
   readonly candidates = new Candidates(false)
   readonly peers = new Map<PeerNumber, MetadataPeer>()
   hasMetadata = false
   nowMs = 0
 
-  constructor(options: Options) {
+  constructor(options: MetadataOptions) {
     this.options = options
     this.peerId = String.fromCharCode(...options.peerId)
   }
@@ -97,10 +97,10 @@ export function stepMetadata(
     if (peer !== undefined) onPeerEvent(state, peer, event, effects)
   } else if (event.kind === 'found')
     for (const candidate of event.peers) state.candidates.add(candidate, event.source)
-  else if (event.kind === 'unreachable') state.candidates.unreachable(event.address, event.port, nowMs)
+  else if (event.kind === 'unreachable') state.candidates.recordUnreachable(event.address, event.port, nowMs)
   if (event.kind === 'tick') for (const peer of state.peers.values()) checkTimeout(state, peer)
   startTransfers(state, effects)
-  if (event.kind === 'tick' || event.kind === 'found' || event.kind === 'pex') dial(state, effects)
+  if (event.kind === 'tick' || event.kind === 'found' || event.kind === 'pex') dialCandidates(state, effects)
 }
 
 function onConnected(state: Metadata, info: PeerInfo, effects: MetadataEffects): void {
@@ -108,11 +108,11 @@ function onConnected(state: Metadata, info: PeerInfo, effects: MetadataEffects):
   const isSelf = String.fromCharCode(...info.peerId) === state.peerId
   if (isSelf || state.candidates.isBanned(address) || state.peers.size >= MAX_CONNECTIONS) {
     if (isSelf) state.candidates.markAsSelf(address, port)
-    else if (!incoming) state.candidates.unreachable(address, port, state.nowMs)
+    else if (!incoming) state.candidates.recordUnreachable(address, port, state.nowMs)
     effects.disconnect(peer, isSelf ? 'connected to self' : 'connection limit reached')
     return
   }
-  if (!incoming) state.candidates.connected(address, port, peer)
+  if (!incoming) state.candidates.recordConnected(address, port, peer)
   state.peers.set(peer, {
     info: { ...info, peerId: new Uint8Array(info.peerId) },
     extendedHandshake: null,
@@ -134,11 +134,12 @@ type PeerEvent = Exclude<Extract<MetadataEvent, { peer: PeerNumber }>, { kind: '
 function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effects: MetadataEffects): void {
   switch (event.kind) {
     case 'metadata':
-      receive(state, peer, event.message, effects)
+      onMetadataMessage(state, peer, event.message, effects)
       break
     case 'extended-handshake':
       // The parts received so far do not fit another size.
-      if (peer.parts !== null && event.metadataBytes !== sizeOf(peer)) abandonTransfer(state, peer)
+      if (peer.parts !== null && event.metadataBytes !== claimedMetadataBytes(peer))
+        abandonTransfer(state, peer)
       peer.extendedHandshake = { ...event }
       break
     case 'pex':
@@ -166,7 +167,7 @@ function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effe
     case 'disconnected':
       state.peers.delete(event.peer)
       state.candidates.forgetPexStats(event.peer)
-      state.candidates.disconnected(endpointOf(peer), false, !state.hasMetadata, state.nowMs)
+      state.candidates.recordDisconnected(endpointOf(peer), false, !state.hasMetadata, state.nowMs)
   }
 }
 
@@ -182,8 +183,8 @@ function onHave(peer: MetadataPeer, piece: number): void {
   setBit(peer.bitfield, piece)
 }
 
-const sizeOf = (peer: MetadataPeer): number => peer.extendedHandshake?.metadataBytes ?? 0
-const partsOf = (peer: MetadataPeer): number => Math.ceil(sizeOf(peer) / PART_BYTES)
+const claimedMetadataBytes = (peer: MetadataPeer): number => peer.extendedHandshake?.metadataBytes ?? 0
+const claimedPartCount = (peer: MetadataPeer): number => Math.ceil(claimedMetadataBytes(peer) / PART_BYTES)
 
 /**
  * Starts transfers. Peers that claim the smallest size go first, because a false claim is then exposed
@@ -195,11 +196,11 @@ function startTransfers(state: Metadata, effects: MetadataEffects): void {
     let active = 0
     let best: MetadataPeer | null = null
     for (const peer of state.peers.values())
-      if (peer.parts !== null) active += Number(state.nowMs - peer.lastProgressMs < STALLED_MS)
-      else if (sizeOf(peer) > 0 && peer.notBeforeMs <= state.nowMs)
-        if (best === null || sizeOf(peer) < sizeOf(best)) best = peer
+      if (peer.parts !== null) active += Number(state.nowMs - peer.lastProgressMs < STALLED_AFTER_MS)
+      else if (claimedMetadataBytes(peer) > 0 && peer.notBeforeMs <= state.nowMs)
+        if (best === null || claimedMetadataBytes(peer) < claimedMetadataBytes(best)) best = peer
     if (best === null || active >= MAX_TRANSFERS) return
-    best.parts = new Array(partsOf(best))
+    best.parts = new Array(claimedPartCount(best))
     best.receivedCount = 0
     best.next = 0
     best.lastProgressMs = state.nowMs
@@ -208,7 +209,7 @@ function startTransfers(state: Metadata, effects: MetadataEffects): void {
   }
 }
 
-function receive(
+function onMetadataMessage(
   state: Metadata,
   peer: MetadataPeer,
   message: MetadataMessage,
@@ -223,13 +224,16 @@ function receive(
   }
   const { part, bytes, totalBytes } = message
   if (part >= peer.next || parts[part] !== undefined) return
-  if (totalBytes !== sizeOf(peer) || bytes.length !== Math.min(PART_BYTES, totalBytes - part * PART_BYTES)) {
-    ban(state, peer, effects)
+  if (
+    totalBytes !== claimedMetadataBytes(peer) ||
+    bytes.length !== Math.min(PART_BYTES, totalBytes - part * PART_BYTES)
+  ) {
+    banPeer(state, peer, effects)
     return
   }
   parts[part] = new Uint8Array(bytes)
   peer.receivedCount++
-  peer.partMs += SMOOTHING * (state.nowMs - peer.lastProgressMs - peer.partMs)
+  peer.partMs += PART_TIME_SMOOTHING_WEIGHT * (state.nowMs - peer.lastProgressMs - peer.partMs)
   peer.lastProgressMs = state.nowMs
   if (peer.receivedCount === parts.length) verifyMetadata(state, peer, parts as Uint8Array[], effects)
   else if (peer.next < parts.length) effects.askMetadata(peer.info.peer, peer.next++)
@@ -247,9 +251,9 @@ function limitMemory(state: Metadata): void {
   if (sending.reduce((sum, { receivedCount }) => sum + receivedCount, 0) <= MAX_HELD_PARTS) return
   const remainingMs = (peer: MetadataPeer): number => {
     const idleMs = state.nowMs - peer.lastProgressMs
-    return idleMs >= STALLED_MS
+    return idleMs >= STALLED_AFTER_MS
       ? Number.MAX_VALUE
-      : (partsOf(peer) - peer.receivedCount) * Math.max(1, peer.partMs)
+      : (claimedPartCount(peer) - peer.receivedCount) * Math.max(1, peer.partMs)
   }
   abandonTransfer(
     state,
@@ -263,12 +267,12 @@ function verifyMetadata(
   parts: readonly Uint8Array[],
   effects: MetadataEffects,
 ): void {
-  const info = new Uint8Array(sizeOf(peer))
+  const info = new Uint8Array(claimedMetadataBytes(peer))
   parts.forEach((part, i) => {
     info.set(part, i * PART_BYTES)
   })
   if (!state.options.matchesInfoHash(info)) {
-    ban(state, peer, effects)
+    banPeer(state, peer, effects)
     return
   }
   state.hasMetadata = true
@@ -276,7 +280,7 @@ function verifyMetadata(
   effects.onMetadata(info)
 }
 
-function ban(state: Metadata, peer: MetadataPeer, effects: MetadataEffects): void {
+function banPeer(state: Metadata, peer: MetadataPeer, effects: MetadataEffects): void {
   state.peers.delete(peer.info.peer)
   state.candidates.ban(peer.info.address)
   effects.disconnect(peer.info.peer, 'sent invalid metadata')
@@ -293,9 +297,9 @@ function checkTimeout(state: Metadata, peer: MetadataPeer): void {
     abandonTransfer(state, peer)
 }
 
-function dial(state: Metadata, effects: MetadataEffects): void {
-  while (!state.hasMetadata && state.peers.size + state.candidates.dialing < MAX_CONNECTIONS) {
-    const candidate = state.candidates.next(state.nowMs, false)
+function dialCandidates(state: Metadata, effects: MetadataEffects): void {
+  while (!state.hasMetadata && state.peers.size + state.candidates.dialingCount < MAX_CONNECTIONS) {
+    const candidate = state.candidates.takeNextToDial(state.nowMs, false)
     if (candidate === null) return
     effects.connect(candidate)
   }

@@ -8,18 +8,18 @@ import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Measurement interval. */
-const MEASURE_MS = 1000
+const MEASURE_INTERVAL_MS = 1000
 /** Weight of the latest measurement in the smoothed rate. */
-const MEASURE_WEIGHT = 0.3
+const RATE_SMOOTHING_WEIGHT = 0.3
 
 /** Bounds of the pipeline depth, in requests. */
-const MAX_DEPTH = 1000
-const MIN_DEPTH = 3
+const MAX_PIPELINE_DEPTH = 1000
+const MIN_PIPELINE_DEPTH = 3
 /**
  * A peer's pipeline holds this many seconds of data at its measured rate. It is shortened if all pipelines
  * together would exceed the buffer share below, which would leave some peers idle.
  */
-const DEPTH_SECONDS = 2
+const PIPELINE_SECONDS = 2
 const MAX_BUFFER_SHARE = 0.5
 
 /**
@@ -31,39 +31,39 @@ const TIMEOUT_BLOCKS = 4
 const MAX_TIMEOUT_MS = 60_000
 
 /** Runs the measurement if it is due. Call it frequently. */
-export function measurePeers(t: Torrent, effects: Effects): void {
-  const ms = t.nowMs - t.measuredMs
-  if (ms < MEASURE_MS) return
-  t.measuredMs = t.nowMs
+export function measurePeerRates(t: Torrent, effects: Effects): void {
+  const ms = t.nowMs - t.lastMeasuredAtMs
+  if (ms < MEASURE_INTERVAL_MS) return
+  t.lastMeasuredAtMs = t.nowMs
   let rates = 1
   for (const peer of t.peers.values()) rates += peer.downRate
   const seconds = Math.min(
-    DEPTH_SECONDS,
+    PIPELINE_SECONDS,
     (MAX_BUFFER_SHARE * t.inFlight.capacityBlocks * BLOCK_BYTES) / rates,
   )
   for (const peer of t.peers.values()) {
     const down = ((peer.downBytes - peer.lastDownBytes) * 1000) / ms
     const up = ((peer.upBytes - peer.lastUpBytes) * 1000) / ms
-    adaptDepth(peer, down, seconds)
-    peer.downRate = smooth(peer.downRate, down)
-    peer.upRate = smooth(peer.upRate, up)
+    adaptPipelineDepth(peer, down, seconds)
+    peer.downRate = smoothRate(peer.downRate, down)
+    peer.upRate = smoothRate(peer.upRate, up)
     peer.lastDownBytes = peer.downBytes
     peer.lastUpBytes = peer.upBytes
     snubIfTimedOut(t, peer, effects)
   }
 }
 
-const smooth = (before: number, now: number): number =>
-  before === 0 ? now : before + MEASURE_WEIGHT * (now - before)
+const smoothRate = (before: number, now: number): number =>
+  before === 0 ? now : before + RATE_SMOOTHING_WEIGHT * (now - before)
 
 /** Adapts the pipeline depth. The first, partial second is ignored, and slow start applies until then. */
-function adaptDepth(peer: Peer, bytesPerSecond: number, seconds: number): void {
+function adaptPipelineDepth(peer: Peer, bytesPerSecond: number, seconds: number): void {
   if (peer.lastDownBytes === 0 || peer.snubbed) return
   const rate = Math.max(peer.downRate, bytesPerSecond)
   const enough = Math.ceil((rate * seconds) / BLOCK_BYTES)
   if (peer.inSlowStart && peer.queueDepth <= enough) return
   peer.inSlowStart = false
-  peer.queueDepth = Math.max(MIN_DEPTH, Math.min(enough, MAX_DEPTH))
+  peer.queueDepth = Math.max(MIN_PIPELINE_DEPTH, Math.min(enough, MAX_PIPELINE_DEPTH))
 }
 
 /**
@@ -72,7 +72,7 @@ function adaptDepth(peer: Peer, bytesPerSecond: number, seconds: number): void {
  */
 function snubIfTimedOut(t: Torrent, peer: Peer, effects: Effects): void {
   // A server that ignores `Range` delivers nothing while the start of a file is skipped.
-  if (peer.outstanding === 0 || peer.ignoresRange) return
+  if (peer.outstandingRequests === 0 || peer.ignoresRange) return
   const blockMs = peer.downRate > 0 ? (BLOCK_BYTES * 1000) / peer.downRate : 0
   const timeoutMs = Math.min(Math.max(MIN_TIMEOUT_MS, TIMEOUT_BLOCKS * blockMs), MAX_TIMEOUT_MS)
   if (t.nowMs - peer.lastProgressMs < timeoutMs) return

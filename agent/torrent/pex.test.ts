@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { decodePex, encodePex } from '@skep/wire/bittorrent/extensions.ts'
-import { contentsOf } from '../sim/world.ts'
+import { makeContents } from '../sim/world.ts'
 import type { Effects } from './state/events.ts'
 import { newTorrent } from './state/torrent.ts'
 import { step } from './step.ts'
@@ -14,7 +14,7 @@ test('omits link-local addresses with a zone ID from PEX messages', () => {
     get: (_, name) =>
       name === 'pex' ? (_to: number, ...args: [never, never]) => sent.push(encodePex(1, ...args)) : () => {},
   })
-  const t = newTorrent(contentsOf(4, 65_536), null, () => 0.5)
+  const t = newTorrent(makeContents(4, 65_536), null, () => 0.5)
   const flags = { maxRequests: 0, uploadOnly: false, pex: true, metadataBytes: 0 }
   for (const [i, address] of ['10.0.0.1', 'fe80::1%eth0', '2001:db8::1'].entries()) {
     const peer = i + 1

@@ -2,11 +2,11 @@
 // port are shared.
 
 import type { PexPeer } from '@skep/wire/bittorrent/extensions.ts'
-import { dial } from './admission.ts'
+import { dialCandidates } from './admission.ts'
 import { chargeFloodCost } from './smart-ban.ts'
 import type { Candidate, Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
-import { mayUse } from './state/private-sources.ts'
+import { isSourceAllowed } from './state/private-sources.ts'
 import type { Torrent } from './state/torrent.ts'
 
 /** Minimum interval between messages to a peer (BEP 11). */
@@ -21,17 +21,17 @@ const MAX_PEERS_PER_MESSAGE = 50
 
 /** Sends the PEX messages that are due. Call it frequently. */
 export function sendPex(t: Torrent, effects: Effects): void {
-  if (!mayUse('pex', t.contents.private)) return
+  if (!isSourceAllowed('pex', t.contents.private)) return
   for (const peer of t.peers.values()) {
     if (!peer.supportsPex || t.nowMs < peer.nextPexMs) continue
     peer.nextPexMs = t.nowMs + SEND_INTERVAL_MS
-    const added = addedFor(t, peer)
-    const dropped = droppedFor(t, peer)
+    const added = addedPeersFor(t, peer)
+    const dropped = droppedPeersFor(t, peer)
     if (added.length + dropped.length > 0) effects.pex(peer.number, added, dropped)
   }
 }
 
-function addedFor(t: Torrent, peer: Peer): PexPeer[] {
+function addedPeersFor(t: Torrent, peer: Peer): PexPeer[] {
   const added: PexPeer[] = []
   for (const other of t.peers.values()) {
     if (added.length === MAX_PEERS_PER_MESSAGE) break
@@ -44,7 +44,7 @@ function addedFor(t: Torrent, peer: Peer): PexPeer[] {
   return added
 }
 
-function droppedFor(t: Torrent, peer: Peer): Candidate[] {
+function droppedPeersFor(t: Torrent, peer: Peer): Candidate[] {
   const dropped: Candidate[] = []
   for (const [number, candidate] of peer.pexSent) {
     if (dropped.length === MAX_PEERS_PER_MESSAGE) break
@@ -57,14 +57,14 @@ function droppedFor(t: Torrent, peer: Peer): Candidate[] {
 
 /** Handles an incoming PEX message. */
 export function onPex(t: Torrent, peer: Peer, added: readonly PexPeer[], effects: Effects): void {
-  if (!mayUse('pex', t.contents.private) || t.nowMs - peer.lastPexMs < MIN_RECEIVE_INTERVAL_MS) {
+  if (!isSourceAllowed('pex', t.contents.private) || t.nowMs - peer.lastPexMs < MIN_RECEIVE_INTERVAL_MS) {
     chargeFloodCost(t, peer, EXCESS_MESSAGE_COST, effects)
     return
   }
   peer.lastPexMs = t.nowMs
   for (const candidate of added.slice(0, MAX_PEERS_PER_MESSAGE))
     t.candidates.add(candidate, 'pex', candidate.seeder, peer.number)
-  dial(t, effects)
+  dialCandidates(t, effects)
 }
 
 /** Records that the peer supports PEX and schedules its first message. */

@@ -1,14 +1,19 @@
 // Handles whole pieces: verification results, pieces lost on disk, partial pieces from resume data, and
 // completion of the torrent.
 
-import { dropUseless } from './admission.ts'
-import { countStartable, countWanted, reopen, updateInterest } from './picking/interest.ts'
+import { dropIfUseless } from './admission.ts'
+import {
+  adjustStartableCounts,
+  adjustWantedCounts,
+  returnPieceToPicker,
+  updateInterest,
+} from './picking/interest.ts'
 import { onHashFailure, onHashSuccess } from './smart-ban.ts'
 import { clearBit, hasBit, setBit } from './state/bitfield.ts'
 import type { Effects } from './state/events.ts'
 import type { Torrent } from './state/torrent.ts'
 
-export function verified(
+export function onPieceVerified(
   t: Torrent,
   piece: number,
   ok: boolean,
@@ -17,22 +22,22 @@ export function verified(
 ): void {
   const partial = t.inFlight.get(piece)
   if (partial === null) return
-  t.freed = true
+  t.hasFreedBlocks = true
   if (ok) {
     onHashSuccess(t, partial, hashes, effects)
-    t.inFlight.end(partial)
+    t.inFlight.endPiece(partial)
     markComplete(t, piece, effects)
   } else {
     onHashFailure(t, partial, hashes, effects)
-    t.inFlight.end(partial)
-    reopen(t, piece)
+    t.inFlight.endPiece(partial)
+    returnPieceToPicker(t, piece)
   }
 }
 
 /** Marks a verified piece as complete and sends `have` to all peers. */
 function markComplete(t: Torrent, piece: number, effects: Effects): void {
-  if (t.picker.wants(piece)) countWanted(t, piece, -1)
-  t.picker.finish(piece)
+  if (t.picker.wants(piece)) adjustWantedCounts(t, piece, -1)
+  t.picker.markComplete(piece)
   setBit(t.have, piece)
   t.havePieces++
   for (const peer of t.peers.values()) {
@@ -52,7 +57,7 @@ export function updateCompletion(t: Torrent, effects: Effects): void {
     t.picker.deactivate()
     t.inFlight.releaseIfIdle()
     effects.onComplete()
-    for (const peer of t.peers.values()) dropUseless(t, peer, effects)
+    for (const peer of t.peers.values()) dropIfUseless(t, peer, effects)
   }
 }
 
@@ -60,28 +65,28 @@ export function updateCompletion(t: Torrent, effects: Effects): void {
  * Handles a piece lost on disk. A `have` cannot be retracted, so requests for the piece are rejected from now
  * on.
  */
-export function lost(t: Torrent, piece: number, effects: Effects): void {
+export function onPieceLost(t: Torrent, piece: number, effects: Effects): void {
   if (piece >= t.contents.piecesCount || !hasBit(t.have, piece)) return
   clearBit(t.have, piece)
   t.havePieces--
   if (t.picker.isActive) {
-    reopen(t, piece)
-    if (t.picker.wants(piece)) countWanted(t, piece, 1)
+    returnPieceToPicker(t, piece)
+    if (t.picker.wants(piece)) adjustWantedCounts(t, piece, 1)
   } else t.rebuildPicker()
   updateCompletion(t, effects)
   for (const peer of t.peers.values()) updateInterest(t, peer, effects)
 }
 
 /** Restores a partial piece from resume data. `blocks` is a bitfield of the blocks in its buffer. */
-export function restore(t: Torrent, piece: number, blocks: Uint8Array, effects: Effects): void {
+export function restorePartialPiece(t: Torrent, piece: number, blocks: Uint8Array, effects: Effects): void {
   if (!t.picker.isStartable(piece) || t.inFlight.isFull) {
     effects.discard(piece)
     return
   }
-  t.picker.take(piece)
-  countStartable(t, piece, -1)
-  const partial = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
+  t.picker.markStarted(piece)
+  adjustStartableCounts(t, piece, -1)
+  const partial = t.inFlight.beginPiece(piece, t.lengthOf(piece), t.nowMs)
   partial.restore((block) => (blocks[block >> 3] ?? 0) !== 0 && hasBit(blocks, block))
   t.inFlight.updateOpen(partial)
-  if (partial.receivedCount === partial.blocks) effects.verify(piece, false)
+  if (partial.receivedCount === partial.blockCount) effects.verify(piece, false)
 }

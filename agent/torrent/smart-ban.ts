@@ -22,7 +22,7 @@ const MAX_UNREQUESTED_BLOCKS = 12
 const MAX_FLOOD_COST = 20_000
 
 /** Disconnects a peer and bans its address. Pinned peers are exempt. */
-export function ban(t: Torrent, peer: Peer, reason: string, effects: Effects): void {
+export function disconnectAndBan(t: Torrent, peer: Peer, reason: string, effects: Effects): void {
   if (peer.rank === 'pinned') return
   t.candidates.ban(peer.address)
   t.counts.banned++
@@ -32,11 +32,17 @@ export function ban(t: Torrent, peer: Peer, reason: string, effects: Effects): v
 }
 
 /** A peer is banned for wrong bytes. A web seed only loses the piece: its other files are usually intact. */
-function banPeer(t: Torrent, peer: Peer, piece: number, reason: string, effects: Effects): void {
+function penalizeCorruptSender(
+  t: Torrent,
+  peer: Peer,
+  piece: number,
+  reason: string,
+  effects: Effects,
+): void {
   if (peer.webSeed) {
     removePeerPiece(t, peer, piece)
     effects.onCorruptPiece?.(peer.number, piece)
-  } else ban(t, peer, reason, effects)
+  } else disconnectAndBan(t, peer, reason, effects)
 }
 
 /** Handles a piece that failed its hash check. */
@@ -48,19 +54,19 @@ export function onHashFailure(
 ): void {
   t.counts.failedPieces++
   t.wastedBytes += partial.lengthBytes
-  const senders = new Set(partial.receivedFrom.subarray(0, partial.blocks))
+  const senders = new Set(partial.receivedFrom.subarray(0, partial.blockCount))
   const peers = [...senders].map((number) => t.peers.get(number)).filter((peer) => peer !== undefined)
   if (senders.size === 1) {
-    for (const peer of peers) banPeer(t, peer, partial.piece, 'sent a corrupt piece', effects)
+    for (const peer of peers) penalizeCorruptSender(t, peer, partial.piece, 'sent a corrupt piece', effects)
     return
   }
   for (const peer of peers) peer.onParole = true
-  if (hashes === null || hashes.length !== partial.blocks * HASH_BYTES) return
+  if (hashes === null || hashes.length !== partial.blockCount * HASH_BYTES) return
   if (t.hashFailures.length >= MAX_HASH_FAILURES) t.hashFailures.shift()
   t.hashFailures.push({
     piece: partial.piece,
     hashes: new Uint8Array(hashes),
-    senders: partial.receivedFrom.slice(0, partial.blocks),
+    senders: partial.receivedFrom.slice(0, partial.blockCount),
     addresses: new Map(peers.filter((peer) => !peer.webSeed).map((peer) => [peer.number, peer.address])),
   })
 }
@@ -73,7 +79,11 @@ export function onHashSuccess(
   effects: Effects,
 ): void {
   const first = t.peers.get(partial.receivedFrom[0]!)
-  if (first !== undefined && !(first.hasVerifiedPiece && !first.onParole) && sentAll(partial, first.number)) {
+  if (
+    first !== undefined &&
+    !(first.hasVerifiedPiece && !first.onParole) &&
+    sentAllBlocks(partial, first.number)
+  ) {
     first.hasVerifiedPiece = true
     first.onParole = false
   }
@@ -90,23 +100,24 @@ export function banCorruptSenders(t: Torrent, piece: number, hashes: Uint8Array,
   for (const failure of t.hashFailures) {
     if (failure.piece !== piece) continue
     for (let block = 0; block < Math.min(known, failure.senders.length); block++)
-      if (!sameHash(failure.hashes, hashes, block))
+      if (!blockHashesEqual(failure.hashes, hashes, block))
         corruptSenders.set(failure.senders[block]!, failure.addresses.get(failure.senders[block]!) ?? '')
   }
   t.hashFailures = t.hashFailures.filter((failure) => failure.piece !== piece)
   for (const [number, address] of corruptSenders) {
     const peer = t.peers.get(number)
-    if (peer !== undefined) banPeer(t, peer, piece, 'sent a corrupt block', effects)
+    if (peer !== undefined) penalizeCorruptSender(t, peer, piece, 'sent a corrupt block', effects)
     else if (address !== '') t.candidates.ban(address)
   }
 }
 
-function sentAll(partial: PartialPiece, peer: PeerNumber): boolean {
-  for (let block = 0; block < partial.blocks; block++) if (partial.receivedFrom[block] !== peer) return false
+function sentAllBlocks(partial: PartialPiece, peer: PeerNumber): boolean {
+  for (let block = 0; block < partial.blockCount; block++)
+    if (partial.receivedFrom[block] !== peer) return false
   return true
 }
 
-function sameHash(a: Uint8Array, b: Uint8Array, block: number): boolean {
+function blockHashesEqual(a: Uint8Array, b: Uint8Array, block: number): boolean {
   for (let i = block * HASH_BYTES; i < (block + 1) * HASH_BYTES; i++) if (a[i] !== b[i]) return false
   return true
 }
@@ -115,12 +126,13 @@ function sameHash(a: Uint8Array, b: Uint8Array, block: number): boolean {
 export function onUnrequestedBlock(t: Torrent, peer: Peer, bytes: number, effects: Effects): void {
   t.wastedBytes += bytes
   if (peer.canceledInFlight > 0) peer.canceledInFlight--
-  else if (++peer.unrequestedBlocks > MAX_UNREQUESTED_BLOCKS) ban(t, peer, 'sent unrequested blocks', effects)
+  else if (++peer.unrequestedBlocks > MAX_UNREQUESTED_BLOCKS)
+    disconnectAndBan(t, peer, 'sent unrequested blocks', effects)
 }
 
 /** Charges `cost` to the peer's flood budget and bans it when the budget is exceeded. */
 export function chargeFloodCost(t: Torrent, peer: Peer, cost: number, effects: Effects): void {
   peer.floodCost += cost
   if (peer.floodCost > MAX_FLOOD_COST && peer.floodCost - cost <= MAX_FLOOD_COST)
-    ban(t, peer, 'sent too many messages', effects)
+    disconnectAndBan(t, peer, 'sent too many messages', effects)
 }

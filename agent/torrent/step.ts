@@ -2,23 +2,23 @@
 // has no clock or randomness of its own.
 
 import {
-  connected,
-  dial,
-  disconnected,
-  dropUseless,
-  listensAt,
-  rank,
+  applyPeerRank,
+  dialCandidates,
+  dropIfUseless,
+  onPeerConnected,
+  onPeerDisconnected,
+  recordListenPort,
   resolveDuplicates,
 } from './admission.ts'
-import { choke, fillSlots, rechoke } from './choker.ts'
-import { measurePeers } from './peer-rates.ts'
+import { choke, fillUploadSlots, rechoke } from './choker.ts'
+import { measurePeerRates } from './peer-rates.ts'
 import { enablePex, onPex, sendPex } from './pex.ts'
 import { recordHint, sendAllowedFast } from './picking/fast.ts'
 import {
   addPeerPiece,
   applyBitfield,
+  applyFilePriorities,
   markSeeder,
-  prioritize,
   removePeerPiece,
   updateInterest,
 } from './picking/interest.ts'
@@ -26,18 +26,18 @@ import { onReject, restoreRejected, restoreRejectedIfDue } from './picking/rejec
 import {
   fillPipeline,
   fillStarvedPipelines,
-  receive,
+  onBlockStored,
   releaseExclusivePieces,
   releaseRequests,
 } from './picking/requests.ts'
-import { read } from './picking/sequential.ts'
-import { expire } from './picking/stalled-pieces.ts'
-import { lost, restore, updateCompletion, verified } from './pieces.ts'
-import { ban, banCorruptSenders, chargeFloodCost, onUnrequestedBlock } from './smart-ban.ts'
+import { setReaderRange } from './picking/sequential.ts'
+import { markPieceStalled } from './picking/stalled-pieces.ts'
+import { onPieceLost, onPieceVerified, restorePartialPiece, updateCompletion } from './pieces.ts'
+import { banCorruptSenders, chargeFloodCost, disconnectAndBan, onUnrequestedBlock } from './smart-ban.ts'
 import type { Effects, PeerNumber, TorrentEvent } from './state/events.ts'
 import { DEFAULT_PEER_REQQ, type Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
-import { request, served } from './uploads.ts'
+import { onBlocksServed, onUploadRequest } from './uploads.ts'
 
 /** Flood cost of a choke, unchoke or interest message, each of which can make us scan all peers. */
 const STATE_CHANGE_COST = 50
@@ -51,7 +51,7 @@ const STATE_CHANGE_COST = 50
  * Call this again for each further chunk of the block. Copy a staged block only if the result is still 2 when
  * it is complete.
  */
-export const expects = (
+export const blockReceiveMode = (
   t: Torrent,
   peer: PeerNumber,
   piece: number,
@@ -67,8 +67,8 @@ export function step(t: Torrent, event: TorrentEvent, nowMs: number, effects: Ef
     const peer = t.peers.get(event.peer)
     if (peer !== undefined) onPeerEvent(t, peer, event, effects)
   } else onTorrentEvent(t, event, effects)
-  if (t.freed) {
-    t.freed = false
+  if (t.hasFreedBlocks) {
+    t.hasFreedBlocks = false
     fillStarvedPipelines(t, effects)
   }
 }
@@ -79,56 +79,56 @@ type PeerEvent = Exclude<Extract<TorrentEvent, { peer: PeerNumber }>, { kind: 'c
 function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, effects: Effects): void {
   switch (event.kind) {
     case 'tick':
-      measurePeers(t, effects)
+      measurePeerRates(t, effects)
       retryRequests(t, effects)
       resolveDuplicates(t, effects)
       rechoke(t, effects)
-      dial(t, effects)
+      dialCandidates(t, effects)
       sendPex(t, effects)
       break
     case 'block-hashes':
       banCorruptSenders(t, event.piece, event.hashes, effects)
       break
     case 'verified':
-      verified(t, event.piece, event.ok, event.hashes, effects)
+      onPieceVerified(t, event.piece, event.ok, event.hashes, effects)
       break
     case 'connected':
-      connected(t, event, effects)
-      dial(t, effects)
+      onPeerConnected(t, event, effects)
+      dialCandidates(t, effects)
       break
     case 'found':
       for (const candidate of event.peers) t.candidates.add(candidate, event.source)
-      dial(t, effects)
+      dialCandidates(t, effects)
       break
     case 'unreachable':
-      t.candidates.unreachable(event.address, event.port, t.nowMs)
-      dial(t, effects)
+      t.candidates.recordUnreachable(event.address, event.port, t.nowMs)
+      dialCandidates(t, effects)
       break
     case 'rank':
-      rank(t, event.address, event.rank, effects)
+      applyPeerRank(t, event.address, event.rank, effects)
       break
     case 'buffers':
       t.inFlight.setCapacity(event.pieces)
-      t.freed = true
+      t.hasFreedBlocks = true
       break
     case 'partial':
-      restore(t, event.piece, event.blocks, effects)
+      restorePartialPiece(t, event.piece, event.blocks, effects)
       break
     case 'lost':
-      lost(t, event.piece, effects)
-      dial(t, effects)
+      onPieceLost(t, event.piece, effects)
+      dialCandidates(t, effects)
       break
     case 'wanted':
-      prioritize(t, event.files, effects)
+      applyFilePriorities(t, event.files, effects)
       updateCompletion(t, effects)
       fillAllPipelines(t, effects)
-      dial(t, effects)
+      dialCandidates(t, effects)
       break
     case 'sequential':
       t.sequential = event.events ? { first: 0, last: t.contents.piecesCount - 1 } : null
       break
     case 'read':
-      read(t, event.reader, event.first, event.last)
+      setReaderRange(t, event.reader, event.first, event.last)
       fillAllPipelines(t, effects)
       break
     case 'disk-failed':
@@ -139,10 +139,10 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       fillAllPipelines(t, effects)
       break
     case 'pause':
-      pause(t, effects)
+      pauseTorrent(t, effects)
       break
     case 'resume':
-      resume(t, effects)
+      resumeTorrent(t, effects)
   }
 }
 
@@ -150,13 +150,13 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
 function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects): void {
   switch (event.kind) {
     case 'block':
-      receive(t, peer, event.piece, event.begin, effects)
+      onBlockStored(t, peer, event.piece, event.begin, effects)
       break
     case 'request':
-      request(t, peer, event.piece, event.begin, event.length, effects)
+      onUploadRequest(t, peer, event.piece, event.begin, event.length, effects)
       break
     case 'served':
-      served(t, peer, event.blocks, event.bytes)
+      onBlocksServed(t, peer, event.blocks, event.bytes)
       break
     case 'have':
       onHave(t, peer, event.piece, effects)
@@ -179,13 +179,13 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
       chargeFloodCost(t, peer, STATE_CHANGE_COST, effects)
       peer.peerInterested = event.kind === 'interested'
       if (peer.peerInterested) sendAllowedFast(t, peer, effects)
-      fillSlots(t, effects)
+      fillUploadSlots(t, effects)
       break
     case 'cancel':
       effects.cancelUpload(peer.number, event.piece, event.begin, event.length)
       break
     case 'reject':
-      if (onReject(t, peer, event.piece, event.begin)) t.freed = true
+      if (onReject(t, peer, event.piece, event.begin)) t.hasFreedBlocks = true
       else if (peer.canceledInFlight > 0) peer.canceledInFlight--
       else chargeFloodCost(t, peer, 1, effects)
       break
@@ -196,16 +196,16 @@ function onPeerEvent(t: Torrent, peer: Peer, event: PeerEvent, effects: Effects)
       onPex(t, peer, event.added, effects)
       break
     case 'disconnected':
-      disconnected(t, peer, effects)
+      onPeerDisconnected(t, peer, effects)
       break
     case 'unrequested-block':
       onUnrequestedBlock(t, peer, event.bytes, effects)
       break
     case 'bad-hashes':
-      ban(t, peer, 'sent hashes with an invalid proof', effects)
+      disconnectAndBan(t, peer, 'sent hashes with an invalid proof', effects)
       break
     case 'bad-block':
-      ban(t, peer, 'sent a corrupt block', effects)
+      disconnectAndBan(t, peer, 'sent a corrupt block', effects)
       break
     case 'suggest':
     case 'allowed-fast':
@@ -222,9 +222,9 @@ function onExtendedHandshake(t: Torrent, peer: Peer, event: ExtendedHandshake, e
     peer.sentReqq = true
   }
   peer.uploadOnly = event.uploadOnly
-  listensAt(t, peer, event.listenPort)
+  recordListenPort(t, peer, event.listenPort)
   if (event.pex) enablePex(t, peer)
-  dropUseless(t, peer, effects)
+  dropIfUseless(t, peer, effects)
 }
 
 type WebSeedEvent = Extract<TorrentEvent, { kind: 'web-seed' | 'dont-have' }>
@@ -236,7 +236,7 @@ function onWebSeedEvent(t: Torrent, peer: Peer, event: WebSeedEvent, effects: Ef
     return
   }
   removePeerPiece(t, peer, event.piece)
-  expire(t, event.piece)
+  markPieceStalled(t, event.piece)
   updateInterest(t, peer, effects)
 }
 
@@ -270,7 +270,7 @@ function onInitialPieces(t: Torrent, peer: Peer, event: InitialPiecesEvent, effe
   }
   peer.sentBitfield = true
   if (event.kind === 'bitfield' && !applyBitfield(t, peer, event.bitfield)) {
-    ban(t, peer, 'sent an invalid bitfield', effects)
+    disconnectAndBan(t, peer, 'sent an invalid bitfield', effects)
     return
   }
   if (event.kind === 'have-all') markSeeder(t, peer)
@@ -278,7 +278,8 @@ function onInitialPieces(t: Torrent, peer: Peer, event: InitialPiecesEvent, effe
 }
 
 function onHave(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
-  if (piece >= t.contents.piecesCount) ban(t, peer, 'announced a piece index out of range', effects)
+  if (piece >= t.contents.piecesCount)
+    disconnectAndBan(t, peer, 'announced a piece index out of range', effects)
   else if (addPeerPiece(t, peer, piece)) onNewPieces(t, peer, effects)
   else chargeFloodCost(t, peer, 1, effects)
 }
@@ -286,18 +287,19 @@ function onHave(t: Torrent, peer: Peer, piece: number, effects: Effects): void {
 function retryRequests(t: Torrent, effects: Effects): void {
   for (const peer of t.peers.values()) if (restoreRejectedIfDue(t, peer)) onNewPieces(t, peer, effects)
   // Let idle peers take over slow blocks in endgame mode or when the buffers are full.
-  if (t.picker.missingCount > 0 && (t.picker.startableCount === 0 || t.inFlight.isFull)) t.freed = true
+  if (t.picker.missingCount > 0 && (t.picker.startableCount === 0 || t.inFlight.isFull))
+    t.hasFreedBlocks = true
 }
 
 /** Reacts to a peer having gained pieces. */
 function onNewPieces(t: Torrent, peer: Peer, effects: Effects): void {
   updateInterest(t, peer, effects)
-  if (peer.pieces === t.contents.piecesCount) dropUseless(t, peer, effects)
+  if (peer.pieces === t.contents.piecesCount) dropIfUseless(t, peer, effects)
   if (peer.isStarved) fillPipeline(t, peer, effects)
 }
 
 /** Cancels all requests, chokes all peers and drops our interest. Connections stay open. */
-function pause(t: Torrent, effects: Effects): void {
+function pauseTorrent(t: Torrent, effects: Effects): void {
   t.paused = true
   for (const peer of t.peers.values()) {
     releaseRequests(t, peer, effects)
@@ -306,12 +308,12 @@ function pause(t: Torrent, effects: Effects): void {
   }
 }
 
-function resume(t: Torrent, effects: Effects): void {
+function resumeTorrent(t: Torrent, effects: Effects): void {
   t.paused = false
   for (const peer of t.peers.values()) updateInterest(t, peer, effects)
-  fillSlots(t, effects)
+  fillUploadSlots(t, effects)
   fillAllPipelines(t, effects)
-  dial(t, effects)
+  dialCandidates(t, effects)
 }
 
 function fillAllPipelines(t: Torrent, effects: Effects): void {

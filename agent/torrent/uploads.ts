@@ -2,7 +2,7 @@
 // request is rejected if the peer is choked, its queue is full or we lack the piece.
 
 import { recordUpload } from './initial-seeding.ts'
-import { ban, chargeFloodCost } from './smart-ban.ts'
+import { chargeFloodCost, disconnectAndBan } from './smart-ban.ts'
 import { hasBit } from './state/bitfield.ts'
 import type { Effects } from './state/events.ts'
 import type { Peer } from './state/peer.ts'
@@ -13,7 +13,7 @@ const MAX_QUEUED_UPLOADS = 1000
 /** Maximum request length. Most other clients also drop peers that request more. */
 const MAX_REQUEST_BYTES = 128 * 1024
 
-export function request(
+export function onUploadRequest(
   t: Torrent,
   peer: Peer,
   piece: number,
@@ -27,7 +27,7 @@ export function request(
     length > MAX_REQUEST_BYTES ||
     begin + length > t.lengthOf(piece)
   )
-    ban(t, peer, 'requested a block out of range', effects)
+    disconnectAndBan(t, peer, 'requested a block out of range', effects)
   else if (
     (peer.amChoking && !peer.allowedFastSent?.includes(piece)) ||
     peer.queuedUploads >= MAX_QUEUED_UPLOADS ||
@@ -43,7 +43,7 @@ export function request(
   }
 }
 
-export function served(t: Torrent, peer: Peer, blocks: number, bytes: number): void {
+export function onBlocksServed(t: Torrent, peer: Peer, blocks: number, bytes: number): void {
   peer.queuedUploads = Math.max(0, peer.queuedUploads - blocks)
   peer.upBytes += bytes
   t.upBytes += bytes

@@ -8,15 +8,15 @@ import { appendFile, mkdir, readFile, rm, stat, symlink, utimes, writeFile } fro
 import { basename, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
-import { agent, folder, seeding, until } from '../running-agent.case.ts'
-import { type PublishOptions, publishFolder } from './publish-dir.ts'
+import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
+import { type PublishOptions, watchPublishFolder } from './publish-dir.ts'
 
 /** Starts the publisher on an empty directory. The test triggers each scan. */
-async function watched(t: TestContext) {
-  const baseDir = await folder(t)
+async function startTestPublisher(t: TestContext) {
+  const baseDir = await makeTempDir(t)
   const [looks, stop, events] = [new EventEmitter(), new AbortController(), [] as string[]]
   const torrents = new Map<string, ReturnType<PublishOptions['torrents']>[number]>()
-  void publishFolder({
+  void watchPublishFolder({
     folder: baseDir,
     signal: stop.signal,
     log: openLogger({ level: 'silent', format: 'json', name: '' }),
@@ -41,7 +41,7 @@ async function watched(t: TestContext) {
 }
 
 test('waits for growing files, unpublishes changed or deleted ones, and does not republish a removed torrent', async (t) => {
-  const { baseDir, torrents, scan } = await watched(t)
+  const { baseDir, torrents, scan } = await startTestPublisher(t)
   await mkdir(join(baseDir, 'album'))
   for (const name of ['album/one', 'film', 'song', 'unfit']) await writeFile(join(baseDir, name), 'a')
   assert.equal(await scan(), '')
@@ -54,7 +54,7 @@ test('waits for growing files, unpublishes changed or deleted ones, and does not
 })
 
 test('hidden names, links and downloads are not published', async (t) => {
-  const { baseDir, torrents, scan } = await watched(t)
+  const { baseDir, torrents, scan } = await startTestPublisher(t)
   const download = { infoHash: '', infoHashV2: null, name: 'film', names: {}, origin: null }
   torrents.set('a', { ...download, folder: baseDir, names: { 0: 'film (2)' } })
   torrents.set('b', { ...download, folder: join(baseDir, 'films') })
@@ -66,33 +66,33 @@ test('hidden names, links and downloads are not published', async (t) => {
 })
 
 test("seeds the directory's files and never overwrites a changed file with the old data", async (t) => {
-  const [dirA, dirB] = [await folder(t), await folder(t)]
+  const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
   const publishDir = join(dirA, 'public')
   const path = join(publishDir, 'report')
   await mkdir(publishDir)
   await writeFile(path, 'the first version')
-  const first = await agent(dirA, { publishDir })
-  const { infoHash: torrent } = await until(first.client, seeding)
-  const other = await agent(dirB)
+  const first = await startTestAgent(dirA, { publishDir })
+  const { infoHash: torrent } = await waitForTorrent(first.client, isSeeding)
+  const other = await startTestAgent(dirB)
   const magnet = `magnet:?xt=urn:btih:${torrent}&x.pe=${first.peer}`
   await other.client.request({ command: 'add', source: { kind: 'magnet', magnet } })
-  await until(other.client, seeding)
+  await waitForTorrent(other.client, isSeeding)
   await first.stop()
   await writeFile(path, 'the other version')
   // Restart without --publish-dir, so that the stale torrent is not removed.
-  const { client } = await agent(dirA)
+  const { client } = await startTestAgent(dirA)
   await client.request({ command: 'add-peers', torrent, peers: [other.peer] }).catch(() => {})
-  const { problem } = await until(client, (row) => row.problem !== null || seeding(row))
+  const { problem } = await waitForTorrent(client, (row) => row.problem !== null || isSeeding(row))
   assert.match(problem ?? '', /files have changed since it was published/)
   assert.equal(await readFile(path, 'utf8'), 'the other version')
 })
 
 test('hybrid torrents of an earlier version keep their info-hash until their content changes', async (t) => {
-  const baseDir = await folder(t)
+  const baseDir = await makeTempDir(t)
   const publishDir = join(baseDir, 'public')
   const names = ['same', 'touched', 'edited']
   await mkdir(publishDir)
-  const old = await agent(baseDir, { shareDirs: [publishDir] })
+  const old = await startTestAgent(baseDir, { shareDirs: [publishDir] })
   const hashes: string[] = []
   for (const name of names) {
     await writeFile(join(publishDir, name), name)
@@ -110,9 +110,9 @@ test('hybrid torrents of an earlier version keep their info-hash until their con
   await utimes(join(publishDir, 'touched'), 1, 1)
   await appendFile(join(publishDir, 'edited'), '!')
   const startedAt = Date.now()
-  const { client } = await agent(baseDir, { publishDir })
+  const { client } = await startTestAgent(baseDir, { publishDir })
   for (const name of ['touched', 'edited'])
-    await until(client, (row) => row.name === name && row.addedAt >= startedAt && seeding(row))
+    await waitForTorrent(client, (row) => row.name === name && row.addedAt >= startedAt && isSeeding(row))
   const { torrents } = await client.request({ command: 'list' })
   const [same, touched, edited] = names.map((name) => torrents.find((row) => row.name === name)!.infoHash)
   assert.deepEqual([same, touched, torrents.length], [hashes[0], hashes[1], 3])
@@ -120,7 +120,10 @@ test('hybrid torrents of an earlier version keep their info-hash until their con
 })
 
 test('rejects a publish directory that contains the data or download directory', async (t) => {
-  const baseDir = await folder(t)
-  await assert.rejects(agent(baseDir, { publishDir: baseDir }), /--data-dir is inside --publish-dir/)
-  await assert.rejects(agent(baseDir, { publishDir: join(baseDir, 'files') }), /--download-dir is inside/)
+  const baseDir = await makeTempDir(t)
+  await assert.rejects(startTestAgent(baseDir, { publishDir: baseDir }), /--data-dir is inside --publish-dir/)
+  await assert.rejects(
+    startTestAgent(baseDir, { publishDir: join(baseDir, 'files') }),
+    /--download-dir is inside/,
+  )
 })

@@ -10,7 +10,7 @@ import { UsageError } from '@skep/cli/command.ts'
 import type { Logger } from '@skep/cli/log.ts'
 import { findFiles, isHidden } from '../create/files.ts'
 import type { AgentConfig } from '../options.ts'
-import type { Origin, TorrentRecord } from '../session/state/state-store.ts'
+import type { PublishOrigin, TorrentRecord } from '../session/state/state-store.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 
 /**
@@ -36,7 +36,7 @@ export type PublishOptions = {
     'infoHash' | 'infoHashV2' | 'name' | 'folder' | 'names' | 'origin'
   >[]
   /** Publishes an entry and resolves to its magnet link. See `ScannedEntry` for `hybridHash`. */
-  readonly publish: (origin: Origin, hybridHash: string | undefined) => Promise<string>
+  readonly publish: (origin: PublishOrigin, hybridHash: string | undefined) => Promise<string>
   /** Removes a torrent and keeps its files. */
   readonly remove: (infoHash: string) => Promise<void>
   readonly log: Logger
@@ -77,7 +77,7 @@ export async function openPublishDir(path: string, config: AgentConfig): Promise
 }
 
 /** Scans the directory periodically. Resolves after `signal` aborts and the current scan has ended. */
-export async function publishFolder(options: PublishOptions): Promise<void> {
+export async function watchPublishFolder(options: PublishOptions): Promise<void> {
   const { folder, log, signal } = options
   const pause = options.pause ?? ((ms) => setTimeout(ms, null, { signal }).catch(() => {}))
   let seen = new Map<string, ScannedEntry>()
@@ -87,7 +87,7 @@ export async function publishFolder(options: PublishOptions): Promise<void> {
     try {
       seen = await scanDirectory(folder, seen)
       delayMs = Math.max(SCAN_INTERVAL_MS, SCAN_PAUSE_FACTOR * (performance.now() - startMs))
-      await removeStale(options, seen)
+      await removeStaleTorrents(options, seen)
       for (const [path, entry] of seen) if (!signal.aborted) await publishIfStable(options, path, entry)
     } catch (error) {
       // The directory may be temporarily missing, as with a disconnected disk. Retry at the next scan.
@@ -127,7 +127,10 @@ const computeFingerprint = (path: string): Promise<string | Error> =>
     (error: Error) => error,
   )
 
-async function removeStale(options: PublishOptions, seen: ReadonlyMap<string, ScannedEntry>): Promise<void> {
+async function removeStaleTorrents(
+  options: PublishOptions,
+  seen: ReadonlyMap<string, ScannedEntry>,
+): Promise<void> {
   for (const { infoHash, infoHashV2, folder, origin } of options.torrents()) {
     if (origin === null || folder !== options.folder) continue
     const now = seen.get(origin.path)
@@ -147,7 +150,9 @@ async function publishIfStable(options: PublishOptions, path: string, entry: Sca
   const { look: fingerprint, scans } = entry
   if (entry.isHandled || scans % RETRY_AFTER_SCANS !== 1) return
   if (
-    options.torrents().some((torrent) => pathsOf(torrent).some((torrentPath) => isWithin(torrentPath, path)))
+    options
+      .torrents()
+      .some((torrent) => torrentFilePaths(torrent).some((torrentPath) => isWithin(torrentPath, path)))
   )
     return
   try {
@@ -164,7 +169,11 @@ async function publishIfStable(options: PublishOptions, path: string, entry: Sca
 }
 
 /** Returns the current or future paths of a torrent's files. Downloads must not be published. */
-const pathsOf = ({ folder, name, names }: Pick<TorrentRecord, 'name' | 'folder' | 'names'>): string[] =>
+const torrentFilePaths = ({
+  folder,
+  name,
+  names,
+}: Pick<TorrentRecord, 'name' | 'folder' | 'names'>): string[] =>
   [name, ...Object.values(names)].map((path) => join(folder, path))
 
 const isWithin = (path: string, folder: string): boolean => join(path, sep).startsWith(join(folder, sep))

@@ -4,12 +4,12 @@ import assert from 'node:assert/strict'
 import { mkdir, readdir, readFile, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { agent, folder, until } from '../running-agent.case.ts'
+import { makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.case.ts'
 
-const magnet = (name: string): string => `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`
+const makeMagnetLink = (name: string): string => `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`
 
 test('every valid file and link is added, and existing files keep their content', async (t) => {
-  const baseDir = await folder(t)
+  const baseDir = await makeTempDir(t)
   const watchDir = join(baseDir, 'watched')
   const torrent = await readFile(new URL('../../wire/testdata/metainfo/v1.torrent', import.meta.url))
   await mkdir(watchDir)
@@ -17,12 +17,12 @@ test('every valid file and link is added, and existing files keep their content'
   const files = {
     'a.torrent': torrent,
     'a.torrent.added': 'mine',
-    'b.MAGNET': `${magnet('a')}\r\n${magnet('b')}\r\n`,
-    'c.magnet': `junk\n${magnet('c')}`,
+    'b.MAGNET': `${makeMagnetLink('a')}\r\n${makeMagnetLink('b')}\r\n`,
+    'c.magnet': `junk\n${makeMagnetLink('c')}`,
   }
   for (const [name, content] of Object.entries(files)) await writeFile(join(watchDir, name), content)
-  const { client, stop } = await agent(baseDir, { watchDir })
-  for (const name of ['a', 'b', 'c']) await until(client, (row) => row.name === name)
+  const { client, stop } = await startTestAgent(baseDir, { watchDir })
+  for (const name of ['a', 'b', 'c']) await waitForTorrent(client, (row) => row.name === name)
   await stop()
   const names = ['0.torrent', 'a.torrent.2.added', 'a.torrent.added', 'b.MAGNET.added', 'c.magnet']
   assert.deepEqual((await readdir(watchDir)).sort(), names)

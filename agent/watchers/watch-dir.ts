@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
 import { METAINFO_LIMITS } from '@skep/wire/bittorrent/contents.ts'
 import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
-import { readLink, readTorrent, type TorrentSource } from '../session/sources.ts'
+import { parseMagnetLink, readTorrent, type TorrentSource } from '../session/sources.ts'
 import { makeFolder } from '../storage/fs/state-files.ts'
 
 /** Polling interval in milliseconds. Polling also works on file systems without change notifications. */
@@ -30,7 +30,7 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
   const processFile = async (name: string): Promise<void> => {
     const path = join(folder, name)
     const stats = await stat(path)
-    const version = versionOf(stats)
+    const version = fileFingerprint(stats)
     const before = seen.get(name)
     const stable = before?.version === version
     if (!stats.isFile() || (stable && before.isHandled)) return
@@ -51,8 +51,8 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
     }
     log.info({ path }, 'added from the watch directory')
     seen.set(name, { version, isHandled: true })
-    if (versionOf(await stat(path)) !== version) return
-    await markAdded(path).then(
+    if (fileFingerprint(await stat(path)) !== version) return
+    await renameToAdded(path).then(
       () => seen.delete(name),
       (error: Error) =>
         log.warn(
@@ -87,7 +87,7 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
   }
 }
 
-const versionOf = ({ size, mtimeMs }: Stats): string => `${size} ${mtimeMs}`
+const fileFingerprint = ({ size, mtimeMs }: Stats): string => `${size} ${mtimeMs}`
 
 /** Adds every valid link of a .magnet file, then rejects with the first failure, if there was one. */
 async function addLinks(text: string, add: WatchOptions['add']): Promise<void> {
@@ -95,7 +95,7 @@ async function addLinks(text: string, add: WatchOptions['add']): Promise<void> {
   let failure = links.length === 0 ? 'it contains no magnet link' : null
   for (const [i, link] of links.entries())
     try {
-      await add(readLink(link))
+      await add(parseMagnetLink(link))
     } catch (error) {
       failure ??= `link ${i + 1}: ${(error as Error).message}`
     }
@@ -103,7 +103,7 @@ async function addLinks(text: string, add: WatchOptions['add']): Promise<void> {
 }
 
 /** Renames `path` to `path.added`, or to `path.2.added` and so on. Never replaces an existing file. */
-async function markAdded(path: string): Promise<void> {
+async function renameToAdded(path: string): Promise<void> {
   for (let number = 1; ; number++) {
     const target = number === 1 ? `${path}.added` : `${path}.${number}.added`
     try {

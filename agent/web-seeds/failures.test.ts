@@ -6,31 +6,31 @@ import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { readTorrent } from '../session/sources.ts'
 import { Failures } from './failures.ts'
 
-const PIECE = 16_384
+const PIECE_BYTES = 16_384
 /** File 1 starts inside piece 0 and ends inside piece 10. */
-const files = [100, 10 * PIECE, 100].map((length, i) => ({ length, path: [String(i)] }))
-const info = { files, name: 'a', 'piece length': PIECE, pieces: new Uint8Array(20 * 11) }
+const files = [100, 10 * PIECE_BYTES, 100].map((length, i) => ({ length, path: [String(i)] }))
+const info = { files, name: 'a', 'piece length': PIECE_BYTES, pieces: new Uint8Array(20 * 11) }
 const { contents } = readTorrent(encode({ info })).file!
-const blocked = (failures: Failures): number[] => [...failures.unavailable()].sort((a, b) => a - b)
+const unavailablePieces = (failures: Failures): number[] => [...failures.unavailable()].sort((a, b) => a - b)
 
 test('four corrupt pieces block a file permanently, except for pieces shared with adjacent files', () => {
   const failures = new Failures(contents, () => {})
   for (const piece of [1, 2, 3]) failures.onCorruptPiece(piece)
-  assert.deepEqual(blocked(failures), [1, 2, 3])
+  assert.deepEqual(unavailablePieces(failures), [1, 2, 3])
   failures.onCorruptPiece(4)
-  failures.retry(Number.POSITIVE_INFINITY)
-  assert.deepEqual(blocked(failures), [1, 2, 3, 4, 5, 6, 7, 8, 9])
+  failures.clearExpiredBackoffs(Number.POSITIVE_INFINITY)
+  assert.deepEqual(unavailablePieces(failures), [1, 2, 3, 4, 5, 6, 7, 8, 9])
 })
 
 test('the backoff doubles, and a shared piece stays blocked while one of its files fails', () => {
   const failures = new Failures(contents, () => {})
   failures.requestFailed(2, 0, 'gone', 0)
-  failures.retry(10_000)
+  failures.clearExpiredBackoffs(10_000)
   failures.requestFailed(2, 0, 'gone', 10_000)
-  failures.requestFailed(1, 9 * PIECE, 'short', 10_000)
-  assert.deepEqual(blocked(failures), [9, 10])
-  failures.retry(29_999)
-  assert.deepEqual(blocked(failures), [10])
-  failures.retry(30_000)
-  assert.deepEqual(blocked(failures), [])
+  failures.requestFailed(1, 9 * PIECE_BYTES, 'short', 10_000)
+  assert.deepEqual(unavailablePieces(failures), [9, 10])
+  failures.clearExpiredBackoffs(29_999)
+  assert.deepEqual(unavailablePieces(failures), [10])
+  failures.clearExpiredBackoffs(30_000)
+  assert.deepEqual(unavailablePieces(failures), [])
 })

@@ -12,7 +12,7 @@ const MAX_BACKOFF_MS = 3_600_000
 /** The wait in milliseconds after a failure that follows `earlier` others. */
 export const backoffMs = (earlier: number): number => Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** earlier)
 
-type Pieces = { readonly first: number; readonly last: number }
+type PieceRange = { readonly first: number; readonly last: number }
 
 type FailedRequest = {
   /** Null: the server failed as a whole, and the file is only postponed. */
@@ -22,15 +22,15 @@ type FailedRequest = {
   /** The offset in the file from which it is unavailable. */
   readonly fromBytes: number
   /** Null while the file is being retried. */
-  blocked: Pieces | null
+  blocked: PieceRange | null
 }
 
 export class Failures {
   private readonly contents: Contents
   private readonly onChange: (piece: number, available: boolean) => void
   /** For each unavailable piece, the number of failures that block it. */
-  private readonly blocks = new Map<number, number>()
-  private readonly requests = new Map<number, FailedRequest>()
+  private readonly failureCountByPiece = new Map<number, number>()
+  private readonly failedRequests = new Map<number, FailedRequest>()
   /** By file: the last wrong piece, whether other files share it, and the count of unshared ones. */
   private readonly corruptPieces = new Map<number, { piece: number; shared: boolean; count: number }>()
 
@@ -40,41 +40,41 @@ export class Failures {
   }
 
   isAvailable(piece: number): boolean {
-    return !this.blocks.has(piece)
+    return !this.failureCountByPiece.has(piece)
   }
 
   unavailable(): Iterable<number> {
-    return this.blocks.keys()
+    return this.failureCountByPiece.keys()
   }
 
   /** The file cannot be fetched from `fromBytes` on. `problem` is null if the whole server failed. */
   requestFailed(file: number, fromBytes: number, problem: string | null, nowMs: number): void {
     const { offsetBytes, lengthBytes } = this.contents.files[file]!
-    const before = this.requests.get(file)
+    const before = this.failedRequests.get(file)
     const attempts = before?.attempts ?? 0
     const blocked = {
       first: this.pieceAt(offsetBytes + fromBytes),
       last: this.pieceAt(offsetBytes + lengthBytes - 1),
     }
     const retryMs = problem === null ? nowMs : nowMs + backoffMs(attempts)
-    this.requests.set(file, { problem, attempts: attempts + 1, retryMs, fromBytes, blocked })
-    this.count(blocked, 1)
-    if (before?.blocked) this.count(before.blocked, -1)
+    this.failedRequests.set(file, { problem, attempts: attempts + 1, retryMs, fromBytes, blocked })
+    this.adjustFailureCounts(blocked, 1)
+    if (before?.blocked) this.adjustFailureCounts(before.blocked, -1)
   }
 
   /** The server has sent bytes of the file up to the offset `toBytes`. */
-  delivered(file: number, toBytes: number): void {
-    const request = this.requests.get(file)
-    if (request?.blocked === null && toBytes > request.fromBytes) this.requests.delete(file)
+  recordDelivered(file: number, toBytes: number): void {
+    const request = this.failedRequests.get(file)
+    if (request?.blocked === null && toBytes > request.fromBytes) this.failedRequests.delete(file)
   }
 
   /** Makes the files available again whose backoff is over. */
-  retry(nowMs: number): void {
-    for (const request of this.requests.values()) {
+  clearExpiredBackoffs(nowMs: number): void {
+    for (const request of this.failedRequests.values()) {
       const { blocked, retryMs } = request
       if (blocked === null || nowMs < retryMs) continue
       request.blocked = null
-      this.count(blocked, -1)
+      this.adjustFailureCounts(blocked, -1)
     }
   }
 
@@ -84,7 +84,7 @@ export class Failures {
       ...fileRangesOf(contents, piece * contents.pieceLengthBytes, pieceBytes(contents, piece)),
     ]
     const shared = stretches.length > 1
-    this.count({ first: piece, last: piece }, 1)
+    this.adjustFailureCounts({ first: piece, last: piece }, 1)
     for (const { file } of stretches) {
       const before = this.corruptPieces.get(file)
       if (shared && before !== undefined) continue
@@ -93,7 +93,7 @@ export class Failures {
       if (count !== MAX_CORRUPT_PIECES) continue
       // The first and last pieces can still be right, and the neighboring files need them.
       const { offsetBytes, lengthBytes } = contents.files[file]!
-      this.count(
+      this.adjustFailureCounts(
         { first: this.pieceAt(offsetBytes) + 1, last: this.pieceAt(offsetBytes + lengthBytes - 1) - 1 },
         1,
       )
@@ -101,14 +101,14 @@ export class Failures {
   }
 
   /** A description of each file's failure, by file index. */
-  problems(): Map<number, string> {
+  describeFailures(): Map<number, string> {
     const problems = new Map<number, string>()
     for (const [file, { piece, shared }] of this.corruptPieces)
       problems.set(
         file,
         `piece ${piece}${shared ? ', which it shares with other files,' : ''} fails the hash check`,
       )
-    for (const [file, { problem }] of this.requests) if (problem !== null) problems.set(file, problem)
+    for (const [file, { problem }] of this.failedRequests) if (problem !== null) problems.set(file, problem)
     return problems
   }
 
@@ -116,11 +116,11 @@ export class Failures {
     return Math.floor(offsetBytes / this.contents.pieceLengthBytes)
   }
 
-  private count({ first, last }: Pieces, delta: 1 | -1): void {
+  private adjustFailureCounts({ first, last }: PieceRange, delta: 1 | -1): void {
     for (let piece = first; piece <= last; piece++) {
-      const count = (this.blocks.get(piece) ?? 0) + delta
-      if (count === 0) this.blocks.delete(piece)
-      else this.blocks.set(piece, count)
+      const count = (this.failureCountByPiece.get(piece) ?? 0) + delta
+      if (count === 0) this.failureCountByPiece.delete(piece)
+      else this.failureCountByPiece.set(piece, count)
       if (count === Number(delta === 1)) this.onChange(piece, count === 0)
     }
   }

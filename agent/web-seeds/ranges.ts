@@ -37,7 +37,7 @@ export function* fileRangesOf(
  * Returns a file's URL on a web seed. For a multi-file torrent, the torrent name and the file's path are
  * appended to `base`. For a single file, `base` is the file's URL, or its directory if it ends with `/`.
  */
-export function urlOf(base: string, { folder, name, files }: Contents, file: number): string {
+export function webSeedFileUrl(base: string, { folder, name, files }: Contents, file: number): string {
   if (!folder) return base.endsWith('/') ? base + encodeURIComponent(name) : base
   const path = [name, ...files[file]!.path].map(encodeURIComponent).join('/')
   return base.endsWith('/') ? base + path : `${base}/${path}`

@@ -5,9 +5,9 @@ import type { Agent, IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { AddressPolicy } from '../discovery/address-policy.ts'
-import { open, reasonOf, retryAfter } from '../discovery/fetch.ts'
+import { describeFetchError, openFollowingRedirects, parseRetryAfterSeconds } from '../discovery/fetch.ts'
 import type { RateLimiter } from '../peer/rate-limit.ts'
-import { type FileRange, urlOf } from './ranges.ts'
+import { type FileRange, webSeedFileUrl } from './ranges.ts'
 
 const MIB = 1024 * 1024
 /** The range length grows while responses are read to their end, and shrinks when one is abandoned. */
@@ -20,7 +20,7 @@ const MAX_GAP_BYTES = 256 * 1024
 const MIN_PROGRESS_BYTES = 16 * 1024
 const TIMEOUT_MS = 30_000
 /** Request Timeout, Too Many Requests, Service Unavailable: these are about the server, not about a file. */
-const SERVER_STATUSES = [408, 429, 503]
+const SERVER_BUSY_STATUSES = [408, 429, 503]
 
 export type ReaderOptions = {
   readonly url: string
@@ -58,7 +58,7 @@ export class ServerError extends Error {
 }
 
 /** An open response. Offsets are in bytes from the start of the file. */
-type Body = {
+type OpenResponse = {
   readonly file: number
   readonly response: IncomingMessage
   readonly chunks: AsyncIterator<Buffer>
@@ -74,8 +74,8 @@ type Body = {
 export class Reader {
   private readonly options: ReaderOptions
   private readonly host: string
-  private readonly closing = new AbortController()
-  private body: Body | null = null
+  private readonly closeController = new AbortController()
+  private body: OpenResponse | null = null
   private rangeBytes = FIRST_RANGE_BYTES
   private timedOut = false
 
@@ -89,8 +89,8 @@ export class Reader {
     const end = fromBytes + lengthBytes
     try {
       for (let from = fromBytes; from < end; ) {
-        const body = this.reuse(file, from) ?? (await this.request(file, from, end))
-        if (body.buffered.length === 0 && !(await this.fill(body))) continue
+        const body = this.reusableResponse(file, from) ?? (await this.requestRange(file, from, end))
+        if (body.buffered.length === 0 && !(await this.readNextChunk(body))) continue
         const skipped = Math.min(from - body.position, body.buffered.length)
         const length = Math.min(body.buffered.length - skipped, end - from, body.end - from)
         body.buffered.copy(into, atBytes + from - fromBytes, skipped, skipped + length)
@@ -99,40 +99,40 @@ export class Reader {
         body.deliveredBytes += length
         from += length
         if (skipped > 0) await this.throttle(skipped)
-        if (body.position === body.end) await this.finish(body)
+        if (body.position === body.end) await this.drainResponse(body)
       }
     } catch (error) {
-      this.drop()
+      this.discardResponse()
       if (this.timedOut) throw new ServerError(`${this.host} sent nothing for ${TIMEOUT_MS / 1000} s`)
       throw error instanceof FileError || error instanceof ServerError
         ? error
-        : new ServerError(reasonOf(error as Error))
+        : new ServerError(describeFetchError(error as Error))
     }
   }
 
   close(): void {
-    this.closing.abort()
-    this.drop()
+    this.closeController.abort()
+    this.discardResponse()
   }
 
-  private drop(): void {
+  private discardResponse(): void {
     this.body?.response.destroy()
     this.body = null
   }
 
   /** The open response, if it is the best way to reach that offset. Otherwise it is closed. */
-  private reuse(file: number, from: number): Body | null {
+  private reusableResponse(file: number, from: number): OpenResponse | null {
     const { body } = this
     if (body === null) return null
     const ahead = body.file === file && from >= body.position && from < body.end
     if (ahead && (!body.partial || from - body.position <= MAX_GAP_BYTES + body.buffered.length)) return body
     this.rangeBytes = Math.max(MIN_RANGE_BYTES, this.rangeBytes / 4)
-    this.drop()
+    this.discardResponse()
     return null
   }
 
   /** Requests the bytes from `from` to `minEnd`, and as many of the following ones as are needed. */
-  private async request(file: number, from: number, minEnd: number): Promise<Body> {
+  private async requestRange(file: number, from: number, minEnd: number): Promise<OpenResponse> {
     const { url, contents, addressPolicy, agents, userAgent } = this.options
     const size = contents.files[file]!.lengthBytes
     const wantedEnd = Math.max(minEnd, this.rangeEnd(file, from))
@@ -142,11 +142,11 @@ export class Reader {
       'user-agent': userAgent,
     }
     // A signal for each request: listeners on the reader's own signal would pile up.
-    const signal = AbortSignal.any([this.closing.signal])
+    const signal = AbortSignal.any([this.closeController.signal])
     const { response } = await this.withTimeout(
-      open(urlOf(url, contents, file), { addressPolicy, agents, headers, signal }),
+      openFollowingRedirects(webSeedFileUrl(url, contents, file), { addressPolicy, agents, headers, signal }),
     )
-    const range = rangeOf(response, from, size, this.host)
+    const range = responseRangeOf(response, from, size, this.host)
     if (range instanceof Error) {
       response.destroy()
       throw range
@@ -168,23 +168,23 @@ export class Reader {
   }
 
   /** Reads the next chunk. Resolves with false if the response broke off and a new request can continue. */
-  private async fill(body: Body): Promise<boolean> {
+  private async readNextChunk(body: OpenResponse): Promise<boolean> {
     const next = await this.withTimeout(body.chunks.next()).catch(() => null)
     if (next !== null && !next.done) {
       body.buffered = next.value
       return true
     }
-    this.closing.signal.throwIfAborted()
+    this.closeController.signal.throwIfAborted()
     if (next !== null && !body.partial)
-      throw tooShort(body.position, this.options.contents.files[body.file]!.lengthBytes)
+      throw fileTooShortError(body.position, this.options.contents.files[body.file]!.lengthBytes)
     if (body.deliveredBytes < MIN_PROGRESS_BYTES)
       throw new ServerError(`${this.host} sent a truncated response`)
-    this.drop()
+    this.discardResponse()
     return false
   }
 
   /** Reads the end of a response, so that its connection can be used again. */
-  private async finish(body: Body): Promise<void> {
+  private async drainResponse(body: OpenResponse): Promise<void> {
     const next =
       body.buffered.length > 0
         ? { done: false }
@@ -193,14 +193,14 @@ export class Reader {
       throw new ServerError(`${this.host} sent more than the requested range`)
     if (body.deliveredBytes >= this.rangeBytes)
       this.rangeBytes = Math.min(MAX_RANGE_BYTES, 4 * this.rangeBytes)
-    this.drop()
+    this.discardResponse()
   }
 
   private async throttle(bytes: number): Promise<void> {
     const { limiter } = this.options
     limiter.spend(bytes)
     const waitMs = limiter.waitMs(performance.now())
-    if (waitMs > 0) await sleep(waitMs, null, { signal: this.closing.signal })
+    if (waitMs > 0) await sleep(waitMs, null, { signal: this.closeController.signal })
   }
 
   /** Closes the reader if `step` takes too long. */
@@ -217,27 +217,30 @@ export class Reader {
   }
 }
 
-const tooShort = (length: number, size: number): FileError =>
+const fileTooShortError = (length: number, size: number): FileError =>
   new FileError(`the server's file has ${length} bytes instead of ${size}`, length)
 
 /** The part of a file of `size` bytes that a response carries, or why it has no byte at the offset `from`. */
-function rangeOf(
+function responseRangeOf(
   response: IncomingMessage,
   from: number,
   size: number,
   host: string,
-): Pick<Body, 'position' | 'end'> | Error {
+): Pick<OpenResponse, 'position' | 'end'> | Error {
   const { statusCode = 0, headers } = response
-  if (SERVER_STATUSES.includes(statusCode))
-    return new ServerError(`${host} responded with HTTP status ${statusCode}`, retryAfter(response))
+  if (SERVER_BUSY_STATUSES.includes(statusCode))
+    return new ServerError(
+      `${host} responded with HTTP status ${statusCode}`,
+      parseRetryAfterSeconds(response),
+    )
   if (statusCode === 200) {
     const length = Number(headers['content-length'] ?? size)
-    return length <= from ? tooShort(length, size) : { position: 0, end: Math.min(length, size) }
+    return length <= from ? fileTooShortError(length, size) : { position: 0, end: Math.min(length, size) }
   }
   // RFC 9110, section 14.4.
   const [, first, last, total] =
     /^bytes[ =](?:(\d+)-(\d+)|\*)\/(\d+|\*)$/i.exec(headers['content-range'] ?? '') ?? []
-  if (Number(total) <= from) return tooShort(Number(total), size)
+  if (Number(total) <= from) return fileTooShortError(Number(total), size)
   if (statusCode !== 206) return new FileError(`HTTP status ${statusCode}`, statusCode === 416 ? from : 0)
   if (Number(first) <= from && from <= Number(last)) return { position: Number(first), end: Number(last) + 1 }
   return new FileError('the response does not contain the requested range')

@@ -5,8 +5,8 @@ import { encodeExtendedHandshake } from '@skep/wire/bittorrent/extensions.ts'
 import {
   BLOCK_HEAD_BYTES,
   encodeBlockHead,
-  encodeLong,
-  encodeShort,
+  encodeLongMessage,
+  encodeShortMessage,
   type Handshake,
   MAX_SHORT_MESSAGE_BYTES,
   MESSAGE,
@@ -21,8 +21,8 @@ import { FileError, Reader, type ReaderOptions, type ServerError } from './reade
 
 /** Maximum number of queued block requests, about 16 MiB. */
 const MAX_QUEUED_REQUESTS = 1000
-const KEEP_ALIVE = Buffer.alloc(4)
-const IGNORED: PeerMessages = {
+const KEEP_ALIVE_MESSAGE = Buffer.alloc(4)
+const NOOP_MESSAGE_HANDLERS: PeerMessages = {
   onShortMessage: () => {},
   onLongMessage: () => {},
   onBlockStart: () => {},
@@ -31,7 +31,7 @@ const IGNORED: PeerMessages = {
 }
 
 /** The host of a URL without brackets, as peer addresses are written. */
-export const addressOf = (url: string): string => new URL(url).hostname.replace(/^\[(.*)\]$/, '$1')
+export const hostOfUrl = (url: string): string => new URL(url).hostname.replace(/^\[(.*)\]$/, '$1')
 
 type Block = {
   readonly piece: number
@@ -52,7 +52,7 @@ export class WebSeed implements PeerTransport {
   /** The error that ended the session. Null if it is still open or the torrent closed it. */
   failure: ServerError | null = null
   /** Called once when the session closes. */
-  ended: () => void = () => {}
+  onEnded: () => void = () => {}
   /** Block payload bytes received. */
   receivedBytes = 0
   private readonly options: ReaderOptions
@@ -60,19 +60,22 @@ export class WebSeed implements PeerTransport {
   private readonly reader: Reader
   private closed = false
   private readonly requests: Block[] = []
-  private fetching = false
+  private isFetching = false
   private readonly decoder: PeerDecoder
   /** The `piece` message that is being assembled. */
-  private readonly message = Buffer.alloc(BLOCK_HEAD_BYTES + BLOCK_BYTES)
+  private readonly pieceMessage = Buffer.alloc(BLOCK_HEAD_BYTES + BLOCK_BYTES)
   private paused: PromiseWithResolvers<void> | null = null
 
   constructor(options: ReaderOptions, failures: Failures) {
     this.options = options
     this.failures = failures
     this.reader = new Reader(options)
-    this.address = addressOf(options.url)
+    this.address = hostOfUrl(options.url)
     this.encrypted = new URL(options.url).protocol === 'https:'
-    this.decoder = new PeerDecoder({ ...IGNORED, onShortMessage: (...args) => this.onMessage(...args) }, null)
+    this.decoder = new PeerDecoder(
+      { ...NOOP_MESSAGE_HANDLERS, onShortMessage: (...args) => this.onMessage(...args) },
+      null,
+    )
   }
 
   /** Sends `have all` and the extension handshake. */
@@ -89,7 +92,7 @@ export class WebSeed implements PeerTransport {
       yourAddress: null,
       metadataBytes: 0,
     })
-    this.deliver(Buffer.from(encodeLong(MESSAGE.extended, extended)))
+    this.deliver(Buffer.from(encodeLongMessage(MESSAGE.extended, extended)))
   }
 
   unchoke(): void {
@@ -98,7 +101,7 @@ export class WebSeed implements PeerTransport {
 
   /** Keeps the session open while no block arrives. The reader has its own timeout. */
   keepAlive(): void {
-    if (this.paused === null) this.deliver(KEEP_ALIVE)
+    if (this.paused === null) this.deliver(KEEP_ALIVE_MESSAGE)
   }
 
   handshake(infoHash: Uint8Array, peerId: Uint8Array): Handshake {
@@ -119,8 +122,8 @@ export class WebSeed implements PeerTransport {
   private onMessage(kind: number, piece: number, begin: number, length: number): void {
     if (kind === MESSAGE.request) {
       this.requests.push({ piece, begin, length, canceled: false })
-      if (this.fetching) return
-      this.fetching = true
+      if (this.isFetching) return
+      this.isFetching = true
       // Defer, so that the other requests from this event loop iteration are queued first.
       setImmediate(() => void this.fetchAll())
     } else if (kind === MESSAGE.cancel) {
@@ -146,7 +149,7 @@ export class WebSeed implements PeerTransport {
     this.reader.close()
     this.resume()
     this.listener.onClose(this.failure?.message ?? 'closed')
-    this.ended()
+    this.onEnded()
   }
 
   // Data from the server.
@@ -155,23 +158,23 @@ export class WebSeed implements PeerTransport {
     while (this.requests.length > 0 && !this.closed) {
       const { piece, begin, length, canceled } = this.requests.shift()!
       const fetched =
-        !canceled && this.failures.isAvailable(piece) && (await this.fetch(piece, begin, length))
+        !canceled && this.failures.isAvailable(piece) && (await this.fetchBlock(piece, begin, length))
       while (this.paused !== null) await this.paused.promise
-      if (fetched) this.deliver(this.message.subarray(0, BLOCK_HEAD_BYTES + length))
+      if (fetched) this.deliver(this.pieceMessage.subarray(0, BLOCK_HEAD_BYTES + length))
       else this.deliverShort(MESSAGE.reject, piece, begin, length)
     }
-    this.fetching = false
+    this.isFetching = false
   }
 
   /** Assembles a block in `message`. Resolves with false if that fails. */
-  private async fetch(piece: number, begin: number, length: number): Promise<boolean> {
+  private async fetchBlock(piece: number, begin: number, length: number): Promise<boolean> {
     const { contents } = this.options
-    encodeBlockHead(this.message, 0, piece, begin, length)
-    const block = this.message.subarray(BLOCK_HEAD_BYTES).fill(0)
+    encodeBlockHead(this.pieceMessage, 0, piece, begin, length)
+    const block = this.pieceMessage.subarray(BLOCK_HEAD_BYTES).fill(0)
     for (const range of fileRangesOf(contents, piece * contents.pieceLengthBytes + begin, length))
       try {
         await this.reader.read(range, block)
-        this.failures.delivered(range.file, range.fromBytes + range.lengthBytes)
+        this.failures.recordDelivered(range.file, range.fromBytes + range.lengthBytes)
       } catch (error) {
         if (!this.closed) this.fail(range.file, error as FileError | ServerError)
         return false
@@ -193,7 +196,7 @@ export class WebSeed implements PeerTransport {
 
   private deliverShort(kind: number, piece = 0, begin = 0, length = 0): void {
     const message = Buffer.alloc(MAX_SHORT_MESSAGE_BYTES)
-    this.deliver(message.subarray(0, encodeShort(message, 0, kind, piece, begin, length)))
+    this.deliver(message.subarray(0, encodeShortMessage(message, 0, kind, piece, begin, length)))
   }
 
   private deliver(message: Buffer): void {

@@ -24,7 +24,7 @@ const PATHS = [['one & only'], ['sub', 'zwölf.bin'], ['last']]
 const FILES = [400_000, 100, 1_200_000].map((length, i) => new Random(i).bytes(length))
 const DATA = Buffer.concat(FILES)
 
-function contents(): Contents {
+function buildContents(): Contents {
   const pieces: Uint8Array[] = []
   for (let at = 0; at < DATA.length; at += PIECE_BYTES)
     pieces.push(hash('sha1', DATA.subarray(at, at + PIECE_BYTES)))
@@ -40,7 +40,7 @@ function contents(): Contents {
 type RequestHandler = (request: IncomingMessage, response: ServerResponse) => void
 
 /** A well-behaved server with `Range` support. */
-const honest: RequestHandler = ({ url, headers }, response) => {
+const serveWithRanges: RequestHandler = ({ url, headers }, response) => {
   const path = decodeURIComponent(url!)
   const bytes = FILES[PATHS.findIndex((candidate) => path === `/pub/album/${candidate.join('/')}`)]
   const [, from, last] = /^bytes=(\d+)-(\d+)$/.exec(headers.range ?? '') ?? []
@@ -51,7 +51,7 @@ const honest: RequestHandler = ({ url, headers }, response) => {
   }
 }
 
-async function serve(t: TestContext, host: string, handler: RequestHandler): Promise<string> {
+async function startHttpServer(t: TestContext, host: string, handler: RequestHandler): Promise<string> {
   const server = createServer(handler).listen(0, '127.0.0.1')
   await once(server, 'listening')
   t.after(() => {
@@ -63,7 +63,7 @@ async function serve(t: TestContext, host: string, handler: RequestHandler): Pro
 
 type Download = { readonly run: TorrentRun; readonly complete: Promise<void>; readonly folder: string }
 
-async function download(
+async function startDownload(
   t: TestContext,
   urls: readonly string[],
   allowedUrls = urls,
@@ -77,7 +77,7 @@ async function download(
     await disk.close()
     await rm(folder, { recursive: true })
   })
-  const torrent = contents()
+  const torrent = buildContents()
   const { promise, resolve } = Promise.withResolvers<void>()
   const run = await peers.open({
     infoHashes: [torrent.infoHashV1!],
@@ -98,19 +98,19 @@ async function assertDownloaded({ complete, folder }: Download): Promise<void> {
 }
 
 test('downloads all files with range requests from a plain HTTP server', async (t) => {
-  await assertDownloaded(await download(t, [await serve(t, '127.0.0.1', honest)]))
+  await assertDownloaded(await startDownload(t, [await startHttpServer(t, '127.0.0.1', serveWithRanges)]))
 })
 
 test('reports corrupt pieces from one server and downloads them from another', async (t) => {
   let corruptResponses = 0
-  const corrupting = await serve(t, 'localhost', (request, response) => {
+  const corrupting = await startHttpServer(t, 'localhost', (request, response) => {
     const { end } = response
     response.end = ((bytes: Buffer) =>
       end.call(response, Buffer.alloc(bytes?.length ?? 0, 1), 'latin1')) as never
     corruptResponses++
-    honest(request, response)
+    serveWithRanges(request, response)
   })
-  const result = await download(t, [corrupting, await serve(t, '127.0.0.1', honest)])
+  const result = await startDownload(t, [corrupting, await startHttpServer(t, '127.0.0.1', serveWithRanges)])
   await assertDownloaded(result)
   assert.ok(corruptResponses > 0)
   assert.match(result.run.webSeeds!.view[0]!.failedFiles[0]!.problem, /fails the hash check/)
@@ -118,11 +118,11 @@ test('reports corrupt pieces from one server and downloads them from another', a
 
 test('waits for `Retry-After` before retrying a server that responds with 503', async (t) => {
   let requestCount = 0
-  const url = await serve(t, '127.0.0.1', (request, response) => {
-    if (requestCount++ > 0) honest(request, response)
+  const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
+    if (requestCount++ > 0) serveWithRanges(request, response)
     else response.writeHead(503, { 'retry-after': '60' }).end()
   })
-  const result = await download(t, [url])
+  const result = await startDownload(t, [url])
   const seeds = result.run.webSeeds!
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
   assert.equal(seeds.view[0]!.problem, '127.0.0.1 responded with HTTP status 503')
@@ -134,38 +134,38 @@ test('waits for `Retry-After` before retrying a server that responds with 503', 
 })
 
 test('disconnects from a server that sends more than the requested range', async (t) => {
-  const url = await serve(t, '127.0.0.1', (request, response) => {
+  const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
     const more = (bytes: Buffer): unknown =>
       response.destroyed || response.write(bytes, () => setImmediate(more, bytes))
     response.end = more as never
-    honest(request, response)
+    serveWithRanges(request, response)
   })
-  const { run } = await download(t, [url])
+  const { run } = await startDownload(t, [url])
   const seeds = run.webSeeds!
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
   assert.equal(seeds.view[0]!.problem, '127.0.0.1 sent more than the requested range')
 })
 
 test('does not contact a loopback URL that comes from the torrent', async (t) => {
-  const url = await serve(t, '127.0.0.1', () => assert.fail('the web seed received a request'))
-  const { run } = await download(t, [url], [])
+  const url = await startHttpServer(t, '127.0.0.1', () => assert.fail('the web seed received a request'))
+  const { run } = await startDownload(t, [url], [])
   const seeds = run.webSeeds!
   while (seeds.view[0]!.problem === null) await new Promise(setImmediate)
   assert.match(seeds.view[0]!.problem!, /is a loopback address; allow it with --tracker/)
 })
 
 /** Waits until the torrent has `count` pieces and no request is outstanding. */
-async function settled({ torrent }: TorrentRun, count: number): Promise<void> {
+async function waitUntilIdle({ torrent }: TorrentRun, count: number): Promise<void> {
   while (
     torrent.havePieces < count ||
-    [...torrent.peers.values()].some(({ outstanding: requestCount }) => requestCount > 0)
+    [...torrent.peers.values()].some(({ outstandingRequests: requestCount }) => requestCount > 0)
   )
     await setTimeout(5)
   assert.equal(torrent.havePieces, count)
 }
 
-const PIECES = Math.ceil(DATA.length / PIECE_BYTES)
-const isSmall = ({ url }: IncomingMessage): boolean => url!.includes('/sub/')
+const PIECE_COUNT = Math.ceil(DATA.length / PIECE_BYTES)
+const requestsSmallFile = ({ url }: IncomingMessage): boolean => url!.includes('/sub/')
 
 for (const [torrent, handler, problem] of [
   ['missing', (_, response) => response.writeHead(404).end(), /^HTTP status 404$/],
@@ -175,12 +175,12 @@ for (const [torrent, handler, problem] of [
 ] as [string, RequestHandler, RegExp][])
   test(`a file that is ${torrent} is reported once, and all other pieces arrive`, async (t) => {
     let requests = 0
-    const url = await serve(t, '127.0.0.1', (request, response) => {
-      requests += Number(isSmall(request))
-      ;(isSmall(request) ? handler : honest)(request, response)
+    const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
+      requests += Number(requestsSmallFile(request))
+      ;(requestsSmallFile(request) ? handler : serveWithRanges)(request, response)
     })
-    const { run } = await download(t, [url])
-    await settled(run, PIECES - 1)
+    const { run } = await startDownload(t, [url])
+    await waitUntilIdle(run, PIECE_COUNT - 1)
     while (run.webSeeds!.view[0]!.failedFilesCount === 0) await setTimeout(5)
     const [seed] = run.webSeeds!.view
     assert.match(seed!.failedFiles.find(({ path }) => path === 'sub/zwölf.bin')!.problem, problem)
@@ -190,11 +190,13 @@ for (const [torrent, handler, problem] of [
 
 test('a missing file is retried after its backoff', async (t) => {
   let missing = true
-  const url = await serve(t, '127.0.0.1', (request, response) =>
-    missing && isSmall(request) ? response.writeHead(404).end() : honest(request, response),
+  const url = await startHttpServer(t, '127.0.0.1', (request, response) =>
+    missing && requestsSmallFile(request)
+      ? response.writeHead(404).end()
+      : serveWithRanges(request, response),
   )
-  const result = await download(t, [url])
-  await settled(result.run, PIECES - 1)
+  const result = await startDownload(t, [url])
+  await waitUntilIdle(result.run, PIECE_COUNT - 1)
   missing = false
   result.run.webSeeds!.tick(performance.now() + 11_000)
   await assertDownloaded(result)
@@ -202,22 +204,22 @@ test('a missing file is retried after its backoff', async (t) => {
 })
 
 test('a file that breaks the connection does not block the other files', async (t) => {
-  const url = await serve(t, '127.0.0.1', (request, response) =>
-    isSmall(request) ? response.destroy() : honest(request, response),
+  const url = await startHttpServer(t, '127.0.0.1', (request, response) =>
+    requestsSmallFile(request) ? response.destroy() : serveWithRanges(request, response),
   )
-  const { run } = await download(t, [url])
+  const { run } = await startDownload(t, [url])
   while (run.webSeeds!.view[0]!.problem === null) await setTimeout(5)
   run.webSeeds!.tick(performance.now() + 11_000)
-  await settled(run, PIECES - 1)
+  await waitUntilIdle(run, PIECE_COUNT - 1)
 })
 
 test('each file takes one request, with a User-Agent', async (t) => {
   const requests: unknown[] = []
-  const url = await serve(t, '127.0.0.1', (request, response) => {
+  const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
     requests.push([request.headers.range, request.headers['user-agent']])
-    honest(request, response)
+    serveWithRanges(request, response)
   })
-  await assertDownloaded(await download(t, [url]))
+  await assertDownloaded(await startDownload(t, [url]))
   assert.deepEqual(
     requests,
     FILES.map(({ length }) => [`bytes=0-${length - 1}`, 'Skep/1']),
@@ -227,12 +229,12 @@ test('each file takes one request, with a User-Agent', async (t) => {
 test('a server that ignores Range sends each file once, also if its start is not needed', async (t) => {
   for (const wanted of [null, [0, 0, 2]]) {
     const requested: number[] = []
-    const url = await serve(t, '127.0.0.1', ({ url }, response) => {
+    const url = await startHttpServer(t, '127.0.0.1', ({ url }, response) => {
       const file = PATHS.findIndex((path) => decodeURIComponent(url!).endsWith(path.join('/')))
       requested.push(file)
       response.end(FILES[file])
     })
-    const { complete, folder } = await download(t, [url], [url], wanted)
+    const { complete, folder } = await startDownload(t, [url], [url], wanted)
     await complete
     assert.ok((await readFile(join(folder, 'album/last'))).equals(FILES[2]!))
     assert.deepEqual(requested, [0, 1, 2])
@@ -241,7 +243,7 @@ test('a server that ignores Range sends each file once, also if its start is not
 
 test('shortened ranges and responses that break off are continued', async (t) => {
   let requests = 0
-  const url = await serve(t, '127.0.0.1', (request, response) => {
+  const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
     const [from, last] = request.headers.range!.slice('bytes='.length).split('-').map(Number) as [
       number,
       number,
@@ -251,7 +253,7 @@ test('shortened ranges and responses that break off are continued', async (t) =>
     else if (last - from > 200_000)
       response.end = ((bytes: Buffer) =>
         response.write(bytes.subarray(0, 100_000), () => response.socket!.end())) as never
-    honest(request, response)
+    serveWithRanges(request, response)
   })
-  await assertDownloaded(await download(t, [url]))
+  await assertDownloaded(await startDownload(t, [url]))
 })

@@ -13,7 +13,7 @@ import type { PeerTransport } from '../peer/transport/transport.ts'
 import type { PeerNumber, TorrentEvent } from '../torrent/state/events.ts'
 import type { Torrent } from '../torrent/state/torrent.ts'
 import { backoffMs, Failures } from './failures.ts'
-import { addressOf, WebSeed } from './web-seed.ts'
+import { hostOfUrl, WebSeed } from './web-seed.ts'
 
 /** Maximum number of web seeds per torrent. */
 const MAX_WEB_SEEDS = 16
@@ -26,7 +26,7 @@ export type WebSeedHost = {
   readonly torrent: Torrent
   /** The peer number that `onHandshake` assigned most recently. */
   readonly lastPeer: PeerNumber
-  admits(address: string): boolean
+  admitsAddress(address: string): boolean
   limitersOf(address: string): PeerLimiters
   onHandshake(transport: PeerTransport, handshake: Handshake): void
   handleEvent(event: TorrentEvent): void
@@ -59,7 +59,7 @@ export class WebSeeds {
   private readonly host: WebSeedHost
   private readonly slots: WebSeedSlot[] = []
   /** Connection pools by protocol, created on first use. */
-  private agents: Readonly<Record<string, HttpAgent>> | null = null
+  private httpAgents: Readonly<Record<string, HttpAgent>> | null = null
 
   constructor(options: WebSeedsOptions, to: WebSeedHost) {
     this.options = options
@@ -98,7 +98,8 @@ export class WebSeeds {
       if (slot.seed === null && nowMs >= slot.nextMs) this.connect(slot)
       slot.seed?.keepAlive()
       // Failed files are retried only when the server has nothing else to do.
-      if (this.host.torrent.peers.get(slot.peer)?.outstanding === 0) slot.files.retry(nowMs)
+      if (this.host.torrent.peers.get(slot.peer)?.outstandingRequests === 0)
+        slot.files.clearExpiredBackoffs(nowMs)
     }
   }
 
@@ -111,7 +112,7 @@ export class WebSeeds {
     const { contents } = this.options
     return this.slots.map(({ url, problem, seed, files }) => {
       const { origin, pathname } = new URL(url)
-      const problems = [...files.problems()].sort(([a], [b]) => a - b)
+      const problems = [...files.describeFailures()].sort(([a], [b]) => a - b)
       return {
         // Credentials, the query and the path of a private torrent's URL can be secrets.
         url: contents.private ? origin : origin + pathname,
@@ -127,9 +128,9 @@ export class WebSeeds {
   private connect(slot: WebSeedSlot): void {
     const { host } = this
     const { url, files } = slot
-    const address = addressOf(url)
-    if (!host.admits(address)) return
-    this.agents ??= {
+    const address = hostOfUrl(url)
+    if (!host.admitsAddress(address)) return
+    this.httpAgents ??= {
       'http:': new HttpAgent({ keepAlive: true }),
       'https:': new HttpsAgent({ keepAlive: true }),
     }
@@ -138,7 +139,7 @@ export class WebSeeds {
     const options = {
       ...this.options,
       url,
-      agents: this.agents,
+      agents: this.httpAgents,
       limiter: host.limitersOf(address).down,
       isNeeded: (piece: number) => host.torrent.picker.wants(piece) && files.isAvailable(piece),
       onRangeIgnored: () => {
@@ -150,7 +151,7 @@ export class WebSeeds {
     // Derive a stable, Azureus-style peer ID from the URL.
     const peerId = Buffer.concat([Buffer.from('-WS0000-'), hash('sha1', url, 'buffer').subarray(0, 12)])
     slot.seed = seed
-    seed.ended = (): void => this.ended(slot, seed)
+    seed.onEnded = (): void => this.onSessionEnded(slot, seed)
     host.onHandshake(seed, seed.handshake(this.options.infoHash, peerId))
     slot.peer = host.lastPeer
     identify()
@@ -159,7 +160,7 @@ export class WebSeeds {
     seed.unchoke()
   }
 
-  private ended(slot: WebSeedSlot, { failure, receivedBytes }: WebSeed): void {
+  private onSessionEnded(slot: WebSeedSlot, { failure, receivedBytes }: WebSeed): void {
     slot.seed = null
     slot.problem = failure?.message ?? null
     if (receivedBytes > 0) slot.failures = 0
@@ -171,6 +172,6 @@ export class WebSeeds {
 
   /** Destroys the HTTP connection pools. The torrent closes the sessions itself. */
   stop(): void {
-    for (const agent of Object.values(this.agents ?? {})) agent.destroy()
+    for (const agent of Object.values(this.httpAgents ?? {})) agent.destroy()
   }
 }

@@ -9,16 +9,16 @@ import { setTimeout as wait } from 'node:timers/promises'
 /** Default size limit in bytes. */
 const DEFAULT_MAX_BYTES = 64 * 1024 * 1024
 /** A file has settled if two stat calls this many milliseconds apart give the same result. */
-const SETTLE_MS = 100
+const SETTLE_INTERVAL_MS = 100
 /** Its modification time must also be at least this many milliseconds old. */
-const QUIET_MS = 1000
+const QUIET_PERIOD_MS = 1000
 /** Give up on a file that keeps changing for this long, in milliseconds. */
 const SETTLE_TIMEOUT_MS = 30_000
 /** Timeout for one file system operation, in milliseconds. */
 const READ_TIMEOUT_MS = 10_000
 const CHUNK_BYTES = 1024 * 1024
 
-export type ReadText =
+export type TextReadResult =
   | {
       readonly kind: 'text'
       readonly text: string
@@ -35,14 +35,14 @@ export type ReadText =
 type FileOwnership = { readonly mode: number; readonly uid: number }
 type FileStamp = { readonly stamp: string; readonly mtimeMs: number; readonly ownership: FileOwnership }
 
-let hung = 0
+let hungReadTotal = 0
 /**
  * Returns the number of abandoned reads that are still blocked. While there are any, the process cannot exit
  * normally.
  */
-export const hungReads = (): number => hung
+export const countHungReads = (): number => hungReadTotal
 
-const errorResult = (text: string, isTransient = false): ReadText => ({
+const errorResult = (text: string, isTransient = false): TextReadResult => ({
   kind: 'error',
   error: text,
   isTransient,
@@ -63,14 +63,14 @@ export class SettledFile {
    * Returns the contents once the file has settled, or `unchanged` if its stamp still equals `lastStamp`.
    * Never rejects.
    */
-  text(signal: AbortSignal, lastStamp = ''): Promise<ReadText> {
+  readWhenSettled(signal: AbortSignal, lastStamp = ''): Promise<TextReadResult> {
     return this.catchErrors(signal, async () => {
       const deadline = performance.now() + SETTLE_TIMEOUT_MS
-      for (let before = await this.stamp(signal); ; ) {
+      for (let before = await this.readStamp(signal); ; ) {
         if (before.stamp === lastStamp) return { kind: 'unchanged' }
-        await wait(SETTLE_MS, undefined, { signal })
-        const now = await this.stamp(signal)
-        if (now.stamp === before.stamp && isQuiet(now.mtimeMs)) {
+        await wait(SETTLE_INTERVAL_MS, undefined, { signal })
+        const now = await this.readStamp(signal)
+        if (now.stamp === before.stamp && isPastQuietPeriod(now.mtimeMs)) {
           const read = await this.withTimeout(readFileOnce(this.path, this.maxBytes), signal)
           if (read.isComplete && read.stamp === now.stamp) return { kind: 'text', ...read }
         }
@@ -81,10 +81,10 @@ export class SettledFile {
   }
 
   /** Returns the current contents without waiting for the file to settle. Never rejects. */
-  readNow(signal: AbortSignal): Promise<ReadText> {
+  readNow(signal: AbortSignal): Promise<TextReadResult> {
     return this.catchErrors(signal, async () => {
       // Stat first, because merely opening a FIFO would unblock its writer.
-      await this.stamp(signal)
+      await this.readStamp(signal)
       return { kind: 'text', ...(await this.withTimeout(readFileOnce(this.path, this.maxBytes), signal)) }
     })
   }
@@ -99,7 +99,10 @@ export class SettledFile {
     return await this.withTimeout(realpath(this.path), signal).then(dirname, () => directory)
   }
 
-  private async catchErrors(signal: AbortSignal, read: () => Promise<ReadText>): Promise<ReadText> {
+  private async catchErrors(
+    signal: AbortSignal,
+    read: () => Promise<TextReadResult>,
+  ): Promise<TextReadResult> {
     // A hung read occupies a thread pool thread, so do not start another.
     if (this.isHung) return errorResult(TIMEOUT_MESSAGE, true)
     try {
@@ -114,8 +117,8 @@ export class SettledFile {
     }
   }
 
-  private stamp(signal: AbortSignal): Promise<FileStamp> {
-    return this.withTimeout(stampOf(this.path, this.maxBytes), signal)
+  private readStamp(signal: AbortSignal): Promise<FileStamp> {
+    return this.withTimeout(readFileStamp(this.path, this.maxBytes), signal)
   }
 
   private async withTimeout<T>(reading: Promise<T>, signal: AbortSignal): Promise<T> {
@@ -135,10 +138,10 @@ export class SettledFile {
       return await Promise.race([reading, timeout])
     } catch (error) {
       if (!settled) {
-        hung++
+        hungReadTotal++
         this.isHung = true
         const onSettled = (): void => {
-          hung--
+          hungReadTotal--
           this.isHung = false
         }
         reading.then(onSettled, onSettled)
@@ -156,13 +159,13 @@ class UnsupportedFileError extends Error {}
 const TIMEOUT_MESSAGE = `the file system did not respond within ${READ_TIMEOUT_MS / 1000} s`
 
 /** True if the modification time is not recent. A future time indicates clock skew and also counts. */
-const isQuiet = (mtimeMs: number): boolean => Math.abs(Date.now() - mtimeMs) >= QUIET_MS
+const isPastQuietPeriod = (mtimeMs: number): boolean => Math.abs(Date.now() - mtimeMs) >= QUIET_PERIOD_MS
 
-async function stampOf(path: string, maxBytes: number): Promise<FileStamp> {
-  return describe(await stat(path, { bigint: true }), maxBytes)
+async function readFileStamp(path: string, maxBytes: number): Promise<FileStamp> {
+  return stampFromStats(await stat(path, { bigint: true }), maxBytes)
 }
 
-function describe(found: BigIntStats, maxBytes: number): FileStamp {
+function stampFromStats(found: BigIntStats, maxBytes: number): FileStamp {
   if (!found.isFile())
     throw new UnsupportedFileError(
       `it is ${found.isDirectory() ? 'a directory' : found.isFIFO() ? 'a named pipe' : 'a device'}, not a regular file`,
@@ -177,7 +180,7 @@ function describe(found: BigIntStats, maxBytes: number): FileStamp {
   }
 }
 
-type Read = {
+type FileReadAttempt = {
   readonly stamp: string
   readonly ownership: FileOwnership
   readonly text: string
@@ -188,20 +191,20 @@ type Read = {
  * Reads until EOF, because some special files report size 0 and never end. `isComplete` is true if the file
  * did not change meanwhile.
  */
-async function readFileOnce(path: string, maxBytes: number): Promise<Read> {
+async function readFileOnce(path: string, maxBytes: number): Promise<FileReadAttempt> {
   // O_NONBLOCK avoids blocking on a FIFO that has replaced the file since the stat.
   const file = await open(path, constants.O_RDONLY | (constants.O_NONBLOCK ?? 0))
   try {
-    const { stamp } = describe(await file.stat({ bigint: true }), maxBytes)
-    const text = await bytesOf(file, maxBytes)
-    const after = describe(await file.stat({ bigint: true }), maxBytes)
+    const { stamp } = stampFromStats(await file.stat({ bigint: true }), maxBytes)
+    const text = await readTextUpTo(file, maxBytes)
+    const after = stampFromStats(await file.stat({ bigint: true }), maxBytes)
     return { stamp, text, isComplete: after.stamp === stamp, ownership: after.ownership }
   } finally {
     await file.close()
   }
 }
 
-async function bytesOf(file: FileHandle, maxBytes: number): Promise<string> {
+async function readTextUpTo(file: FileHandle, maxBytes: number): Promise<string> {
   const chunks: Buffer[] = []
   for (let bytes = 0; ; ) {
     const chunk = Buffer.allocUnsafe(Math.min(CHUNK_BYTES, maxBytes + 1))

@@ -1,12 +1,12 @@
 // Polls a small file, or a group of related files, and keeps the last value that parsed successfully.
 // settled-file.ts guards against partial writes and hung file systems.
 
-import { type ReadText, SettledFile } from './settled-file.ts'
+import { SettledFile, type TextReadResult } from './settled-file.ts'
 
 /** Default polling interval in milliseconds. */
-const POLL_MS = 250
+const POLL_INTERVAL_MS = 250
 
-export type WatchedOptions<T> = {
+export type WatchedFileOptions<T> = {
   /** Describes the file at the start of error messages, such as `network key`. */
   readonly label: string
   readonly paths: readonly string[]
@@ -25,13 +25,13 @@ export type WatchedOptions<T> = {
 }
 
 export class WatchedFile<T> {
-  private readonly options: WatchedOptions<T>
+  private readonly options: WatchedFileOptions<T>
   private readonly files: readonly SettledFile[]
-  private readonly stopping = new AbortController()
+  private readonly stopController = new AbortController()
   private readonly listeners = new Set<(value: T) => void>()
   private readonly timer: NodeJS.Timeout
-  private running: Promise<void> = Promise.resolve()
-  private waiting: Promise<void> | null = null
+  private currentCheck: Promise<void> = Promise.resolve()
+  private queuedCheck: Promise<void> | null = null
   private lastStamps: readonly string[]
   /** The active value. */
   value: T
@@ -39,12 +39,12 @@ export class WatchedFile<T> {
   error = ''
 
   /** Starts polling. This also detects the symlink swap of a mounted Secret or ConfigMap. */
-  constructor(options: WatchedOptions<T>) {
+  constructor(options: WatchedFileOptions<T>) {
     this.options = options
     this.value = options.value
     this.lastStamps = options.stamps
     this.files = options.paths.map((path) => new SettledFile(path, options.maxBytes))
-    this.timer = setInterval(() => void this.checkNow(), options.intervalMs ?? POLL_MS)
+    this.timer = setInterval(() => void this.checkNow(), options.intervalMs ?? POLL_INTERVAL_MS)
     this.timer.unref()
   }
 
@@ -58,18 +58,18 @@ export class WatchedFile<T> {
    * processed.
    */
   checkNow(): Promise<void> {
-    this.waiting ??= this.running.then(() => {
-      this.waiting = null
-      this.running = this.poll()
-      return this.running
+    this.queuedCheck ??= this.currentCheck.then(() => {
+      this.queuedCheck = null
+      this.currentCheck = this.poll()
+      return this.currentCheck
     })
-    return this.waiting
+    return this.queuedCheck
   }
 
   /** Stops polling without waiting for a read in progress, which may hang. */
   stop(): void {
     clearInterval(this.timer)
-    this.stopping.abort()
+    this.stopController.abort()
   }
 
   private async poll(): Promise<void> {
@@ -98,7 +98,7 @@ export class WatchedFile<T> {
     }
   }
 
-  private readAll(seen: readonly string[]): Promise<ReadText[]> {
-    return Promise.all(this.files.map((file, i) => file.text(this.stopping.signal, seen[i])))
+  private readAll(seen: readonly string[]): Promise<TextReadResult[]> {
+    return Promise.all(this.files.map((file, i) => file.readWhenSettled(this.stopController.signal, seen[i])))
   }
 }

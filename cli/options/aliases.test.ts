@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { newCommand } from '../command.ts'
-import { addFlagAliases, flagWarnings, withCurrentCommand } from './aliases.ts'
-import { addFlags, configOf } from './flags.ts'
+import { addFlagAliases, flagWarnings, replaceDeprecatedCommand } from './aliases.ts'
+import { addFlags, resolveConfig } from './flags.ts'
 import { mergeLayers } from './layers.ts'
 import type { OptionTable } from './options.ts'
-import { choice, SWITCH } from './values.ts'
+import { choiceOption, SWITCH } from './values.ts'
 
 type Config = { readonly color: 'red' | 'green'; readonly verbose: boolean }
 
@@ -16,7 +16,7 @@ const TABLE: OptionTable<Config> = {
     color: {
       flag: 'color',
       group: 'all',
-      type: choice('red', 'green'),
+      type: choiceOption('red', 'green'),
       default: 'red',
       description: 'Color.',
     },
@@ -37,7 +37,7 @@ const TABLE: OptionTable<Config> = {
 }
 
 const parse = (args: string[], environment = {}) =>
-  configOf(addFlags(newCommand('x', ''), TABLE).parse(args, { from: 'user' }), TABLE, environment)
+  resolveConfig(addFlags(newCommand('x', ''), TABLE).parse(args, { from: 'user' }), TABLE, environment)
 
 test('a deprecated flag sets the current option and causes a warning', () => {
   const { config, sources, warnings } = parse(['--hue', 'green', '--no-loud'])
@@ -80,7 +80,7 @@ test('a removed option is ignored with a warning, as a flag, a variable or a key
 test('commands and flags outside an option table can be renamed', () => {
   const aliases = { commands: { ls: 'list' }, options: { every: 'all' } }
   const warnings: string[] = []
-  const rename = (...args: string[]) => withCurrentCommand(args, aliases, (text) => warnings.push(text))
+  const rename = (...args: string[]) => replaceDeprecatedCommand(args, aliases, (text) => warnings.push(text))
   assert.deepEqual(
     [rename('ls', 'ls'), rename('constructor'), rename()],
     [['list', 'ls'], ['constructor'], []],

@@ -56,7 +56,7 @@ export const ALIASES = {
 } as const satisfies Record<string, Aliases>
 
 /** Returns the warning for one use of a deprecated name. */
-export const deprecation = (old: string, current: string): string =>
+export const deprecationWarning = (old: string, current: string): string =>
   `${old} is deprecated and will be removed in the next release; use ${current}`
 
 /** Returns the warning for one use of a removed option. */
@@ -72,7 +72,7 @@ export const deprecatedName = (renames: Renames | undefined, name: string): stri
   Object.entries(renames ?? {}).find(([, current]) => current === name)?.[0] ?? name
 
 /** Replaces a deprecated subcommand at the start of `args`, and reports it through `warn`. */
-export function withCurrentCommand(
+export function replaceDeprecatedCommand(
   args: readonly string[],
   { commands }: Aliases,
   warn: (message: string) => void,
@@ -80,12 +80,12 @@ export function withCurrentCommand(
   const [first = '', ...rest] = args
   const current = currentName(commands, first)
   if (current === first) return [...args]
-  warn(deprecation(`the command ${first}`, current))
+  warn(deprecationWarning(`the command ${first}`, current))
   return [current, ...rest]
 }
 
 /** Lists the deprecated and current spelling of each renamed flag, including the `--no-` forms. */
-const flagPairs = ({ options = {} }: Aliases): [string, string][] =>
+const flagAliasPairs = ({ options = {} }: Aliases): [string, string][] =>
   Object.entries(options).flatMap(([old, current]): [string, string][] => [
     [`--${old}`, `--${current}`],
     [`--no-${old}`, `--no-${current}`],
@@ -100,14 +100,14 @@ const warningsByCommand = new WeakMap<Command, Set<string>>()
 export function addFlagAliases(command: Command, aliases: Aliases): Command {
   const warnings = warningsByCommand.get(command) ?? new Set()
   warningsByCommand.set(command, warnings)
-  for (const [old, current] of flagPairs(aliases)) {
+  for (const [old, current] of flagAliasPairs(aliases)) {
     const target = command.options.find(({ long }) => long === current)
     if (target === undefined) continue
     const alias = command.createOption(
       old + target.flags.slice(target.flags.indexOf(current) + current.length),
     )
     command.addOption(alias.hideHelp()).on(`option:${alias.name()}`, (value: unknown) => {
-      warnings.add(deprecation(old, current))
+      warnings.add(deprecationWarning(old, current))
       ;(command as unknown as EventEmitter).emit(`option:${target.name()}`, value)
     })
   }

@@ -2,12 +2,12 @@
 
 import { type Command, newCommand, UsageError } from '../command.ts'
 import { OK } from '../exit-codes.ts'
-import { defaultText } from './manual.ts'
-import { keysOf, type OptionTable, optionOf } from './options.ts'
+import { formatDefaultValue } from './manual.ts'
+import { type OptionTable, optionKeys, optionOf } from './options.ts'
 
 const SHELLS = ['bash', 'zsh', 'fish'] as const
 
-export type Program<C> = {
+export type CompletionSpec<C> = {
   /** Command names with their descriptions. */
   readonly commands: readonly (readonly [name: string, description: string])[]
   /** Commands that accept the options in `table`. */
@@ -30,34 +30,35 @@ export const extraFlags = (command: Command): readonly ExtraFlag[] =>
   command.options.map(({ long, description }) => ({ flag: long!.slice(2), description }))
 
 /** Implements `skep completion SHELL`. */
-export async function completionCommand<C>(args: string[], program: Program<C>): Promise<number> {
+export async function completionCommand<C>(args: string[], program: CompletionSpec<C>): Promise<number> {
   const command = newCommand('skep completion', 'Print completions: source <(skep completion bash)')
   command.argument('<shell>', SHELLS.join(', '))
   await command.parseAsync(args, { from: 'user' })
-  process.stdout.write(completion(command.args[0]!, program))
+  process.stdout.write(completionScript(command.args[0]!, program))
   return OK
 }
 
 /** Returns the script for `shell`. Throws `UsageError` for an unsupported shell. */
-export function completion<C>(shell: string, program: Program<C>): string {
-  if (shell === 'bash') return bash(program)
-  if (shell === 'zsh') return zsh(program)
-  if (shell === 'fish') return fish(program)
+export function completionScript<C>(shell: string, program: CompletionSpec<C>): string {
+  if (shell === 'bash') return bashCompletionScript(program)
+  if (shell === 'zsh') return zshCompletionScript(program)
+  if (shell === 'fish') return fishCompletionScript(program)
   throw new UsageError(`no completion for the shell ${shell}; expected one of ${SHELLS.join(', ')}`)
 }
 
 /** Returns the completions of the commands that do not use the option table. */
-const subcommandEntries = <C>({ subcommands }: Program<C>): [string, readonly string[]][] =>
+const subcommandEntries = <C>({ subcommands }: CompletionSpec<C>): [string, readonly string[]][] =>
   Object.entries({ ...subcommands, completion: SHELLS })
 
-const extraFlagEntries = <C>({ extraFlags: extraFlagCases }: Program<C>): [string, readonly ExtraFlag[]][] =>
-  Object.entries(extraFlagCases ?? {})
+const extraFlagEntries = <C>({
+  extraFlags: extraFlagCases,
+}: CompletionSpec<C>): [string, readonly ExtraFlag[]][] => Object.entries(extraFlagCases ?? {})
 
 /** Returns the subcommands, separated by spaces. An empty result means that files are completed. */
 const subcommandsOf = (words: readonly string[]): string =>
   words.filter((word) => !word.startsWith('-')).join(' ')
 
-type Row = {
+type FlagCompletion = {
   flag: string
   description: string
   choices: readonly string[]
@@ -66,10 +67,10 @@ type Row = {
 }
 
 /** Returns the flag, description and value kind of every option. */
-const rows = <C>({ table }: Program<C>): Row[] => [
-  ...keysOf(table).map((key) => {
+const listFlagCompletions = <C>({ table }: CompletionSpec<C>): FlagCompletion[] => [
+  ...optionKeys(table).map((key) => {
     const { flag, type, description } = optionOf(table, key)
-    const summary = `${description} ${type.limits}; default ${defaultText(table, key)}`
+    const summary = `${description} ${type.limits}; default ${formatDefaultValue(table, key)}`
     return {
       flag,
       description: summary,
@@ -95,8 +96,8 @@ const rows = <C>({ table }: Program<C>): Row[] => [
   { flag: 'help', description: 'show the help', choices: [], path: false, valueOptional: true },
 ]
 
-function bash<C>(program: Program<C>): string {
-  const flags = rows(program)
+function bashCompletionScript<C>(program: CompletionSpec<C>): string {
+  const flags = listFlagCompletions(program)
   const cases = flags
     .filter((row) => row.choices.length > 0)
     .map(
@@ -133,10 +134,10 @@ complete -F _skep skep
 }
 
 /** Escapes text for zsh's `[...]` inside single quotes. */
-const zshText = (text: string): string => text.replaceAll("'", "'\\''").replaceAll(/[[\]:]/g, '\\$&')
+const escapeForZsh = (text: string): string => text.replaceAll("'", "'\\''").replaceAll(/[[\]:]/g, '\\$&')
 
-function zsh<C>(program: Program<C>): string {
-  const specs = rows(program).map((row) => {
+function zshCompletionScript<C>(program: CompletionSpec<C>): string {
+  const specs = listFlagCompletions(program).map((row) => {
     const value =
       row.choices.length > 0
         ? `:value:(${row.choices.join(' ')})`
@@ -145,10 +146,10 @@ function zsh<C>(program: Program<C>): string {
           : row.valueOptional
             ? ''
             : ':value: '
-    return `      '--${row.flag}[${zshText(row.description)}]${row.valueOptional && value !== '' ? `:${value}` : value}'`
+    return `      '--${row.flag}[${escapeForZsh(row.description)}]${row.valueOptional && value !== '' ? `:${value}` : value}'`
   })
   const extraFlagCases = extraFlagEntries(program).map(([name, more]) => {
-    const specs = more.map(({ flag, description }) => `'--${flag}[${zshText(description)}]:value: '`)
+    const specs = more.map(({ flag, description }) => `'--${flag}[${escapeForZsh(description)}]:value: '`)
     return `  [[ $words[2] == ${name} ]] && own=(${specs.join(' ')})`
   })
   const words = subcommandEntries(program).map(
@@ -159,7 +160,7 @@ function zsh<C>(program: Program<C>): string {
 # zsh completion of skep: source <(skep completion zsh)
 _skep() {
   if (( CURRENT == 2 )); then
-    local -a commands=(${program.commands.map(([name, description]) => `'${name}:${zshText(description)}'`).join(' ')})
+    local -a commands=(${program.commands.map(([name, description]) => `'${name}:${escapeForZsh(description)}'`).join(' ')})
     _describe command commands
     return
   fi
@@ -177,33 +178,33 @@ compdef _skep skep
 `
 }
 
-const fishText = (text: string): string => `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`
+const quoteForFish = (text: string): string => `'${text.replaceAll('\\', '\\\\').replaceAll("'", "\\'")}'`
 
-function fish<C>(program: Program<C>): string {
+function fishCompletionScript<C>(program: CompletionSpec<C>): string {
   const lines = ['# fish completion of skep: skep completion fish | source', 'complete -c skep -f']
   for (const [name, description] of program.commands)
-    lines.push(`complete -c skep -n __fish_use_subcommand -a ${name} -d ${fishText(description)}`)
-  for (const row of rows(program)) {
+    lines.push(`complete -c skep -n __fish_use_subcommand -a ${name} -d ${quoteForFish(description)}`)
+  for (const row of listFlagCompletions(program)) {
     const value =
       row.choices.length > 0
-        ? `-x -a ${fishText(row.choices.join(' '))} `
+        ? `-x -a ${quoteForFish(row.choices.join(' '))} `
         : row.path
           ? '-r -F '
           : row.valueOptional
             ? ''
             : '-x '
     lines.push(
-      `complete -c skep -n '__fish_seen_subcommand_from ${program.commandsWithOptions.join(' ')}' -l ${row.flag} ${value}-d ${fishText(row.description)}`,
+      `complete -c skep -n '__fish_seen_subcommand_from ${program.commandsWithOptions.join(' ')}' -l ${row.flag} ${value}-d ${quoteForFish(row.description)}`,
     )
   }
   for (const [name, more] of extraFlagEntries(program))
     for (const { flag, description } of more)
       lines.push(
-        `complete -c skep -n '__fish_seen_subcommand_from ${name}' -l ${flag} -x -d ${fishText(description)}`,
+        `complete -c skep -n '__fish_seen_subcommand_from ${name}' -l ${flag} -x -d ${quoteForFish(description)}`,
       )
   for (const [name, next] of subcommandEntries(program))
     lines.push(
-      `complete -c skep -n '__fish_seen_subcommand_from ${name}' ${subcommandsOf(next) === '' ? '-F' : `-a ${fishText(subcommandsOf(next))}`}`,
+      `complete -c skep -n '__fish_seen_subcommand_from ${name}' ${subcommandsOf(next) === '' ? '-F' : `-a ${quoteForFish(subcommandsOf(next))}`}`,
     )
   return `${lines.join('\n')}\n`
 }

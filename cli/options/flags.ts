@@ -2,20 +2,26 @@
 // them.
 
 import { readFileSync } from 'node:fs'
-import { addHelpAll, type Command, Flag, UsageError } from '../command.ts'
+import { addHelpAllFlag, type Command, Flag, UsageError } from '../command.ts'
 import { describeFileError } from '../errors.ts'
 import { addFlagAliases, flagWarnings } from './aliases.ts'
-import { CONFIG_FILE_BYTES, type MergedConfig, mergeLayers, type NamedText, type Sources } from './layers.ts'
-import { defaultText, printConfig } from './manual.ts'
-import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
+import {
+  type ConfigFileText,
+  MAX_CONFIG_FILE_BYTES,
+  type MergedConfig,
+  mergeLayers,
+  type Sources,
+} from './layers.ts'
+import { formatDefaultValue, printConfig } from './manual.ts'
+import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
 
 /** Adds the flags for `keys` and `--config`. Also adds `--print-config` if `keys` covers all options. */
 export function addFlags<C>(
   command: Command,
   table: OptionTable<C>,
-  keys: readonly Key<C>[] = keysOf(table),
+  keys: readonly Key<C>[] = optionKeys(table),
 ): Command {
-  const isWhole = keys.length === keysOf(table).length
+  const isWhole = keys.length === optionKeys(table).length
   const advanced: Flag[] = []
   for (const [group, title] of Object.entries(table.groups))
     for (const key of keys) {
@@ -24,7 +30,7 @@ export function addFlags<C>(
       const value = type.valueOptional ? `[${type.placeholder}]` : `<${type.placeholder}>`
       const option = new Flag(
         `--${flag} ${value}`,
-        `${description} ${limitsOf(type.limits)} Default: ${defaultText(table, key)}.`,
+        `${description} ${formatLimitsSentence(type.limits)} Default: ${formatDefaultValue(table, key)}.`,
       )
       if (type.list)
         option.argParser((raw: string, before: readonly string[] | undefined) => [...(before ?? []), raw])
@@ -35,7 +41,7 @@ export function addFlags<C>(
   command.addOption(
     new Flag(
       '--config <file>',
-      `Read options from a YAML or JSON file; its keys are the flag names. [${variableOf(table, 'config')}]`,
+      `Read options from a YAML or JSON file; its keys are the flag names. [${environmentVariableName(table, 'config')}]`,
     ).helpGroup('Configuration:'),
   )
   if (isWhole)
@@ -44,13 +50,13 @@ export function addFlags<C>(
         'Configuration:',
       ),
     )
-  if (advanced.length > 0) addHelpAll(command, advanced)
+  if (advanced.length > 0) addHelpAllFlag(command, advanced)
   return addFlagAliases(command, table.aliases ?? {})
 }
 
-const limitsOf = (limits: string): string => `${limits[0]!.toUpperCase()}${limits.slice(1)}.`
+const formatLimitsSentence = (limits: string): string => `${limits[0]!.toUpperCase()}${limits.slice(1)}.`
 
-export type Configured<C> = {
+export type ResolvedConfig<C> = {
   readonly config: C
   readonly sources: Sources<C>
   readonly file: string | null
@@ -59,29 +65,30 @@ export type Configured<C> = {
   /** The text to print if `--print-config` was given, otherwise null. */
   readonly configText: string | null
   /** Recomputes the configuration with the given runtime overrides on top. */
-  readonly withOverrides: (changed: NamedText) => MergedConfig<C>
+  readonly withOverrides: (changed: ConfigFileText) => MergedConfig<C>
 }
 
 /**
  * Returns the configuration of a parsed command. Throws `UsageError` listing all errors. `overridesOf` loads
  * the runtime overrides, and gets the base configuration because an option may determine their location.
  */
-export function configOf<C>(
+export function resolveConfig<C>(
   command: Command,
   table: OptionTable<C>,
   environment: NodeJS.ProcessEnv,
-  overridesOf: (config: C) => NamedText | null = () => null,
-): Configured<C> {
+  overridesOf: (config: C) => ConfigFileText | null = () => null,
+): ResolvedConfig<C> {
   const flags = new Map<Key<C>, unknown>()
-  for (const key of keysOf(table)) {
-    const attribute = attributeOf(optionOf(table, key).flag)
+  for (const key of optionKeys(table)) {
+    const attribute = commanderAttributeName(optionOf(table, key).flag)
     if (command.getOptionValueSource(attribute) === 'cli') flags.set(key, command.getOptionValue(attribute))
   }
   const path =
-    (command.getOptionValue('config') as string | undefined) ?? environment[variableOf(table, 'config')]
+    (command.getOptionValue('config') as string | undefined) ??
+    environment[environmentVariableName(table, 'config')]
   const file =
     path === undefined || path === '' ? null : { path, text: readConfigFile(path, `--config ${path}`) }
-  const withOverrides = (overrides: NamedText | null): MergedConfig<C> =>
+  const withOverrides = (overrides: ConfigFileText | null): MergedConfig<C> =>
     mergeLayers(table, { flags, environment, file, overrides })
   const { config, sources, warnings } = unwrapOrThrow(
     withOverrides(overridesOf(unwrapOrThrow(withOverrides(null)).config)),
@@ -102,15 +109,15 @@ function unwrapOrThrow<C>(layered: MergedConfig<C>): Extract<MergedConfig<C>, { 
   throw new UsageError(layered.errors.join('\n'))
 }
 
-const attributeOf = (flag: string): string =>
+const commanderAttributeName = (flag: string): string =>
   flag.replaceAll(/-(\w)/g, (_, letter: string) => letter.toUpperCase())
 
 /** Reads a configuration file. `name` is used in error messages. Throws `UsageError`. */
 export function readConfigFile(path: string, name = path): string {
   try {
     const text = readFileSync(path, 'utf8')
-    if (text.length > CONFIG_FILE_BYTES)
-      throw new Error(`the file is larger than the limit of ${CONFIG_FILE_BYTES} bytes`)
+    if (text.length > MAX_CONFIG_FILE_BYTES)
+      throw new Error(`the file is larger than the limit of ${MAX_CONFIG_FILE_BYTES} bytes`)
     return text
   } catch (cause) {
     throw new UsageError(`${name}: ${describeFileError(cause)}`, { cause })

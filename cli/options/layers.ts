@@ -4,9 +4,9 @@
 
 import * as v from 'valibot'
 import { parse } from 'yaml'
-import { suggestion } from '../suggest.ts'
-import { currentName, deprecation, removalWarning } from './aliases.ts'
-import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
+import { formatSuggestion } from '../suggest.ts'
+import { currentName, deprecationWarning, removalWarning } from './aliases.ts'
+import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
 
 export type Source = 'page' | 'flag' | 'environment' | 'file' | 'default'
 
@@ -15,12 +15,12 @@ export type ConfigInputs<C> = {
   readonly flags: ReadonlyMap<Key<C>, unknown>
   readonly environment: Readonly<Record<string, string | undefined>>
   /** Path and contents of the configuration file, or null if there is none. */
-  readonly file: NamedText | null
+  readonly file: ConfigFileText | null
   /** Runtime overrides from the web UI or the API, in the same format as the file. */
-  readonly overrides?: NamedText | null
+  readonly overrides?: ConfigFileText | null
 }
 
-export type NamedText = { readonly path: string; readonly text: string }
+export type ConfigFileText = { readonly path: string; readonly text: string }
 
 export type Sources<C> = ReadonlyMap<Key<C>, Source>
 
@@ -35,7 +35,7 @@ export type MergedConfig<C> =
   | { readonly ok: false; readonly errors: readonly string[] }
 
 /** Maximum size of a configuration file, in bytes. */
-export const CONFIG_FILE_BYTES = 1024 * 1024
+export const MAX_CONFIG_FILE_BYTES = 1024 * 1024
 
 export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): MergedConfig<C> {
   const errors: string[] = []
@@ -45,7 +45,8 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
   const set = (key: Key<C>, raw: unknown, source: Source, label: string): void => {
     const { flag, type } = optionOf(table, key)
     const value = typeof raw === 'string' ? currentName(table.aliases?.values?.[flag], raw) : raw
-    if (!Object.is(value, raw)) warnings.push(`${label}: ${deprecation(`the value ${raw}`, String(value))}`)
+    if (!Object.is(value, raw))
+      warnings.push(`${label}: ${deprecationWarning(`the value ${raw}`, String(value))}`)
     const read = v.safeParse(type.schema, value)
     if (!read.success) errors.push(`${label} is ${JSON.stringify(raw)}: it must be ${type.limits}`)
     else {
@@ -53,18 +54,24 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
       sources.set(key, source)
     }
   }
-  for (const key of keysOf(table)) {
+  for (const key of optionKeys(table)) {
     values.set(key, optionOf(table, key).default)
     sources.set(key, 'default')
   }
   if (inputs.file !== null)
-    for (const [key, raw] of fileKeys(table, inputs.file.path, inputs.file.text, errors, warnings))
+    for (const [key, raw] of readFileLayer(table, inputs.file.path, inputs.file.text, errors, warnings))
       set(key, raw, 'file', `${inputs.file.path}: ${optionOf(table, key).flag}`)
-  for (const [key, raw] of variables(table, inputs.environment, errors, warnings))
-    set(key, raw, 'environment', variableOf(table, optionOf(table, key).flag))
+  for (const [key, raw] of readEnvironmentLayer(table, inputs.environment, errors, warnings))
+    set(key, raw, 'environment', environmentVariableName(table, optionOf(table, key).flag))
   for (const [key, raw] of inputs.flags) set(key, raw, 'flag', `--${optionOf(table, key).flag}`)
   if (inputs.overrides)
-    for (const [key, raw] of fileKeys(table, inputs.overrides.path, inputs.overrides.text, errors, warnings))
+    for (const [key, raw] of readFileLayer(
+      table,
+      inputs.overrides.path,
+      inputs.overrides.text,
+      errors,
+      warnings,
+    ))
       set(key, raw, 'page', `${inputs.overrides.path}: ${optionOf(table, key).flag}`)
   const merged = Object.fromEntries(values) as C
   const config = table.derive(merged, (key) => sources.get(key) === 'default')
@@ -76,20 +83,20 @@ export function mergeLayers<C>(table: OptionTable<C>, inputs: ConfigInputs<C>): 
 }
 
 /** Parses one option value. Returns undefined if it is invalid. */
-export function optionValue<C>(table: OptionTable<C>, key: Key<C>, raw: string): unknown {
+export function parseOptionValue<C>(table: OptionTable<C>, key: Key<C>, raw: string): unknown {
   const read = v.safeParse(optionOf(table, key).type.schema, raw)
   return read.success ? read.output : undefined
 }
 
-function fileKeys<C>(
+function readFileLayer<C>(
   table: OptionTable<C>,
   path: string,
   text: string,
   errors: string[],
   warnings: string[],
 ): [Key<C>, unknown][] {
-  if (Buffer.byteLength(text) > CONFIG_FILE_BYTES) {
-    errors.push(`${path} is larger than the limit of ${CONFIG_FILE_BYTES} bytes`)
+  if (Buffer.byteLength(text) > MAX_CONFIG_FILE_BYTES) {
+    errors.push(`${path} is larger than the limit of ${MAX_CONFIG_FILE_BYTES} bytes`)
     return []
   }
   let document: unknown
@@ -104,8 +111,8 @@ function fileKeys<C>(
     errors.push(`${path} must contain keys and values, such as "udp-port: 6969"`)
     return []
   }
-  const entries = entriesOf(table, path, document, errors)
-  const byFlag = new Map(keysOf(table).map((key) => [optionOf(table, key).flag, key]))
+  const entries = configFileEntries(table, path, document, errors)
+  const byFlag = new Map(optionKeys(table).map((key) => [optionOf(table, key).flag, key]))
   const found: [Key<C>, unknown][] = []
   const removed = new Map(Object.entries(table.aliases?.removed ?? {}))
   for (const [name, raw] of entries) {
@@ -114,11 +121,12 @@ function fileKeys<C>(
       continue
     }
     const current = currentName(table.aliases?.options, name)
-    if (current !== name) warnings.push(`${path}: ${deprecation(name, current)}`)
+    if (current !== name) warnings.push(`${path}: ${deprecationWarning(name, current)}`)
     // If the file has both names, the current one wins.
     if (current !== name && entries.some(([other, value]) => other === current && value !== null)) continue
     const key = byFlag.get(current)
-    if (key === undefined) errors.push(`${path}: unknown key ${name}${suggestion(name, [...byFlag.keys()])}`)
+    if (key === undefined)
+      errors.push(`${path}: unknown key ${name}${formatSuggestion(name, [...byFlag.keys()])}`)
     // Ignore a key without a value, which templates often produce.
     else if (raw !== null) found.push([key, raw])
   }
@@ -129,7 +137,7 @@ function fileKeys<C>(
  * Returns this program's entries: those in its own section, or all top-level entries except other programs'
  * sections.
  */
-function entriesOf<C>(
+function configFileEntries<C>(
   { section, otherSections = [] }: OptionTable<C>,
   path: string,
   document: object,
@@ -143,26 +151,34 @@ function entriesOf<C>(
   return []
 }
 
-function variables<C>(
+function readEnvironmentLayer<C>(
   table: OptionTable<C>,
   environment: ConfigInputs<C>['environment'],
   errors: string[],
   warnings: string[],
 ): [Key<C>, unknown][] {
-  const byVariable = new Map(keysOf(table).map((key) => [variableOf(table, optionOf(table, key).flag), key]))
+  const byVariable = new Map(
+    optionKeys(table).map((key) => [environmentVariableName(table, optionOf(table, key).flag), key]),
+  )
   const known = [...byVariable.keys(), ...table.otherVariables]
-  const others = (table.otherSections ?? []).map((section) => `${variableOf(table, section)}_`)
+  const others = (table.otherSections ?? []).map((section) => `${environmentVariableName(table, section)}_`)
   const renames = Object.fromEntries(
-    Object.entries(table.aliases?.options ?? {}).map((names) => names.map((flag) => variableOf(table, flag))),
+    Object.entries(table.aliases?.options ?? {}).map((names) =>
+      names.map((flag) => environmentVariableName(table, flag)),
+    ),
   )
   const removed = new Map(
-    Object.entries(table.aliases?.removed ?? {}).map(([flag, text]) => [variableOf(table, flag), text]),
+    Object.entries(table.aliases?.removed ?? {}).map(([flag, text]) => [
+      environmentVariableName(table, flag),
+      text,
+    ]),
   )
   const found: [Key<C>, unknown][] = []
   for (const [name, raw] of Object.entries(environment)) {
-    if (!name.startsWith(`${table.prefix}_`) || raw === undefined || isServiceLink(name, raw)) continue
+    if (!name.startsWith(`${table.prefix}_`) || raw === undefined || isKubernetesServiceLink(name, raw))
+      continue
     const current = currentName(renames, name)
-    if (current !== name) warnings.push(deprecation(name, current))
+    if (current !== name) warnings.push(deprecationWarning(name, current))
     // If both variables are set, the current one wins.
     if (current !== name && environment[current] !== undefined) continue
     const key = byVariable.get(current)
@@ -170,7 +186,7 @@ function variables<C>(
     else if (removed.has(name)) warnings.push(removalWarning(name, removed.get(name)!))
     else if (others.some((prefix) => name.startsWith(prefix))) continue
     else if (!table.otherVariables.includes(name))
-      errors.push(`unknown variable ${name}${suggestion(name, known)}`)
+      errors.push(`unknown variable ${name}${formatSuggestion(name, known)}`)
   }
   return found
 }
@@ -179,7 +195,7 @@ function variables<C>(
  * True for a Kubernetes service link variable. A Service named `skep-udp` sets
  * `SKEP_UDP_PORT=udp://10.0.0.1:6969` in every pod of the namespace, which looks like one of our options.
  */
-function isServiceLink(name: string, value: string): boolean {
+function isKubernetesServiceLink(name: string, value: string): boolean {
   if (/_SERVICE_(HOST|PORT(_\w+)?)$|_PORT_\d+_(TCP|UDP|SCTP)(_(PROTO|PORT|ADDR))?$/.test(name)) return true
   return name.endsWith('_PORT') && /^(tcp|udp|sctp):\/\//.test(value)
 }

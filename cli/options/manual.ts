@@ -3,15 +3,15 @@
 
 import { stringify } from 'yaml'
 import type { Sources } from './layers.ts'
-import { type Key, keysOf, type OptionTable, optionOf, variableOf } from './options.ts'
+import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
 import type { PlainValue } from './values.ts'
 
 /** Returns an option's effective value in configuration file form. */
-export function formattedValue<C>(table: OptionTable<C>, config: C, key: Key<C>): PlainValue {
+export function formatOptionValue<C>(table: OptionTable<C>, config: C, key: Key<C>): PlainValue {
   return optionOf(table, key).type.format(config[key])
 }
 
-export function defaultText<C>(table: OptionTable<C>, key: Key<C>): string {
+export function formatDefaultValue<C>(table: OptionTable<C>, key: Key<C>): string {
   const option = optionOf(table, key)
   if (option.defaultText !== undefined) return option.defaultText
   const formatted = option.type.format(option.default)
@@ -34,26 +34,26 @@ export function printConfig<C>(
   if (table.section !== undefined) lines.push(`${table.section}:`)
   for (const [group, title] of Object.entries(table.groups)) {
     lines.push('', `${indent}# --- ${title} ---`)
-    for (const key of keysOf(table)) {
+    for (const key of optionKeys(table)) {
       const { flag, type, description, group: optionGroup } = optionOf(table, key)
       if (optionGroup !== group) continue
       const source = sources.get(key) ?? 'default'
       const sourceLabels = {
         page: 'changed in the web UI',
         flag: `--${flag}`,
-        environment: variableOf(table, flag),
+        environment: environmentVariableName(table, flag),
         file: file ?? 'configuration file',
         default: 'default',
       }
       lines.push(
         '',
         `${indent}# ${description}`,
-        `${indent}# Must be ${type.limits}. Default: ${defaultText(table, key)}. Source: ${sourceLabels[source]}.`,
+        `${indent}# Must be ${type.limits}. Default: ${formatDefaultValue(table, key)}. Source: ${sourceLabels[source]}.`,
       )
       lines.push(
         indent +
           stringify(
-            { [flag]: formattedValue(table, config, key) },
+            { [flag]: formatOptionValue(table, config, key) },
             { lineWidth: 0, flowCollectionPadding: false, collectionStyle: 'flow' },
           )
             .trim()
@@ -65,7 +65,7 @@ export function printConfig<C>(
 }
 
 /** Returns Markdown lines with a heading and a table for each option group. */
-export function manualTables<C>(table: OptionTable<C>): string[] {
+export function renderOptionTables<C>(table: OptionTable<C>): string[] {
   const lines: string[] = []
   for (const [group, title] of Object.entries(table.groups)) {
     lines.push(
@@ -75,11 +75,11 @@ export function manualTables<C>(table: OptionTable<C>): string[] {
       '| Option | Value | Default | Description |',
       '| --- | --- | --- | --- |',
     )
-    for (const key of keysOf(table)) {
+    for (const key of optionKeys(table)) {
       const { flag, type, description, group: optionGroup } = optionOf(table, key)
       const limits = type.limits.replaceAll('|', '\\|')
       if (optionGroup === group)
-        lines.push(`| \`--${flag}\` | ${limits} | ${defaultText(table, key)} | ${description} |`)
+        lines.push(`| \`--${flag}\` | ${limits} | ${formatDefaultValue(table, key)} | ${description} |`)
     }
   }
   return lines

@@ -26,11 +26,11 @@ export type OptionType<T> = {
   readonly path?: boolean
 }
 
-const range = (min: number, max: number, show: (n: number) => string): string =>
+const describeRange = (min: number, max: number, show: (n: number) => string): string =>
   `from ${show(min)} to ${show(max)}`
 
 /** Creates an integer type with a range. `read` parses the text and returns null if it is invalid. */
-function numeric(
+function numericOptionType(
   placeholder: string,
   itemsLabel: string,
   min: number,
@@ -40,7 +40,7 @@ function numeric(
 ): OptionType<number> {
   return {
     placeholder,
-    limits: `${itemsLabel} ${range(min, max, (n) => String(format(n)))}`,
+    limits: `${itemsLabel} ${describeRange(min, max, (n) => String(format(n)))}`,
     schema: v.pipe(
       v.union([v.number(), v.string()]),
       v.transform((raw) => read(String(raw).trim()) ?? Number.NaN),
@@ -51,25 +51,36 @@ function numeric(
 }
 
 /** An integer. `placeholder` names the unit. */
-export const count = (placeholder: string, min: number, max: number): OptionType<number> =>
-  numeric(placeholder, 'a whole number', min, max, parseWhole, (n) => n)
+export const countOption = (placeholder: string, min: number, max: number): OptionType<number> =>
+  numericOptionType(placeholder, 'a whole number', min, max, parseWholeNumber, (n) => n)
 
 /** An integer or null. */
-export const optionalCount = (placeholder: string, min: number, max: number): OptionType<number | null> => {
-  const type = count(placeholder, min, max)
+export const optionalCountOption = (
+  placeholder: string,
+  min: number,
+  max: number,
+): OptionType<number | null> => {
+  const type = countOption(placeholder, min, max)
   return { ...type, schema: v.nullable(type.schema), format: (value) => value }
 }
 
 /** A TCP or UDP port. 0 selects an ephemeral port. */
-export const PORT: OptionType<number> = numeric('port', 'a port', 0, 65_535, parseWhole, (n) => n)
+export const PORT: OptionType<number> = numericOptionType(
+  'port',
+  'a port',
+  0,
+  65_535,
+  parseWholeNumber,
+  (n) => n,
+)
 
 /** A size such as `512MiB`, parsed to bytes. */
-export const bytes = (min: number, max: number): OptionType<number> =>
-  numeric('size', 'a size such as 64KiB or 512MiB,', min, max, parseBytes, showBytes)
+export const byteSizeOption = (min: number, max: number): OptionType<number> =>
+  numericOptionType('size', 'a size such as 64KiB or 512MiB,', min, max, parseBytes, formatBytes)
 
 /** A rate in bytes per second. `none` parses to null. */
 export const RATE: OptionType<number | null> = (() => {
-  const { schema, format } = bytes(1024, 2 ** 40)
+  const { schema, format } = byteSizeOption(1024, 2 ** 40)
   const none = v.pipe(
     v.literal('none'),
     v.transform(() => null),
@@ -83,19 +94,19 @@ export const RATE: OptionType<number | null> = (() => {
 })()
 
 /** A duration such as `30s` or `1h30m`, parsed to milliseconds. */
-export const milliseconds = (min: number, max: number): OptionType<number> =>
-  numeric(
+export const millisecondsOption = (min: number, max: number): OptionType<number> =>
+  numericOptionType(
     'duration',
     'a duration such as 100ms, 30s or 1h30m,',
     min,
     max,
     parseMilliseconds,
-    showMilliseconds,
+    formatMilliseconds,
   )
 
 /** A duration in milliseconds. `never` parses to Infinity. */
 export function millisecondsOrNever(min: number, max: number): OptionType<number> {
-  const { schema, limits, format, placeholder } = milliseconds(min, max)
+  const { schema, limits, format, placeholder } = millisecondsOption(min, max)
   const never = v.pipe(
     v.literal('never'),
     v.transform(() => Number.POSITIVE_INFINITY),
@@ -109,8 +120,8 @@ export function millisecondsOrNever(min: number, max: number): OptionType<number
 }
 
 /** A duration in whole seconds. */
-export const seconds = (min: number, max: number): OptionType<number> =>
-  numeric(
+export const secondsOption = (min: number, max: number): OptionType<number> =>
+  numericOptionType(
     'duration',
     'a duration such as 30s, 5m or 1h30m, in whole seconds,',
     min,
@@ -119,10 +130,10 @@ export const seconds = (min: number, max: number): OptionType<number> =>
       const ms = parseMilliseconds(text)
       return ms === null ? null : ms / 1000
     },
-    (n) => showMilliseconds(n * 1000),
+    (n) => formatMilliseconds(n * 1000),
   )
 
-export function choice<const C extends string>(...choices: readonly C[]): OptionType<C> {
+export function choiceOption<const C extends string>(...choices: readonly C[]): OptionType<C> {
   return {
     placeholder: choices.join('|'),
     limits: `one of ${choices.join(', ')}`,
@@ -137,16 +148,16 @@ export function choice<const C extends string>(...choices: readonly C[]): Option
   }
 }
 
-const YES = ['on', 'yes', 'true', '1']
-const NO = ['off', 'no', 'false', '0']
+const TRUE_WORDS = ['on', 'yes', 'true', '1']
+const FALSE_WORDS = ['off', 'no', 'false', '0']
 
 /** A boolean, written `on` or `off`. */
 export const SWITCH: OptionType<boolean> = {
   placeholder: 'on|off',
   limits: 'on or off',
   schema: v.pipe(
-    v.union([v.boolean(), v.pipe(v.string(), v.picklist([...YES, ...NO]))]),
-    v.transform((raw) => raw === true || YES.includes(String(raw))),
+    v.union([v.boolean(), v.pipe(v.string(), v.picklist([...TRUE_WORDS, ...FALSE_WORDS]))]),
+    v.transform((raw) => raw === true || TRUE_WORDS.includes(String(raw))),
   ),
   format: (value) => (value ? 'on' : 'off'),
   choices: ['on', 'off'],
@@ -213,7 +224,7 @@ export const ADDRESS: OptionType<string> = {
 }
 
 /** A comma-separated list of `min` to `max` items. */
-export const list = (
+export const listOption = (
   placeholder: string,
   itemsLabel: string,
   min: number,
@@ -233,9 +244,9 @@ export const list = (
 })
 
 /** IP addresses to listen on. */
-export const ADDRESSES = list('address,...', 'IP addresses', 1, (item) => isIP(item) !== 0)
+export const ADDRESSES = listOption('address,...', 'IP addresses', 1, (item) => isIP(item) !== 0)
 
-export const HOST_NAMES = list(
+export const HOST_NAMES = listOption(
   'name,...',
   'host names',
   0,
@@ -243,7 +254,7 @@ export const HOST_NAMES = list(
 )
 
 /** CIDR networks such as `10.0.0.0/8`. A bare address means a single host. */
-export const NETWORKS = list('network,...', 'networks such as 10.0.0.0/8 or fd00::/8', 0, isNetwork)
+export const NETWORKS = listOption('network,...', 'networks such as 10.0.0.0/8 or fd00::/8', 0, isCidrNetwork)
 
 const INTERFACE_NAME = /^[^\s/:]{1,15}$/
 /** A network interface name, or null. */
@@ -255,12 +266,12 @@ export const OPTIONAL_INTERFACE: OptionType<string | null> = {
 }
 
 /** Network interface names. */
-export const INTERFACES = list('interface,...', 'network interfaces such as eth0', 0, (item) =>
+export const INTERFACES = listOption('interface,...', 'network interfaces such as eth0', 0, (item) =>
   INTERFACE_NAME.test(item),
 )
 
 /** Tracker announce URLs. */
-export const TRACKERS = list(
+export const TRACKERS = listOption(
   'url,...',
   'UDP, HTTP or HTTPS announce URLs',
   0,
@@ -268,7 +279,7 @@ export const TRACKERS = list(
 )
 
 /** HTTP(S) URLs of tracker clusters, optionally announce URLs with a passkey. */
-export const RELAYS = list(
+export const RELAYS = listOption(
   'url,...',
   'HTTP or HTTPS tracker URLs',
   0,
@@ -276,7 +287,7 @@ export const RELAYS = list(
 )
 
 /** HTTPS origins: scheme, host and port. */
-export const ORIGINS = list(
+export const ORIGINS = listOption(
   'url,...',
   'https:// URLs without a path',
   0,
@@ -292,31 +303,31 @@ export const CONTACT: OptionType<string> = {
 }
 
 export const FOLDERS: OptionType<readonly string[]> = {
-  ...list('folder,...', 'folders', 0, (item) => v.is(FOLDER.schema, item)),
+  ...listOption('folder,...', 'folders', 0, (item) => v.is(FOLDER.schema, item)),
   path: true,
 }
 
 export type Endpoint = { readonly host: string; readonly port: number }
 
 /** Loopback endpoints. Parse the items with `endpointOf`. */
-export const LOOPBACKS = list(
+export const LOOPBACK_LIST = listOption(
   'address:port,...',
   'loopback addresses with ports, such as 127.0.0.1:6969 or [::1]:6969',
   0,
-  (item) => /^(127\..*|::1)$/.test(endpointOf(item)?.host ?? ''),
+  (item) => /^(127\..*|::1)$/.test(parseEndpoint(item)?.host ?? ''),
 )
 
 /** Parses `address:port` or `[address]:port`. Returns null if it is not an IP address with a port. */
-export function endpointOf(text: string): Endpoint | null {
+export function parseEndpoint(text: string): Endpoint | null {
   const [, v6, v4, port] = /^(?:\[(.+)\]|([^:]+)):(\d+)$/.exec(isHostPort(text) ? text : '') ?? []
   const host = v6 ?? v4 ?? ''
   return isIP(host) === (v6 === undefined ? 4 : 6) ? { host, port: Number(port) } : null
 }
 
-export const endpointText = ({ host, port }: Endpoint): string =>
+export const formatEndpoint = ({ host, port }: Endpoint): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 
-const endpoint = <T extends Endpoint | null>(
+const endpointOption = <T extends Endpoint | null>(
   limits: string,
   read: (text: string) => T | undefined,
 ): OptionType<T> => ({
@@ -328,18 +339,18 @@ const endpoint = <T extends Endpoint | null>(
     v.check((value) => value !== undefined),
     v.transform((value) => value as T),
   ),
-  format: (value) => (value === null ? 'off' : endpointText(value)),
+  format: (value) => (value === null ? 'off' : formatEndpoint(value)),
 })
 
-export const ENDPOINT: OptionType<Endpoint> = endpoint(
+export const ENDPOINT: OptionType<Endpoint> = endpointOption(
   'an IP address and a port, such as 127.0.0.1:5557 or [::1]:5557',
-  (text) => endpointOf(text) ?? undefined,
+  (text) => parseEndpoint(text) ?? undefined,
 )
 
 /** A multicast endpoint of the given address family. `off` parses to null. */
-export const group = (family: 4 | 6): OptionType<Endpoint | null> =>
-  endpoint(`an IPv${family} multicast address and a port, or off`, (text) => {
-    const found = endpointOf(text)
+export const multicastGroupOption = (family: 4 | 6): OptionType<Endpoint | null> =>
+  endpointOption(`an IPv${family} multicast address and a port, or off`, (text) => {
+    const found = parseEndpoint(text)
     const isValid = (family === 4 ? /^(22[4-9]|23\d)\./ : /^ff/i).test(found?.host ?? '')
     return text === 'off' ? null : isValid ? found : undefined
   })
@@ -358,37 +369,42 @@ export const OPTIONAL_HOST_PORT: OptionType<string | null> = {
   format: (value) => value,
 }
 
-export const HOST_PORTS = list('host:port,...', 'hosts with ports', 0, isHostPort)
+export const HOST_PORTS = listOption('host:port,...', 'hosts with ports', 0, isHostPort)
 
 /** A replica's name and the address at which its peers reach it. */
 export type NamedMemberAddress = { readonly name: string; readonly address: string }
 
-const isMember = (text: string): boolean => {
+const isNamedMemberAddress = (text: string): boolean => {
   const at = text.indexOf('=')
   return v.is(NAME.schema, text.slice(0, Math.max(0, at))) && isHostPort(text.slice(at + 1))
 }
 
-const NAMED = list('name=host:port,...', 'replicas such as r0=10.0.0.1:5560', 0, isMember)
+const NAMED_ADDRESS_LIST = listOption(
+  'name=host:port,...',
+  'replicas such as r0=10.0.0.1:5560',
+  0,
+  isNamedMemberAddress,
+)
 
 export const MEMBERS: OptionType<readonly NamedMemberAddress[]> = {
-  placeholder: NAMED.placeholder,
-  limits: NAMED.limits,
+  placeholder: NAMED_ADDRESS_LIST.placeholder,
+  limits: NAMED_ADDRESS_LIST.limits,
   schema: v.pipe(
-    NAMED.schema,
+    NAMED_ADDRESS_LIST.schema,
     v.transform((all) => all.map((text) => ({ name: text.split('=')[0]!, address: text.split('=')[1]! }))),
   ),
   format: (value) => value.map(({ name, address }) => `${name}=${address}`),
   list: true,
 }
 
-function isNetwork(text: string): boolean {
+function isCidrNetwork(text: string): boolean {
   const [address, prefix, ...rest] = text.split('/')
   const family = isIP(address ?? '')
   if (family === 0 || rest.length > 0) return false
   return prefix === undefined || (/^\d{1,3}$/.test(prefix) && Number(prefix) <= (family === 4 ? 32 : 128))
 }
 
-function parseWhole(text: string): number | null {
+function parseWholeNumber(text: string): number | null {
   return /^\d{1,15}$/.test(text) ? Number(text) : null
 }
 
@@ -417,7 +433,7 @@ export function parseBytes(text: string): number | null {
 }
 
 /** Formats a size with the largest binary unit that is exact. */
-export function showBytes(value: number): string {
+export function formatBytes(value: number): string {
   for (const [unit, size] of [
     ['TiB', 1024 ** 4],
     ['GiB', 1024 ** 3],
@@ -454,7 +470,7 @@ export function parseMilliseconds(text: string): number | null {
 }
 
 /** Formats a duration in a short, exact form. */
-export function showMilliseconds(value: number): string {
+export function formatMilliseconds(value: number): string {
   if (value > 1000 && value < 60_000) return `${value / 1000}s`
   let text = ''
   let rest = value

@@ -3,39 +3,39 @@
 
 type Terminal = Pick<NodeJS.WriteStream, 'write' | 'columns' | 'rows' | 'on' | 'off'>
 
-const ENTER = '\x1b[?1049h\x1b[?25l'
-const LEAVE = '\x1b[?25h\x1b[?1049l'
-const HOME = '\x1b[H'
+const ENTER_ALTERNATE_SCREEN = '\x1b[?1049h\x1b[?25l'
+const LEAVE_ALTERNATE_SCREEN = '\x1b[?25h\x1b[?1049l'
+const CURSOR_HOME = '\x1b[H'
 const CLEAR_TO_LINE_END = '\x1b[K'
-const CLEAR_TO_END = '\x1b[J'
+const CLEAR_TO_SCREEN_END = '\x1b[J'
 /** Fallback for a terminal that does not report its size. */
 const DEFAULT_SIZE = { columns: 80, rows: 24 }
 
 /** `lines` must return lines that fit the width. Lines beyond the height are cut off. */
 export class LiveScreen {
   private readonly terminal: Terminal
-  private readonly lines: (columns: number, rows: number) => readonly string[]
+  private readonly renderLines: (columns: number, rows: number) => readonly string[]
 
   constructor(terminal: Terminal, lines: (columns: number, rows: number) => readonly string[]) {
     this.terminal = terminal
-    this.lines = lines
-    terminal.write(ENTER)
+    this.renderLines = lines
+    terminal.write(ENTER_ALTERNATE_SCREEN)
     terminal.on('resize', this.draw)
   }
 
   readonly draw = (): void => {
     const { columns, rows } = this.terminal
-    const lines = this.lines(columns || DEFAULT_SIZE.columns, rows || DEFAULT_SIZE.rows).slice(
+    const lines = this.renderLines(columns || DEFAULT_SIZE.columns, rows || DEFAULT_SIZE.rows).slice(
       0,
       rows || DEFAULT_SIZE.rows,
     )
     this.terminal.write(
-      `${HOME}${lines.map((line) => `${line}${CLEAR_TO_LINE_END}`).join('\r\n')}${CLEAR_TO_END}`,
+      `${CURSOR_HOME}${lines.map((line) => `${line}${CLEAR_TO_LINE_END}`).join('\r\n')}${CLEAR_TO_SCREEN_END}`,
     )
   }
 
   close(): void {
     this.terminal.off('resize', this.draw)
-    this.terminal.write(LEAVE)
+    this.terminal.write(LEAVE_ALTERNATE_SCREEN)
   }
 }

@@ -5,7 +5,7 @@ import stringWidth from 'string-width'
 
 /** Control, invisible and bidirectional characters. The joiners used in emoji and Persian are allowed. */
 const UNSAFE_CHARACTERS = /(?![\u200c\u200d])[\p{C}\p{Zl}\p{Zp}]/gu
-const graphemes = new Intl.Segmenter('en', { granularity: 'grapheme' })
+const graphemeSegmenter = new Intl.Segmenter('en', { granularity: 'grapheme' })
 
 /** Replaces line breaks and control characters with U+FFFD. */
 export const sanitizeForTerminal = (text: string): string => text.replaceAll(UNSAFE_CHARACTERS, '\ufffd')
@@ -15,7 +15,7 @@ export function truncateToColumns(text: string, columns: number): string {
   if (stringWidth(text) <= columns) return text
   let prefix = ''
   let used = 0
-  for (const { segment } of graphemes.segment(text)) {
+  for (const { segment } of graphemeSegmenter.segment(text)) {
     used += stringWidth(segment)
     if (used >= columns) break
     prefix += segment

@@ -1,13 +1,13 @@
 // Formats commands for pasting into a POSIX shell.
 
 /** Words without shell metacharacters. */
-const PLAIN = /^[\w@%+=:,./-]+$/
+const SAFE_UNQUOTED_WORD = /^[\w@%+=:,./-]+$/
 
 /** Quotes one word if needed. */
-export const shellWord = (word: string): string =>
-  PLAIN.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
+export const quoteShellWord = (word: string): string =>
+  SAFE_UNQUOTED_WORD.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`
 
-export const shellWords = (words: readonly string[]): string => words.map(shellWord).join(' ')
+export const quoteShellWords = (words: readonly string[]): string => words.map(quoteShellWord).join(' ')
 
 /** Returns how the user invokes Skep: `npx skep` under npm or npx, otherwise `skep`. */
 export const skepCommand = (environment: NodeJS.ProcessEnv = process.env): string =>

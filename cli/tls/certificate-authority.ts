@@ -43,17 +43,25 @@ export class CertificateAuthority {
   /** Issues a certificate for both server and client authentication, since replicas need both. */
   issue({ names, days, notBeforeMs = Date.now() - HOUR_MS }: IssueOptions): KeyPair {
     const { publicKey, privateKey } = newKeys()
-    const issuer = subjectOf(this.cert.raw)
+    const issuer = extractSubject(this.cert.raw)
     const extensions = [
-      extension(BASIC_CONSTRAINTS, true, sequence()),
-      extension(KEY_USAGE, true, DIGITAL_SIGNATURE),
-      extension(EXTENDED_KEY_USAGE, false, sequence(oid(SERVER_AUTH), oid(CLIENT_AUTH))),
-      extension(ALTERNATIVE_NAMES, false, sequence(...names.map(subjectAltName))),
-      extension(AUTHORITY_KEY, false, sequence(tagged(0x80, keyIdentifier(this.cert.publicKey)))),
+      derExtension(OID_BASIC_CONSTRAINTS, true, derSequence()),
+      derExtension(OID_KEY_USAGE, true, USAGE_DIGITAL_SIGNATURE),
+      derExtension(
+        OID_EXTENDED_KEY_USAGE,
+        false,
+        derSequence(derOid(OID_SERVER_AUTH), derOid(OID_CLIENT_AUTH)),
+      ),
+      derExtension(OID_SUBJECT_ALT_NAME, false, derSequence(...names.map(subjectAltName))),
+      derExtension(
+        OID_AUTHORITY_KEY_ID,
+        false,
+        derSequence(derElement(0x80, keyIdentifier(this.cert.publicKey))),
+      ),
     ]
     const validity = [notBeforeMs, notBeforeMs + days * DAY_MS] as const
     return signCertificate(
-      { issuer, subject: commonName(names[0]!), validity, publicKey, extensions },
+      { issuer, subject: derCommonName(names[0]!), validity, publicKey, extensions },
       this.key,
       privateKey,
     )
@@ -68,10 +76,14 @@ export function createCertificateAuthority(
 ): CertificateAuthority {
   const { publicKey, privateKey } = newKeys()
   const extensions = [
-    extension(BASIC_CONSTRAINTS, true, sequence(tagged(0x01, Buffer.of(0xff)), integer(Buffer.of(0)))),
-    extension(KEY_USAGE, true, CERT_AND_CRL_SIGN),
+    derExtension(
+      OID_BASIC_CONSTRAINTS,
+      true,
+      derSequence(derElement(0x01, Buffer.of(0xff)), derInteger(Buffer.of(0))),
+    ),
+    derExtension(OID_KEY_USAGE, true, USAGE_CERT_AND_CRL_SIGN),
   ]
-  const subject = commonName(name)
+  const subject = derCommonName(name)
   const validity = [from, from + days * DAY_MS] as const
   return new CertificateAuthority(
     signCertificate({ issuer: subject, subject, validity, publicKey, extensions }, privateKey, privateKey),
@@ -84,7 +96,7 @@ const DAY_MS = 24 * HOUR_MS
 const newKeys = (): { publicKey: KeyObject; privateKey: KeyObject } =>
   generateKeyPairSync('ec', { namedCurve: 'P-256' })
 
-type Content = {
+type CertificateFields = {
   readonly issuer: Buffer
   readonly subject: Buffer
   readonly validity: readonly [number, number]
@@ -94,70 +106,73 @@ type Content = {
 
 /** Encodes and signs a certificate (RFC 5280, section 4.1). */
 function signCertificate(
-  { issuer, subject, validity, publicKey, extensions }: Content,
+  { issuer, subject, validity, publicKey, extensions }: CertificateFields,
   signingKey: KeyObject,
   key: KeyObject,
 ): KeyPair {
-  const algorithm = sequence(oid(ECDSA_SHA256))
+  const algorithm = derSequence(derOid(OID_ECDSA_SHA256))
   const serial = randomBytes(16)
   // Make the serial number positive and a full 16 bytes long.
   serial[0] = (serial[0]! & 0x7f) | 0x40
   const spki = publicKey.export({ type: 'spki', format: 'der' })
-  const all = [...extensions, extension(SUBJECT_KEY, false, tagged(0x04, keyIdentifier(publicKey)))]
-  const content = sequence(
+  const all = [
+    ...extensions,
+    derExtension(OID_SUBJECT_KEY_ID, false, derElement(0x04, keyIdentifier(publicKey))),
+  ]
+  const content = derSequence(
     ...[
-      tagged(0xa0, integer(Buffer.of(2))),
-      integer(serial),
+      derElement(0xa0, derInteger(Buffer.of(2))),
+      derInteger(serial),
       algorithm,
       issuer,
-      sequence(...validity.map(time)),
+      derSequence(...validity.map(derTime)),
     ],
-    ...[subject, spki, tagged(0xa3, sequence(...all))],
+    ...[subject, spki, derElement(0xa3, derSequence(...all))],
   )
-  const certificateDer = sequence(content, algorithm, bits(sign('sha256', content, signingKey)))
+  const certificateDer = derSequence(content, algorithm, derBitString(sign('sha256', content, signingKey)))
   const cert = `-----BEGIN CERTIFICATE-----\n${certificateDer.toString('base64').replace(/.{1,64}/g, '$&\n')}-----END CERTIFICATE-----\n`
   return { cert, key: key.export({ type: 'pkcs8', format: 'pem' }) as string }
 }
 
 // Object identifiers in DER, without tag and length.
-const ECDSA_SHA256 = '2a8648ce3d040302'
-const COMMON_NAME = '550403'
-const SUBJECT_KEY = '551d0e'
-const KEY_USAGE = '551d0f'
-const ALTERNATIVE_NAMES = '551d11'
-const BASIC_CONSTRAINTS = '551d13'
-const AUTHORITY_KEY = '551d23'
-const EXTENDED_KEY_USAGE = '551d25'
-const SERVER_AUTH = '2b06010505070301'
-const CLIENT_AUTH = '2b06010505070302'
+const OID_ECDSA_SHA256 = '2a8648ce3d040302'
+const OID_COMMON_NAME = '550403'
+const OID_SUBJECT_KEY_ID = '551d0e'
+const OID_KEY_USAGE = '551d0f'
+const OID_SUBJECT_ALT_NAME = '551d11'
+const OID_BASIC_CONSTRAINTS = '551d13'
+const OID_AUTHORITY_KEY_ID = '551d23'
+const OID_EXTENDED_KEY_USAGE = '551d25'
+const OID_SERVER_AUTH = '2b06010505070301'
+const OID_CLIENT_AUTH = '2b06010505070302'
 // Key usage values as DER bit strings.
-const DIGITAL_SIGNATURE = Buffer.from('03020780', 'hex')
-const CERT_AND_CRL_SIGN = Buffer.from('03020106', 'hex')
+const USAGE_DIGITAL_SIGNATURE = Buffer.from('03020780', 'hex')
+const USAGE_CERT_AND_CRL_SIGN = Buffer.from('03020106', 'hex')
 
 /** Encodes a DER value (X.690): tag, length, content. */
-function tagged(tag: number, ...parts: readonly Uint8Array[]): Buffer {
+function derElement(tag: number, ...parts: readonly Uint8Array[]): Buffer {
   const content = Buffer.concat(parts)
   const { length } = content
   const size = length < 128 ? [length] : length < 256 ? [0x81, length] : [0x82, length >> 8, length & 0xff]
   return Buffer.concat([Buffer.of(tag, ...size), content])
 }
 
-const sequence = (...parts: readonly Uint8Array[]): Buffer => tagged(0x30, ...parts)
-const integer = (bytes: Uint8Array): Buffer => tagged(0x02, bytes)
-const oid = (hex: string): Buffer => tagged(0x06, Buffer.from(hex, 'hex'))
-const bits = (bytes: Uint8Array): Buffer => tagged(0x03, Buffer.of(0), bytes)
+const derSequence = (...parts: readonly Uint8Array[]): Buffer => derElement(0x30, ...parts)
+const derInteger = (bytes: Uint8Array): Buffer => derElement(0x02, bytes)
+const derOid = (hex: string): Buffer => derElement(0x06, Buffer.from(hex, 'hex'))
+const derBitString = (bytes: Uint8Array): Buffer => derElement(0x03, Buffer.of(0), bytes)
 
-const extension = (id: string, critical: boolean, value: Uint8Array): Buffer =>
-  sequence(oid(id), ...(critical ? [tagged(0x01, Buffer.of(0xff))] : []), tagged(0x04, value))
+const derExtension = (id: string, critical: boolean, value: Uint8Array): Buffer =>
+  derSequence(derOid(id), ...(critical ? [derElement(0x01, Buffer.of(0xff))] : []), derElement(0x04, value))
 
-const commonName = (name: string): Buffer =>
-  sequence(tagged(0x31, sequence(oid(COMMON_NAME), tagged(0x0c, Buffer.from(name)))))
+const derCommonName = (name: string): Buffer =>
+  derSequence(derElement(0x31, derSequence(derOid(OID_COMMON_NAME), derElement(0x0c, Buffer.from(name)))))
 
 /** Encodes a time as UTCTime through 2049 and as GeneralizedTime afterwards (RFC 5280). */
-function time(unixMs: number): Buffer {
+function derTime(unixMs: number): Buffer {
   const digits = `${new Date(unixMs).toISOString().slice(0, 19).replace(/\D/g, '')}Z`
   const short = digits < '2050'
-  return tagged(short ? 0x17 : 0x18, Buffer.from(short ? digits.slice(2) : digits))
+  return derElement(short ? 0x17 : 0x18, Buffer.from(short ? digits.slice(2) : digits))
 }
 
 /**
@@ -172,7 +187,7 @@ const keyIdentifier = (key: KeyObject): Buffer =>
 const P256_HEADER_BYTES = 26
 
 function subjectAltName(name: string): Buffer {
-  return isIP(name) === 0 ? tagged(0x82, Buffer.from(name)) : tagged(0x87, addressBytes(name))
+  return isIP(name) === 0 ? derElement(0x82, Buffer.from(name)) : derElement(0x87, addressBytes(name))
 }
 
 function addressBytes(address: string): Buffer {
@@ -187,7 +202,7 @@ function addressBytes(address: string): Buffer {
 }
 
 /** Returns a certificate's DER-encoded subject, the sixth field of TBSCertificate. */
-function subjectOf(der: Buffer): Buffer {
+function extractSubject(der: Buffer): Buffer {
   const content = (at: number): number => at + 2 + (der[at + 1]! < 128 ? 0 : der[at + 1]! & 0x7f)
   const end = (at: number): number => {
     const from = content(at)

@@ -14,13 +14,17 @@ import { type CertificateError, openCertificate, type WatchedCertificate } from 
 
 const DAY_MS = 86_400_000
 const ca = createCertificateAuthority('Test authority', 30)
-const one = ca.issue({ names: ['one.example', '127.0.0.1', '::1', '2001:db8::a:0:1'], days: 30 })
-const two = ca.issue({ names: ['two.example'], days: 90 })
-const expired = ca.issue({ names: ['old.example'], days: 1, notBeforeMs: Date.now() - 2 * DAY_MS })
-const early = ca.issue({ names: ['early.example'], days: 1, notBeforeMs: Date.now() + DAY_MS })
+const firstCertificate = ca.issue({ names: ['one.example', '127.0.0.1', '::1', '2001:db8::a:0:1'], days: 30 })
+const secondCertificate = ca.issue({ names: ['two.example'], days: 90 })
+const expiredCertificate = ca.issue({ names: ['old.example'], days: 1, notBeforeMs: Date.now() - 2 * DAY_MS })
+const notYetValidCertificate = ca.issue({
+  names: ['early.example'],
+  days: 1,
+  notBeforeMs: Date.now() + DAY_MS,
+})
 
 /** Creates a temporary directory. Files are backdated so that the reader does not wait for them to settle. */
-function folderOf(t: TestContext): { put: (name: string, text: string) => string; folder: string } {
+function createTempFolder(t: TestContext): { put: (name: string, text: string) => string; folder: string } {
   const folder = mkdtempSync(join(tmpdir(), 'skep-certificates-'))
   t.after(() => rmSync(folder, { recursive: true }))
   return {
@@ -35,14 +39,14 @@ function folderOf(t: TestContext): { put: (name: string, text: string) => string
 }
 
 /** Opens a watched certificate. The returned `put` replaces files, reloads and returns the error message. */
-async function watched(
+async function openWatchedCertificate(
   t: TestContext,
   pair: KeyPair,
 ): Promise<{
   certificate: WatchedCertificate
   put: (pair: Partial<KeyPair>) => Promise<string>
 }> {
-  const { put } = folderOf(t)
+  const { put } = createTempFolder(t)
   const files = { cert: put('tls.crt', pair.cert), key: put('tls.key', pair.key) }
   const certificate = await openCertificate(files)
   t.after(() => certificate.stop())
@@ -58,7 +62,7 @@ async function watched(
 }
 
 /** Returns the certificate that a client trusting the CA receives for a server name. */
-async function seenBy(
+async function fetchServedCertificate(
   t: TestContext,
   certificate: WatchedCertificate,
   servername: string,
@@ -76,63 +80,72 @@ async function seenBy(
 }
 
 test('serves a replaced certificate, which clients that trust the CA accept', async (t) => {
-  const { certificate, put } = await watched(t, one)
+  const { certificate, put } = await openWatchedCertificate(t, firstCertificate)
   const applied: string[] = []
   certificate.subscribe(({ names }) => applied.push(names))
-  assert.equal((await seenBy(t, certificate, 'one.example')).subject.CN, 'one.example')
-  assert.equal(await put(two), '')
-  assert.equal((await seenBy(t, certificate, 'two.example')).subject.CN, 'two.example')
+  assert.equal((await fetchServedCertificate(t, certificate, 'one.example')).subject.CN, 'one.example')
+  assert.equal(await put(secondCertificate), '')
+  assert.equal((await fetchServedCertificate(t, certificate, 'two.example')).subject.CN, 'two.example')
   assert.deepEqual(applied, ['DNS:two.example'])
   assert.equal(Math.round((certificate.expiresAt - Date.now()) / DAY_MS), 90)
   assert.deepEqual(certificate.warnings(), [])
 })
 
 test('keeps the previous certificate and reports why when the new files are invalid', async (t) => {
-  const { certificate, put } = await watched(t, one)
+  const { certificate, put } = await openWatchedCertificate(t, firstCertificate)
   const cases: [Partial<KeyPair>, RegExp][] = [
-    [{ cert: two.cert }, /tls\.key does not match the certificate .*tls\.crt/],
-    [{ cert: ca.pair.cert + one.cert }, /matches the key is number 2 in the file; it must be the first/],
-    [{ cert: two.cert.slice(0, 300) }, /tls\.crt: the certificate is truncated/],
+    [{ cert: secondCertificate.cert }, /tls\.key does not match the certificate .*tls\.crt/],
     [
-      { cert: `${one.cert}${ca.pair.cert.slice(0, 300)}` },
+      { cert: ca.pair.cert + firstCertificate.cert },
+      /matches the key is number 2 in the file; it must be the first/,
+    ],
+    [{ cert: secondCertificate.cert.slice(0, 300) }, /tls\.crt: the certificate is truncated/],
+    [
+      { cert: `${firstCertificate.cert}${ca.pair.cert.slice(0, 300)}` },
       /tls\.crt, certificate 2 of 2: the certificate is truncated/,
     ],
     [{ cert: '' }, /tls\.crt: no PEM certificate found/],
-    [{ cert: one.cert.replace(/\n.{9}/, '\nAAAAAAAAA') }, /tls\.crt: /],
-    [{ cert: one.cert, key: one.key.slice(0, 90) }, /tls\.key: no complete PEM private key found/],
-    [{ key: one.key.replaceAll('PRIVATE', 'ENCRYPTED PRIVATE') }, /is encrypted; .* openssl pkey -in/],
-    [expired, /tls\.crt: it expired on 20/],
-    [early, /tls\.crt: it is not valid before 20.*check the system clock/],
+    [{ cert: firstCertificate.cert.replace(/\n.{9}/, '\nAAAAAAAAA') }, /tls\.crt: /],
+    [
+      { cert: firstCertificate.cert, key: firstCertificate.key.slice(0, 90) },
+      /tls\.key: no complete PEM private key found/,
+    ],
+    [
+      { key: firstCertificate.key.replaceAll('PRIVATE', 'ENCRYPTED PRIVATE') },
+      /is encrypted; .* openssl pkey -in/,
+    ],
+    [expiredCertificate, /tls\.crt: it expired on 20/],
+    [notYetValidCertificate, /tls\.crt: it is not valid before 20.*check the system clock/],
   ]
   for (const [pair, expected] of cases) {
     assert.match(await put(pair), expected)
     assert.match(certificate.warnings().join(), /the previous certificate stays active/)
     assert.equal(certificate.value.names.slice(0, 15), 'DNS:one.example')
   }
-  assert.equal(await put(two), '')
+  assert.equal(await put(secondCertificate), '')
   assert.equal(certificate.value.names, 'DNS:two.example')
 })
 
 test('accepts a chain with a BOM, CRLF line ends and no newline between certificates', async (t) => {
-  const cert = `\ufeff${one.cert.trimEnd()}${ca.pair.cert}`.replaceAll('\n', '\r\n')
-  const { certificate } = await watched(t, { cert, key: one.key })
-  assert.equal((await seenBy(t, certificate, 'one.example')).subject.CN, 'one.example')
+  const cert = `\ufeff${firstCertificate.cert.trimEnd()}${ca.pair.cert}`.replaceAll('\n', '\r\n')
+  const { certificate } = await openWatchedCertificate(t, { cert, key: firstCertificate.key })
+  assert.equal((await fetchServedCertificate(t, certificate, 'one.example')).subject.CN, 'one.example')
 })
 
 test('starts with an expired certificate and replaces it with the next one', async (t) => {
-  const { certificate, put } = await watched(t, expired)
+  const { certificate, put } = await openWatchedCertificate(t, expiredCertificate)
   assert.match(certificate.warnings().join(), /it expired on/)
-  assert.equal(await put(early), '')
+  assert.equal(await put(notYetValidCertificate), '')
   assert.match(certificate.warnings().join(), /not valid before/)
-  assert.equal(await put(one), '')
+  assert.equal(await put(firstCertificate), '')
   assert.deepEqual(certificate.warnings(), [])
   assert.equal(await put(ca.issue({ names: ['soon.example'], days: 10 })), '')
   assert.match(certificate.warnings().join(), /tls\.crt: it expires in 9 days/)
 })
 
 test('fails at startup with an actionable error when the files are invalid', async (t) => {
-  const { put, folder } = folderOf(t)
-  const [cert, key] = [put('tls.crt', one.cert), put('tls.key', two.key)]
+  const { put, folder } = createTempFolder(t)
+  const [cert, key] = [put('tls.crt', firstCertificate.cert), put('tls.key', secondCertificate.key)]
   await assert.rejects(openCertificate({ cert, key }), (error: CertificateError) => {
     assert.match(error.message, /does not match the certificate/)
     return error.exitCode === 64
@@ -140,12 +153,12 @@ test('fails at startup with an actionable error when the files are invalid', asy
   await assert.rejects(openCertificate({ cert, key: join(folder, 'none') }), /none: no such file/)
   symlinkSync('/dev/zero', join(folder, 'endless'))
   await assert.rejects(openCertificate({ cert: join(folder, 'endless'), key }), /it is a device/)
-  put('tls.key', one.key)
+  put('tls.key', firstCertificate.key)
   await assert.rejects(openCertificate({ cert, key, ca: key }), /no PEM certificate found/)
 })
 
 test('issued certificates have the requested names, issuer and validity', () => {
-  const cert = new X509Certificate(one.cert)
+  const cert = new X509Certificate(firstCertificate.cert)
   assert.equal(
     cert.subjectAltName,
     'DNS:one.example, IP Address:127.0.0.1, IP Address:0:0:0:0:0:0:0:1, IP Address:2001:DB8:0:0:0:A:0:1',
@@ -157,5 +170,5 @@ test('issued certificates have the requested names, issuer and validity', () => 
     ca.issue({ names: ['x'], days: 10, notBeforeMs: Date.UTC(2049, 11, 30) }).cert,
   )
   assert.deepEqual([long.validFrom, long.validTo], ['Dec 30 00:00:00 2049 GMT', 'Jan  9 00:00:00 2050 GMT'])
-  assert.throws(() => new CertificateAuthority(one), /not a P-256 CA certificate/)
+  assert.throws(() => new CertificateAuthority(firstCertificate), /not a P-256 CA certificate/)
 })

@@ -45,9 +45,9 @@ const MAX_FILE_BYTES = 1024 * 1024
 const CHECK_INTERVAL_MS = 1000
 const DAY_MS = 86_400_000
 /** Warn this many days before expiry. */
-const WARN_DAYS = 14
+const EXPIRY_WARNING_DAYS = 14
 
-const NEVER = new AbortController().signal
+const NEVER_ABORTED = new AbortController().signal
 
 export type CertificateOptions = {
   /** Aborts the initial read. */
@@ -65,14 +65,14 @@ export type CertificateOptions = {
  */
 export async function openCertificate(
   files: CertificateFiles,
-  { signal = NEVER, onWarning = () => {} }: CertificateOptions = {},
+  { signal = NEVER_ABORTED, onWarning = () => {} }: CertificateOptions = {},
 ): Promise<WatchedCertificate> {
   const all = pathsOf(files).map((path) => ({ path, file: new SettledFile(path, MAX_FILE_BYTES) }))
   for (let settled = false; ; settled = true) {
     const texts: string[] = []
     const stamps: string[] = []
     for (const { path, file } of all) {
-      const read = await (settled ? file.text(signal) : file.readNow(signal))
+      const read = await (settled ? file.readWhenSettled(signal) : file.readNow(signal))
       if (read.kind === 'error')
         throw new CertificateError(`TLS file ${path}: ${read.error}`, read.isTransient)
       if (read.kind !== 'text') throw new CertificateError('shutting down', true)
@@ -80,7 +80,7 @@ export async function openCertificate(
       stamps.push(read.stamp)
     }
     try {
-      return new WatchedCertificate(files, certificateOf(files, texts), stamps, onWarning)
+      return new WatchedCertificate(files, parseCertificateFiles(files, texts), stamps, onWarning)
     } catch (error) {
       // The files may be in the middle of an update, so retry once after they have settled.
       if (settled) throw error
@@ -110,7 +110,7 @@ export class WatchedCertificate {
   ) {
     this.files = files
     this.value = value
-    const parse = (...texts: string[]): Certificate => certificateOf(files, texts)
+    const parse = (...texts: string[]): Certificate => parseCertificateFiles(files, texts)
     this.file = new WatchedFile({
       label: 'TLS file',
       paths: pathsOf(files),
@@ -166,7 +166,7 @@ export class WatchedCertificate {
     const { error, value, files } = this
     const warnings = error === '' ? [] : [`${error}; the previous certificate stays active`]
     const days = (value.expiresAt - Date.now()) / DAY_MS
-    if (days < WARN_DAYS)
+    if (days < EXPIRY_WARNING_DAYS)
       warnings.push(`TLS certificate ${files.cert}: ${validityError(value) || expiryMessage(days)}`)
     return warnings
   }
@@ -202,10 +202,13 @@ function validityError({ validFrom, expiresAt }: Certificate): string {
 }
 
 /** Builds a certificate from file contents in the order of `pathsOf`. Throws `CertificateError`. */
-function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: readonly string[]): Certificate {
-  const chain = certificatesOf(files.cert, cert)
+function parseCertificateFiles(
+  files: CertificateFiles,
+  [cert = '', key = '', ca]: readonly string[],
+): Certificate {
+  const chain = parsePemCertificates(files.cert, cert)
   const leaf = chain[0]!
-  const privateKey = keyOf(files.key, key)
+  const privateKey = parsePrivateKey(files.key, key)
   if (!leaf.checkPrivateKey(privateKey)) {
     const position = chain.findIndex((each) => each.checkPrivateKey(privateKey)) + 1
     throw new CertificateError(
@@ -215,7 +218,7 @@ function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: reado
     )
   }
   // Re-encode the chain, because OpenSSL rejects certificates joined without a newline.
-  const pem = { cert: chain.join(''), key, ca: ca && certificatesOf(files.ca!, ca).join('') }
+  const pem = { cert: chain.join(''), key, ca: ca && parsePemCertificates(files.ca!, ca).join('') }
   try {
     return {
       context: createSecureContext({ ...pem, minVersion: 'TLSv1.2' }),
@@ -229,21 +232,21 @@ function certificateOf(files: CertificateFiles, [cert = '', key = '', ca]: reado
   }
 }
 
-const BEGIN = '-----BEGIN CERTIFICATE-----'
-const END = '-----END CERTIFICATE-----'
+const PEM_BEGIN = '-----BEGIN CERTIFICATE-----'
+const PEM_END = '-----END CERTIFICATE-----'
 
 /**
  * Parses all certificates in a PEM text, in order. `path` is used in error messages. Throws
  * `CertificateError`.
  */
-export function certificatesOf(path: string, text: string): X509Certificate[] {
-  const pieces = text.split(BEGIN).slice(1)
+export function parsePemCertificates(path: string, text: string): X509Certificate[] {
+  const pieces = text.split(PEM_BEGIN).slice(1)
   if (pieces.length === 0)
-    throw new CertificateError(`TLS file ${path}: no PEM certificate found (expected ${BEGIN})`)
+    throw new CertificateError(`TLS file ${path}: no PEM certificate found (expected ${PEM_BEGIN})`)
   return pieces.map((piece, i) => {
     try {
-      if (!piece.includes(END)) throw new Error('the certificate is truncated')
-      return new X509Certificate(`${BEGIN}${piece.slice(0, piece.indexOf(END))}${END}`)
+      if (!piece.includes(PEM_END)) throw new Error('the certificate is truncated')
+      return new X509Certificate(`${PEM_BEGIN}${piece.slice(0, piece.indexOf(PEM_END))}${PEM_END}`)
     } catch (error) {
       const position = pieces.length === 1 ? '' : `, certificate ${i + 1} of ${pieces.length}`
       throw new CertificateError(`TLS file ${path}${position}: ${(error as Error).message}`)
@@ -251,7 +254,7 @@ export function certificatesOf(path: string, text: string): X509Certificate[] {
   })
 }
 
-function keyOf(path: string, text: string): KeyObject {
+function parsePrivateKey(path: string, text: string): KeyObject {
   if (text.includes('ENCRYPTED'))
     throw new CertificateError(
       `TLS key ${path} is encrypted; remove the passphrase with: openssl pkey -in ${path} -out plain.key`,

@@ -10,8 +10,10 @@ import { connect, type TLSSocket } from 'node:tls'
  * `pinnedCertificates` returns the pinned PEM certificates and is called for each connection. Only the first
  * certificate of a chain counts.
  */
-export const pinnedAgent = (pinnedCertificates: () => readonly string[], options: AgentOptions): Agent =>
-  new PinnedAgent(pinnedCertificates, options)
+export const createPinnedAgent = (
+  pinnedCertificates: () => readonly string[],
+  options: AgentOptions,
+): Agent => new PinnedAgent(pinnedCertificates, options)
 
 class PinnedAgent extends Agent {
   private readonly pinnedCertificates: () => readonly string[]
@@ -41,7 +43,10 @@ class PinnedAgent extends Agent {
     socket.once('error', failed)
     socket.once('secureConnect', () => {
       const presented = socket.getPeerX509Certificate()
-      if (presented !== undefined && this.pinnedCertificates().some((pem) => isSame(pem, presented))) {
+      if (
+        presented !== undefined &&
+        this.pinnedCertificates().some((pem) => isSameCertificate(pem, presented))
+      ) {
         socket.off('error', failed)
         done?.(null, socket)
       } else
@@ -51,7 +56,7 @@ class PinnedAgent extends Agent {
   }
 }
 
-const isSame = (pem: string, presented: X509Certificate): boolean => {
+const isSameCertificate = (pem: string, presented: X509Certificate): boolean => {
   try {
     return new X509Certificate(pem).raw.equals(presented.raw)
   } catch {

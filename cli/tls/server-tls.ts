@@ -14,7 +14,7 @@ const HANDSHAKE_TIMEOUT_MS = 10_000
 /** Timeout for the first byte, in milliseconds. */
 const FIRST_BYTE_TIMEOUT_MS = 10_000
 
-type Done = (secured: TLSSocket | null) => void
+type HandshakeCallback = (secured: TLSSocket | null) => void
 
 export class TlsAcceptor {
   private readonly protocols: string[]
@@ -23,7 +23,7 @@ export class TlsAcceptor {
   private serverCertificate: Certificate | null = null
   private server: Server | null = null
   /** Handshakes in progress, keyed by the connection's 4-tuple. */
-  private readonly pending = new Map<string, Done>()
+  private readonly pendingHandshakes = new Map<string, HandshakeCallback>()
 
   /** `protocols` are the ALPN protocols (RFC 7301). */
   constructor(certificate: { readonly value: Certificate }, protocols = ['h2', 'http/1.1']) {
@@ -35,30 +35,32 @@ export class TlsAcceptor {
    * Performs the handshake. `hello` holds the bytes already read. `done` is called once, with null if the
    * connection closed first.
    */
-  accept(socket: Socket, hello: Buffer, done: Done): void {
+  accept(socket: Socket, hello: Buffer, done: HandshakeCallback): void {
     const key = connectionKey(socket)
     const once = (secured: TLSSocket | null): void => {
-      if (this.pending.get(key) !== once) return
-      this.pending.delete(key)
+      if (this.pendingHandshakes.get(key) !== once) return
+      this.pendingHandshakes.delete(key)
       if (secured !== null) secured.allowHalfOpen = allowHalfOpen
       done(secured)
     }
-    this.pending.set(key, once)
+    this.pendingHandshakes.set(key, once)
     socket.on('error', () => socket.destroy())
     socket.once('close', () => once(null))
     // Treat a FIN during the handshake as a disconnect. Half-open connections are allowed again afterwards.
     const { allowHalfOpen } = socket
     socket.allowHalfOpen = false
     socket.unshift(hello)
-    this.current().emit('connection', socket)
+    this.currentServer().emit('connection', socket)
   }
 
-  private current(): Server {
+  private currentServer(): Server {
     const { value } = this.certificate
     if (this.server !== null && this.serverCertificate === value) return this.server
     const options = { ...value.pem, minVersion: 'TLSv1.2', ALPNProtocols: this.protocols } as const
     this.server = createServer({ ...options, handshakeTimeout: HANDSHAKE_TIMEOUT_MS })
-    this.server.on('secureConnection', (secured) => this.pending.get(connectionKey(secured))?.(secured))
+    this.server.on('secureConnection', (secured) =>
+      this.pendingHandshakes.get(connectionKey(secured))?.(secured),
+    )
     this.server.on('tlsClientError', (_, secured) => secured.destroy())
     this.serverCertificate = value
     return this.server

@@ -4,7 +4,7 @@ import { readFile } from 'node:fs/promises'
 import { getCACertificates, setDefaultCACertificates } from 'node:tls'
 import { UsageError } from '../command.ts'
 import { describeFileError } from '../errors.ts'
-import { certificatesOf } from './certificates.ts'
+import { parsePemCertificates } from './certificates.ts'
 
 /**
  * Trusts the certificates in the PEM file given by `--ca`. Does nothing if `path` is null. Rejects with
@@ -15,6 +15,6 @@ export async function trustCaFile(path: string | null): Promise<void> {
   const text = await readFile(path, 'utf8').catch((error: unknown) => {
     throw new UsageError(`--ca ${path}: ${describeFileError(error)}`)
   })
-  const certificates = certificatesOf(path, text).map((certificate) => certificate.toString())
+  const certificates = parsePemCertificates(path, text).map((certificate) => certificate.toString())
   setDefaultCACertificates([...getCACertificates('default'), ...certificates])
 }

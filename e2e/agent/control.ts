@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { sha256Of } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import type { Published, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { PublishResult, TorrentRow } from '@skep/wire/agent/control.ts'
 import { type Agent, TRACKER } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
@@ -30,7 +30,7 @@ const controlScenario: Scenario = {
       await fixture.agent('there', 0, { downloads: folder, extraFlags }),
       await fixture.agent('here', 1, { extraFlags }),
     ]
-    const published = await runAgentCommand<Published>(there, 'publish', join(folder, name))
+    const published = await runAgentCommand<PublishResult>(there, 'publish', join(folder, name))
     if (!existsSync(published.torrent)) throw new Error(`no torrent at ${published.torrent}`)
     await fixture.waitForSeeder(Uint8Array.fromHex(published.infoHash))
     await runAgentCommand(here, 'add', published.magnet)

@@ -6,11 +6,16 @@ import { randomBytes } from 'node:crypto'
 import { copyFileSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { agent, folder, seeding, until as untilRow } from '@skep/agent/running-agent.case.ts'
+import {
+  isSeeding,
+  makeTempDir,
+  startTestAgent,
+  waitForTorrent as untilRow,
+} from '@skep/agent/running-agent.case.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { hasProgram, logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
+import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 
 const HOST = '127.0.0.1'
 const TIMEOUT_MS = 60_000
@@ -24,7 +29,7 @@ async function libtorrent(
   extraArgs: readonly string[],
 ): Promise<Program> {
   const script = join(import.meta.dirname, '../clients/drivers/libtorrent-dht.py')
-  const env = { ...process.env, PYTHONPATH: await libtorrentPackage() }
+  const env = { ...process.env, PYTHONPATH: await installLibtorrent() }
   const program = startProgram(['python3', '-u', script, home, address, ...extraArgs], {
     log: join(home, 'libtorrent.log'),
     env,
@@ -43,10 +48,10 @@ const waitForLog = (program: Program, text: string): Promise<true> =>
 test('libtorrent finds a seeding agent through the DHT, bootstrapping from a second agent', {
   skip,
 }, async (t) => {
-  const [here, there, port] = [await folder(t), await folder(t), (await freePorts(1))[0]]
+  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), (await freePorts(1))[0]]
   // libtorrent never adds its bootstrap node to the routing table, so the seeder must be a different node.
-  const bootstrapNode = await agent(await folder(t), { dht: 'on', dhtBootstrap: [`${HOST}:1`] })
-  const seeder = await agent(here, { dht: 'on', dhtBootstrap: [bootstrapNode.peer] })
+  const bootstrapNode = await startTestAgent(await makeTempDir(t), { dht: 'on', dhtBootstrap: [`${HOST}:1`] })
+  const seeder = await startTestAgent(here, { dht: 'on', dhtBootstrap: [bootstrapNode.peer] })
   const data = randomBytes(BYTES)
   const path = join(here, 'files/content')
   writeFileSync(path, data)
@@ -60,10 +65,10 @@ test('libtorrent finds a seeding agent through the DHT, bootstrapping from a sec
 test('an agent finds a seeding libtorrent through the DHT, bootstrapping from libtorrent', {
   skip,
 }, async (t) => {
-  const [here, there, port] = [await folder(t), await folder(t), (await freePorts(1))[0]]
+  const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), (await freePorts(1))[0]]
   const data = randomBytes(BYTES)
   // This agent only creates the torrent. It stops before libtorrent starts seeding.
-  const creator = await agent(here)
+  const creator = await startTestAgent(here)
   const path = join(here, 'files/content')
   writeFileSync(path, data)
   const { infoHash } = await creator.client.request({ command: 'publish', path, version: 'v1' })
@@ -75,8 +80,8 @@ test('an agent finds a seeding libtorrent through the DHT, bootstrapping from li
   const address = `${HOST}:${port}`
   const seeder = await libtorrent(t, here, address, ['-', join(here, 'content.torrent')])
   await waitForLog(seeder, '\nfinished')
-  const leecher = await agent(there, { dht: 'fallback', dhtBootstrap: [address] })
+  const leecher = await startTestAgent(there, { dht: 'fallback', dhtBootstrap: [address] })
   await leecher.client.request({ command: 'add', source: { kind: 'torrent', torrent } })
-  await untilRow(leecher.client, seeding)
+  await untilRow(leecher.client, isSeeding)
   assert.ok(readFileSync(join(there, 'files/content')).equals(data))
 })

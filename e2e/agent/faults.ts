@@ -62,7 +62,7 @@ const leaderKilled: Scenario = {
     mkdirSync(folder)
     const replicas = new Replicas(folder, fixture.hosts.slice(2, 2 + REPLICAS), false, ['--interval', '1m'])
     try {
-      replicas.begin(REPLICAS)
+      replicas.bootstrap(REPLICAS)
       await replicas.waitUntilServing(BOOTSTRAP_MS)
       const leader = (await replicas.leader())!
       const others = replicas.all.filter((one) => one !== leader)
@@ -99,7 +99,7 @@ const leaderKilled: Scenario = {
       if (after < before * (1 - MAX_RATE_DROP)) throw new Error(summary)
       return summary
     } finally {
-      await replicas.end()
+      await replicas.killAll()
     }
   },
 }

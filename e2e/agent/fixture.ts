@@ -5,7 +5,7 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import type { AgentClient } from '@skep/testing/harness/agent-client.ts'
-import { type Host, HUB_4 } from '@skep/testing/harness/network.ts'
+import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
@@ -15,7 +15,7 @@ import { hasContent } from '../clients/drivers/pairs.ts'
 import { type Client, LIBTORRENT } from '../clients/drivers/programs.ts'
 
 export const UDP_PORT = 6969
-export const TRACKER = `udp://${HUB_4}:${UDP_PORT}/announce`
+export const TRACKER = `udp://${HUB_IPV4_ADDRESS}:${UDP_PORT}/announce`
 /** Time allowed for a seeder to announce. Clients verify the file first. */
 const SEED_MS = 90_000
 const DOWNLOAD_MS = 60_000
@@ -129,7 +129,7 @@ export class Fixture {
   }
 
   /** Waits until the tracker reports a seeder for the 20-byte `infoHash`. */
-  waitForSeeder(infoHash: Uint8Array, address = HUB_4): Promise<true> {
+  waitForSeeder(infoHash: Uint8Array, address = HUB_IPV4_ADDRESS): Promise<true> {
     return until('a seeder is announced', SEED_MS, async () => {
       const counts = await scrape(address, UDP_PORT, infoHash)
       return counts !== undefined && counts.seeders > 0

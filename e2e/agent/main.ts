@@ -4,8 +4,8 @@
 
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { testNetwork } from '@skep/testing/harness/network.ts'
-import { print, runSuite, suiteCommand, textIn } from '@skep/testing/harness/suite.ts'
+import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
+import { nameSubstringParser, print, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { installClients } from '../clients/drivers/install.ts'
 import { startClientTracker } from '../clients/drivers/pairs.ts'
 import { availableClients, CLIENTS } from '../clients/drivers/programs.ts'
@@ -25,7 +25,7 @@ const command = suiteCommand(
   .option(
     '--only <text>',
     'Run only the scenarios whose name contains this text.',
-    textIn(ALL.map(({ name }) => name)),
+    nameSubstringParser(ALL.map(({ name }) => name)),
   )
   .option('--quick', 'Run only the fast scenarios.')
   .option('--no-install', 'Do not install missing clients.')
@@ -47,7 +47,7 @@ await runSuite<Options>(command, {
     const scenarios = scenariosWith(clients).filter(
       (one) => one.name.includes(only) && (!quick || one.quick) && (hasLibtorrent || !one.libtorrent),
     )
-    const { hosts } = await testNetwork(true, HOSTS)
+    const { hosts } = await setUpTestNetwork(true, HOSTS)
     await startClientTracker(suite.folder)
     for (const [i, { name, run }] of scenarios.entries()) {
       const fixture = new Fixture(join(suite.folder, String(i)), hosts, 1000 * (i + 1))

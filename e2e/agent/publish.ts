@@ -5,7 +5,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { until } from '@skep/testing/harness/wait.ts'
-import type { Published } from '@skep/wire/agent/control.ts'
+import type { PublishResult } from '@skep/wire/agent/control.ts'
 import type { Client } from '../clients/drivers/programs.ts'
 import { runAgentCommand } from './control.ts'
 import { TRACKER } from './fixture.ts'
@@ -39,7 +39,11 @@ export const defaultPublish = (client: Client): Scenario => ({
     }
     const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
     const agent = await fixture.agent('publisher', 0, { downloads, extraFlags })
-    const { infoHash, torrent } = await runAgentCommand<Published>(agent, 'publish', join(downloads, 'set'))
+    const { infoHash, torrent } = await runAgentCommand<PublishResult>(
+      agent,
+      'publish',
+      join(downloads, 'set'),
+    )
     await fixture.waitForSeeder(Uint8Array.fromHex(infoHash))
     fixture.client(client, 1, torrent, target, false)
     // Transmission 3.00 accepts empty files and completes the torrent, but does not create them.

@@ -34,7 +34,7 @@ test('agents find each other while any one replica is down, and leave the swarm 
 
   const agents = [seeder]
   for (const round of ['leader', 'first']) {
-    const victim = round === 'first' ? replicas[0]! : await cluster.leader()
+    const victim = round === 'first' ? replicas[0]! : await cluster.waitForLeader()
     victim.program.kill('SIGKILL')
     const killedMs = Date.now()
     const next = await start(`agent-${round}`, '--tracker', urls.join())
@@ -53,7 +53,7 @@ test('agents find each other while any one replica is down, and leave the swarm 
       )
     await victim.program.stop()
     victim.restart()
-    await cluster.ready()
+    await cluster.waitUntilReady()
   }
 
   await Promise.all(agents.map(({ program }) => program.stop()))

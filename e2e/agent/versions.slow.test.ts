@@ -12,7 +12,7 @@ import { openPeerManager, type PeerManager } from '@skep/agent/engine/peer-manag
 import { Disk } from '@skep/agent/storage/io/disk.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { spawnProgram } from '@skep/testing/harness/processes.ts'
-import { libtorrentPackage } from '@skep/testing/tools/packages.ts'
+import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 
@@ -49,7 +49,7 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
 
 /** Starts libtorrent and resolves once it has the complete torrent. */
 async function libtorrent(t: TestContext, args: readonly string[]): Promise<void> {
-  const PYTHONPATH = await libtorrentPackage()
+  const PYTHONPATH = await installLibtorrent()
   const { child, text, waitFor } = spawnProgram(['python3', SCRIPT, ...args], {
     env: { ...process.env, PYTHONPATH },
   })

@@ -2,7 +2,7 @@
 // cache and are not a project dependency.
 
 import { join } from 'node:path'
-import { missing } from '@skep/testing/prerequisites.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Client } from '../clients/drivers/programs.ts'
 
@@ -13,7 +13,7 @@ export async function installWebTorrent(): Promise<void> {
   try {
     process.env.WEBTORRENT = await webTorrentPackages()
   } catch (error) {
-    missing('webtorrent', (error as Error).message)
+    reportMissingPrerequisite('webtorrent', (error as Error).message)
   }
 }
 

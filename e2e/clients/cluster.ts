@@ -66,7 +66,7 @@ export async function runClusterRounds(options: ClusterOptions): Promise<Outcome
   const run = new ClusterRun(options, replicas)
   const outcomes: Outcome[] = []
   try {
-    replicas.begin(REPLICAS)
+    replicas.bootstrap(REPLICAS)
     await run.waitUntilHealthy()
     await run.seed()
     for (const round of rounds) {
@@ -83,7 +83,7 @@ export async function runClusterRounds(options: ClusterOptions): Promise<Outcome
     outcomes.push({ name: 'cluster, setup', failure: (error as Error).message })
   } finally {
     await run.clientGroup.end()
-    await replicas.end()
+    await replicas.killAll()
   }
   return outcomes
 }
@@ -173,7 +173,7 @@ class ClusterRun {
    */
   private async runFullDisk(): Promise<string[]> {
     const { replicas } = this
-    for (const each of replicas.all) replicas.fill(each, true)
+    for (const each of replicas.all) replicas.setDiskFull(each, true)
     const { address } = this.first!.slot
     await until(
       'a new peer is rejected',
@@ -181,7 +181,7 @@ class ClusterRun {
       async () => (await probeAnnounce(address)) !== 'stored',
     )
     const free = sleep(FULL_MS).then(() => {
-      for (const each of replicas.all) replicas.fill(each, false)
+      for (const each of replicas.all) replicas.setDiskFull(each, false)
     })
     const durations = await this.downloads(
       'full',

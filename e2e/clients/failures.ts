@@ -5,8 +5,8 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { connect, type Socket } from 'node:net'
 import { join } from 'node:path'
-import { type Replica, Replicas, serving } from '@skep/testing/harness/cluster/replicas.ts'
-import { type Host, HUB_4 } from '@skep/testing/harness/network.ts'
+import { areAllServing, type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
@@ -70,11 +70,11 @@ const FAULTS: Record<string, Fault> = {
   'full disk': {
     hosts: 1,
     async begin({ replicas, at }) {
-      replicas.fill(at(), true)
+      replicas.setDiskFull(at(), true)
       await waitForOutcome(at(), 'busy')
     },
     async end({ replicas, at }) {
-      replicas.fill(at(), false)
+      replicas.setDiskFull(at(), false)
       await waitForOutcome(at(), 'stored')
     },
   },
@@ -118,7 +118,7 @@ const FAULTS: Record<string, Fault> = {
     options: () => ['--allow-private-ips', 'off'],
     begin: ({ at }) => waitForOutcome(at(), 'refused'),
     async end({ replicas, at }) {
-      await replicas.control(at(), 'ChangeSettings', { allowPrivateIps: 'ALLOW_PRIVATE_IPS_ON' })
+      await replicas.callControlApi(at(), 'ChangeSettings', { allowPrivateIps: 'ALLOW_PRIVATE_IPS_ON' })
       await waitForOutcome(at(), 'stored')
     },
   },
@@ -130,7 +130,7 @@ const FAULTS: Record<string, Fault> = {
       await replicas.kill(at())
       replicas.extraFlags = []
       replicas.restart(at())
-      await until('the tracker serves again', READY_MS, () => serving(replicas))
+      await until('the tracker serves again', READY_MS, () => areAllServing(replicas))
       await waitForOutcome(at(), 'stored')
     },
   },
@@ -149,13 +149,13 @@ export class FaultyTracker {
     this.fault = FAULTS[failure]!
     this.replicas = new Replicas(folder, hosts, false, this.fault.options?.({ folder, hashes }) ?? [])
     this.context = { replicas: this.replicas, at: () => this.replicas.all[0]!, folder, hashes }
-    this.replicas.begin(hosts.length)
+    this.replicas.bootstrap(hosts.length)
   }
 
   /** Injects the failure and returns the tracker's address once the failure is observable. */
   async begin(): Promise<string> {
     const { replicas } = this
-    await until('the tracker serves', READY_MS, () => serving(replicas))
+    await until('the tracker serves', READY_MS, () => areAllServing(replicas))
     await this.fault.begin(this.context)
     return this.context.at().slot.address
   }
@@ -165,7 +165,7 @@ export class FaultyTracker {
   }
 
   stop(): Promise<void> {
-    return this.replicas.end()
+    return this.replicas.killAll()
   }
 }
 
@@ -224,7 +224,7 @@ function announce(client: UdpClient, number: number, event: number) {
 
 /** Announces new torrents until a response shows that the peer was not stored. */
 async function fillTable(address: string): Promise<{ client: UdpClient; nextNumber: number }> {
-  const client = await UdpClient.open(address, UDP_PORT, HUB_4)
+  const client = await UdpClient.open(address, UDP_PORT, HUB_IPV4_ADDRESS)
   for (let nextNumber = 0; nextNumber < MAX_PEERS; ) {
     const responses = await Promise.all(
       Array.from({ length: BATCH_SIZE }, (_, i) => announce(client, nextNumber + i, EVENT_STARTED)),

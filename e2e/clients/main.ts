@@ -4,7 +4,7 @@
 import { spawnSync } from 'node:child_process'
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Host, HUB_6, loopback, testNetwork } from '@skep/testing/harness/network.ts'
+import { type Host, HUB_IPV6_ADDRESS, loopback, setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
@@ -66,7 +66,7 @@ async function describeTracker(tracker: Program): Promise<string> {
  * Bind-mounts an /etc/hosts with the tracker's IPv6 host name. This affects only the test's mount namespace.
  */
 function trackerHostName(path: string): void {
-  writeFileSync(path, `127.0.0.1 localhost\n::1 localhost\n${HUB_6} ${NAME_6}\n`)
+  writeFileSync(path, `127.0.0.1 localhost\n::1 localhost\n${HUB_IPV6_ADDRESS} ${NAME_6}\n`)
   const done = spawnSync('mount', ['--bind', path, '/etc/hosts'], { encoding: 'utf8' })
   if (done.status !== 0) throw new Error(`mount: ${done.stderr.trim()}`)
 }
@@ -102,7 +102,7 @@ async function run(suite: Suite, options: Options): Promise<void> {
     ours && wantsLanTests(only) ? LAN_HOSTS : 0,
   ]
   const total = counts.reduce((sum, count) => sum + count)
-  const hosts = isolated ? (await testNetwork(true, total)).hosts : Array<Host>(total).fill(loopback)
+  const hosts = isolated ? (await setUpTestNetwork(true, total)).hosts : Array<Host>(total).fill(loopback)
   const [pairs, matrix, cluster, passkeys, lan] = counts.map((count) => hosts.splice(0, count))
   if (isolated) trackerHostName(join(folder, 'hosts'))
   const part = (hosts: Host[], name: string) => ({

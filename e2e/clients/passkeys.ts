@@ -49,7 +49,7 @@ export async function runPasskeyTests(options: PasskeyOptions): Promise<Outcome[
   const run = new PasskeyRun(options, replicas)
   const outcomes: Outcome[] = []
   try {
-    replicas.begin(REPLICAS)
+    replicas.bootstrap(REPLICAS)
     await replicas.waitUntilServing(BOOTSTRAP_MS)
     for (const [name, play] of [
       [NAMES[0], () => run.clients()],
@@ -65,7 +65,7 @@ export async function runPasskeyTests(options: PasskeyOptions): Promise<Outcome[
     outcomes.push({ name: 'passkeys, setup', failure: (error as Error).message })
   } finally {
     await run.clientGroup.end()
-    await replicas.end()
+    await replicas.killAll()
   }
   return outcomes
 }
@@ -96,7 +96,7 @@ class PasskeyRun {
     const known = this.passkeys.get(name)
     if (known !== undefined) return known
     const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
-    const { text } = await this.replicas.control<{ text: string }>(leader, 'AddPasskey', { name })
+    const { text } = await this.replicas.callControlApi<{ text: string }>(leader, 'AddPasskey', { name })
     // The replica that the clients use may apply the new passkey slightly after the leader.
     const url = `http://${this.address}:${HTTP_PORT}/t/${text}/scrape?info_hash=${'x'.repeat(20)}`
     await until(`${name}'s passkey is known`, REVOKED_MS, async () =>
@@ -236,7 +236,7 @@ class PasskeyRun {
       )
     const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
     const startMs = performance.now()
-    const committed = this.replicas.control(leader, 'RevokePasskey', { name: 'leaked' })
+    const committed = this.replicas.callControlApi(leader, 'RevokePasskey', { name: 'leaked' })
     const took = await Promise.all(
       this.replicas.all.map(async (replica) => {
         while ((await announce(replica)) === '')

@@ -11,11 +11,11 @@ import { ReplicaCertificates } from '@skep/testing/harness/cluster/certificates.
 import { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
 import {
+  areAllServing,
   assertNoneExited,
-  leaseOf,
+  leaseDurationMs,
   type Replica,
   Replicas,
-  serving,
 } from '@skep/testing/harness/cluster/replicas.ts'
 import { Users } from '@skep/testing/harness/cluster/users.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -35,26 +35,26 @@ const BY_CERTIFICATE = 'connected by certificate'
 
 test('switches replicas to certificates, to another CA and back to the network key without a failed request', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-certificates-'))
-  const history = new History(100, leaseOf(KEEPALIVE_MS))
+  const history = new History(100, leaseDurationMs(KEEPALIVE_MS))
   const client = new ClusterClient(history, 14)
   const replicas = new Replicas(folder, HOSTS, true, ['--keepalive', `${KEEPALIVE_MS}ms`])
   const draining = new Set<Replica>()
   const ready = () =>
     replicas
       .targets()
-      .filter(({ name, faultInjected }) => !faultInjected && !draining.has(replicas.named(name)))
+      .filter(({ name, faultInjected }) => !faultInjected && !draining.has(replicas.getByName(name)))
   const users = new Users(client, ready, new Random(14), 100)
   t.after(async () => {
     users.stop()
     client.close()
-    await replicas.end()
+    await replicas.killAll()
     rmSync(folder, { recursive: true, force: true })
   })
 
   const waitUntilServing = () =>
     until('all replicas serve one leader', TIMEOUT_MS, async () => {
       assertNoneExited(replicas)
-      return await serving(replicas)
+      return await areAllServing(replicas)
     })
   /** Returns how each replica reports being connected to each other replica. */
   const connectionDetails = async (): Promise<string[]> => {
@@ -69,13 +69,13 @@ test('switches replicas to certificates, to another CA and back to the network k
   /** Drains, stops and restarts each replica in turn with these flags. The leader goes last. */
   const roll = async (what: string, options: readonly string[], expected: string): Promise<void> => {
     const startMs = performance.now()
-    users.mark()
+    users.startMeasurement()
     replicas.flagsOf = (_, defaults) => [...defaults, ...options]
     const leader = await until('a leader', TIMEOUT_MS, () => replicas.leader())
     for (const replica of [...replicas.all.filter((each) => each !== leader), leader]) {
       draining.add(replica)
-      await replicas.control(replica, 'Drain', { forMs: DRAIN_MS })
-      await client.settled([replica.name])
+      await replicas.callControlApi(replica, 'Drain', { forMs: DRAIN_MS })
+      await client.waitForOutstanding([replica.name])
       await replicas.stopCleanly(replica)
       replicas.restart(replica)
       await waitUntilServing()
@@ -98,7 +98,7 @@ test('switches replicas to certificates, to another CA and back to the network k
   const [ours, others] = [createCertificateAuthority('first', 30), createCertificateAuthority('second', 30)]
   const certificates = new ReplicaCertificates(folder, NAMES, ours)
 
-  replicas.begin(3)
+  replicas.bootstrap(3)
   await client.open(['127.0.89.200', '127.0.89.201'])
   await waitUntilServing()
   users.start()
@@ -107,7 +107,7 @@ test('switches replicas to certificates, to another CA and back to the network k
   await roll('certificates alone', [...certificates.options, '--replica-tls=required'], BY_CERTIFICATE)
 
   const startMs = performance.now()
-  users.mark()
+  users.startMeasurement()
   const starts = replicas.all.map(({ program }) => program)
   certificates.trust(ours, others)
   await waitForReloads(folder, 1)

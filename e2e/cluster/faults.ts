@@ -88,7 +88,7 @@ function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
     holdMs: random.between(2500, 9000),
     begin: async () => {
       for (const each of group) each.fault = 'cut'
-      await replicas.cut(group, direction)
+      await replicas.partition(group, direction)
       // Without network namespaces, the replicas simulate the partition themselves. In both cases the
       // partitioned replicas must stop responding once their lease expires.
       const fromMs = performance.now() + context.leaseMs
@@ -97,7 +97,7 @@ function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
     },
     end: async () => {
       for (const each of group) client.history.requireNoResponses(each.name, undefined)
-      await replicas.cut(group, undefined)
+      await replicas.partition(group, undefined)
       for (const each of group) each.fault = undefined
     },
   }
@@ -112,10 +112,10 @@ function fullDisk(context: FaultContext, pick: TargetPicker): Fault | undefined 
     holdMs: random.between(1500, 6000),
     begin: async () => {
       target.fault = 'full'
-      replicas.fill(target, true)
+      replicas.setDiskFull(target, true)
     },
     end: async () => {
-      replicas.fill(target, false)
+      replicas.setDiskFull(target, false)
       target.fault = undefined
     },
   }
@@ -189,7 +189,9 @@ function rolling(context: FaultContext): Fault {
       for (const each of order) {
         await replicas.stopCleanly(each)
         if (each.program.ended() !== 'exit code 0')
-          context.client.history.fail(`${each.name} did not shut down cleanly: ${each.program.ended()}`)
+          context.client.history.recordViolation(
+            `${each.name} did not shut down cleanly: ${each.program.ended()}`,
+          )
         // Keep it down until the other replicas have acknowledged a random number of announces.
         await context.client.acknowledged(random.below(200), TIMEOUT_MS)
         replicas.restart(each)
@@ -208,7 +210,7 @@ function transfer(context: FaultContext, pick: TargetPicker): Fault | undefined 
   return {
     text: `leadership moved from ${leader.name} to ${to.name} and back automatically`,
     holdMs: 2000,
-    begin: () => replicas.transferTo(to),
+    begin: () => replicas.transferLeadershipTo(to),
     end: async () => {},
   }
 }
@@ -246,7 +248,7 @@ export async function remove({ replicas }: { readonly replicas: Replicas }, leav
     const status = await replicas.status(leader)
     const entry = status?.raft?.members?.find((member) => member.name === leaving.name)
     if (status?.raft?.role === 'ROLE_LEADER' && leader !== leaving && entry === undefined) return true
-    await replicas.control(leader, 'RemoveMember', { member: leaving.name }).catch((error: Error) => {
+    await replicas.callControlApi(leader, 'RemoveMember', { member: leaving.name }).catch((error: Error) => {
       lastError = error.message
     })
     return undefined
@@ -289,7 +291,7 @@ export function drawFaults(
     },
   }
   const names = Object.keys(FAULT_KINDS).filter(
-    (name) => only.includes(name) && (replicas.hosts || FAULT_KINDS[name]!.needsRoot !== true),
+    (name) => only.includes(name) && (replicas.hasNamespaces || FAULT_KINDS[name]!.needsRoot !== true),
   )
   const faults: Fault[] = []
   for (let tries = 0; faults.length === 0 && tries < 50; tries++) {

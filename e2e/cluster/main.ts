@@ -4,17 +4,17 @@
 
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { Flag, wholeNumber } from '@skep/cli/command.ts'
+import { Flag, integerArgumentParser } from '@skep/cli/command.ts'
 import { median } from '@skep/load/stats/statistics.ts'
-import { testNetwork } from '@skep/testing/harness/network.ts'
+import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { toFlags } from '@skep/testing/harness/processes.ts'
 import {
-  numberIn,
+  nameListParser,
+  numberRangeParser,
   print,
   runSuite,
   type Suite,
   seedOption,
-  someOf,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
 import { FAULT_KINDS } from './faults.ts'
@@ -47,16 +47,16 @@ const command = suiteCommand(
   'cluster',
   'Test clusters under load and injected faults. Full disks and network partitions need root.',
 )
-  .option('--minutes <n>', 'Total duration.', numberIn(0.5, 50), 3)
+  .option('--minutes <n>', 'Total duration.', numberRangeParser(0.5, 50), 3)
   .addOption(new Flag('--replicas <n>', 'Cluster size. By default, the sizes alternate.').choices(['3', '5']))
   .option(
     '--rounds <n>',
     'Run one cluster for this many rounds, regardless of --minutes.',
-    wholeNumber(1, 1000),
+    integerArgumentParser(1, 1000),
   )
-  .option('--rate <n>', 'Requests per second to each replica.', numberIn(20, 1000), 150)
-  .option('--only <faults>', 'Inject only these faults.', someOf(FAULTS), FAULTS)
-  .option('--keepalive <ms>', 'Heartbeat interval.', numberIn(100, 5000), 1000)
+  .option('--rate <n>', 'Requests per second to each replica.', numberRangeParser(20, 1000), 150)
+  .option('--only <faults>', 'Inject only these faults.', nameListParser(FAULTS), FAULTS)
+  .option('--keepalive <ms>', 'Heartbeat interval.', numberRangeParser(100, 5000), 1000)
   .option('--certificates', 'Authenticate replicas only with certificates, not with the network key.')
   .option('--json <file>', 'Write the measurements to this file.')
   .addOption(seedOption())
@@ -79,7 +79,7 @@ await runSuite<Options>(command, {
   namespaces: 'preferred',
   async run(suite, options) {
     const size = options.replicas === undefined ? undefined : Number(options.replicas)
-    const { hosts, sources } = await testNetwork(suite.isolated, (size ?? 5) + SPARE, SOURCES)
+    const { hosts, sources } = await setUpTestNetwork(suite.isolated, (size ?? 5) + SPARE, SOURCES)
     const end = performance.now() + options.minutes * 60_000
     const timed = options.rounds === undefined
     const results: ClusterResult[] = []

@@ -9,13 +9,13 @@ import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.
 import { ReplicaCertificates } from '@skep/testing/harness/cluster/certificates.ts'
 import { ALL_REPLICAS, ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History, NUM_WANT_ALL } from '@skep/testing/harness/cluster/history.ts'
-import { announce, Load } from '@skep/testing/harness/cluster/load.ts'
+import { Load, makeAnnounceRequest } from '@skep/testing/harness/cluster/load.ts'
 import {
+  areAllServing,
   assertNoneExited,
-  leaseOf,
-  MISSED,
+  leaseDurationMs,
+  MISSED_KEEPALIVES,
   Replicas,
-  serving,
 } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
@@ -82,10 +82,10 @@ const NAMES = ['r', 'n'].flatMap((letter) => Array.from({ length: 100 }, (_, i) 
 export async function runCluster(options: ClusterRunOptions): Promise<ClusterRunResult> {
   const { seed, folder, print } = options
   mkdirSync(folder, { recursive: true })
-  const leaseMs = leaseOf(options.keepaliveMs)
+  const leaseMs = leaseDurationMs(options.keepaliveMs)
   const history = new History(TORRENTS, leaseMs)
   const client = new ClusterClient(history, seed)
-  const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED)]
+  const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED_KEEPALIVES)]
   const usesCertificates = options.certificates
     ? [
         ...new ReplicaCertificates(folder, NAMES, createCertificateAuthority('replicas', 30)).options,
@@ -112,7 +112,7 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
   const rounds: Round[] = []
   const faults: string[] = []
   try {
-    replicas.begin(options.replicas)
+    replicas.bootstrap(options.replicas)
     await client.open(options.sources)
     await replicas.waitUntilServing()
     load.start()
@@ -128,12 +128,13 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
     faults.push((error as Error).message)
   } finally {
     load.stop()
-    await client.settled(replicas.all.map(({ name }) => name))
+    await client.waitForOutstanding(replicas.all.map(({ name }) => name))
     client.close()
     faults.unshift(...history.faults)
     if (history.faultCount > history.faults.length)
       faults.push(`and ${history.faultCount - history.faults.length} more`)
-    if (faults.length > 0 || options.keep) writeFileSync(join(folder, 'history.jsonl'), client.lines())
+    if (faults.length > 0 || options.keep)
+      writeFileSync(join(folder, 'history.jsonl'), client.logAsJsonLines())
     if (faults.length > 0) {
       faults.push(
         ...replicas.all.map(
@@ -141,10 +142,10 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
         ),
       )
     }
-    await replicas.end()
+    await replicas.killAll()
   }
-  const { checked, acknowledged, errors } = history
-  return { rounds, responses: checked, acknowledged, errors: Object.fromEntries(errors), faults }
+  const { checkedResponseCount, acknowledged, errors } = history
+  return { rounds, responses: checkedResponseCount, acknowledged, errors: Object.fromEntries(errors), faults }
 }
 
 async function runRound(
@@ -157,7 +158,7 @@ async function runRound(
   const leader = await until('a leader', HEAL_MS, () => replicas.leader())
   const faults = drawFaults(context, leader, only)
   const description = faults.map(({ text }) => text).join('; ')
-  client.note({ round: number, description })
+  client.appendToLog({ round: number, description })
   const startMs = performance.now()
   client.resetStats()
   const touched = new Set<string>()
@@ -175,7 +176,7 @@ async function runRound(
     const untouched = replicas.all.map(({ name }) => name).filter((name) => !touched.has(name))
     // A rolling restart affects every replica. In that case, measure the gaps over the whole cluster.
     const others = untouched.length > 0 ? untouched : [ALL_REPLICAS]
-    await client.settled(others)
+    await client.waitForOutstanding(others)
     let worst = { ms: 0, name: '' }
     let unanswered = 0
     for (const name of others) {
@@ -204,12 +205,12 @@ async function runRound(
 }
 
 async function one(fault: Fault, client: ClusterClient): Promise<void> {
-  client.note({ fault: fault.text, holdMs: fault.holdMs })
+  client.appendToLog({ fault: fault.text, holdMs: fault.holdMs })
   await fault.begin()
   await sleep(fault.holdMs)
-  client.note({ recovering: fault.text })
+  client.appendToLog({ recovering: fault.text })
   await fault.end()
-  client.note({ recovered: fault.text })
+  client.appendToLog({ recovered: fault.text })
 }
 
 /** Waits until all replicas serve under one leader and each has responded to a client since this call. */
@@ -218,7 +219,7 @@ async function healed(replicas: Replicas, client: ClusterClient): Promise<void> 
   await until('all replicas respond again', HEAL_MS, async () => {
     assertNoneExited(replicas)
     const answered = replicas.all.every(({ name }) => client.statsOf(name).lastMs > since)
-    return answered && (await serving(replicas))
+    return answered && (await areAllServing(replicas))
   }).catch(async (error: Error) => {
     const states = await Promise.all(
       replicas.all.map(async (replica) => {
@@ -234,7 +235,7 @@ async function healed(replicas: Replicas, client: ClusterClient): Promise<void> 
 /** Scrapes every swarm and lists all its peers at every replica. The history checks the responses. */
 async function check(client: ClusterClient, replicas: Replicas): Promise<void> {
   const { history } = client
-  const torrents = Array.from({ length: history.count }, (_, i) => i)
+  const torrents = Array.from({ length: history.torrentCount }, (_, i) => i)
   for (const target of replicas.targets()) {
     const groups: number[][] = []
     for (let i = 0; i < torrents.length; i += SCRAPE_HASHES) groups.push(torrents.slice(i, i + SCRAPE_HASHES))
@@ -253,7 +254,7 @@ async function scrape(
       ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }) as const
     if ((await client.request(makeRequest, target, client.addresses[0]!)) !== undefined) return
   }
-  client.history.fail(`${target.name} does not respond to scrapes although the cluster is healthy`)
+  client.history.recordViolation(`${target.name} does not respond to scrapes although the cluster is healthy`)
 }
 
 async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torrent: number): Promise<void> {
@@ -262,8 +263,9 @@ async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torr
     const now = performance.now()
     const peer = history.peersOf(torrent).find((each) => each.waiting === 0 && history.isPresent(each, now))
     if (peer === undefined) return
-    const makeRequest = (sentMs: number) => announce(target.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs)
+    const makeRequest = (sentMs: number) =>
+      makeAnnounceRequest(target.name, peer, EVENT_NONE, NUM_WANT_ALL, sentMs)
     if ((await client.request(makeRequest, target, peer.address)) !== undefined) return
   }
-  history.fail(`${target.name} does not respond to announces although the cluster is healthy`)
+  history.recordViolation(`${target.name} does not respond to announces although the cluster is healthy`)
 }

@@ -3,7 +3,7 @@
 // agents counts the bytes, so the test does not rely on their own statistics.
 
 import { join } from 'node:path'
-import { wholeNumber } from '@skep/cli/command.ts'
+import { integerArgumentParser } from '@skep/cli/command.ts'
 import { median } from '@skep/load/stats/statistics.ts'
 import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
@@ -35,7 +35,7 @@ const FIRST_BYTES = 4096
 
 type Options = { rounds: number; megabytes: number; seed: number; folder: string; model?: number }
 
-const count = wholeNumber(1, 1_000_000)
+const count = integerArgumentParser(1, 1_000_000)
 const command = suiteCommand(
   'crash-agent',
   'Test that a killed agent resumes its download. --folder should be on a real disk.',

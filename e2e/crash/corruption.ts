@@ -17,7 +17,7 @@ import {
 import { join, relative } from 'node:path'
 import type { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
 import { logTail, ProgramEnded } from '@skep/testing/harness/processes.ts'
-import { trackerReady } from '@skep/testing/harness/tracker.ts'
+import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { leaveTail, type Random, SOURCE, startAt, type TrackerSetup } from './rounds.ts'
@@ -146,7 +146,7 @@ async function checkStart(
 ): Promise<'rejected' | 'intact' | string> {
   const tracker = startAt(setup)
   try {
-    await trackerReady(tracker)
+    await waitForTrackerReady(tracker)
     const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
     const faults = await recorder.check(client)
     client.close()

@@ -5,7 +5,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
-import { trackerReady } from '@skep/testing/harness/tracker.ts'
+import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
@@ -33,7 +33,7 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
   const recorder = new JoinRecorder(TORRENTS, 77, SOURCE)
   const filler = join(mounted, 'ballast')
   try {
-    await trackerReady(tracker)
+    await waitForTrackerReady(tracker)
     const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
     const joinOne = (): Promise<unknown> =>
       recorder.join(client, Math.floor(recorder.acknowledgedJoins / 100) % TORRENTS, REQUEST_TIMEOUT_MS)
@@ -49,7 +49,7 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
     const refresh = await recorder.announce(
       client,
       0,
-      [...recorder.answered[0]!][0]!,
+      [...recorder.acknowledgedPorts[0]!][0]!,
       EVENT_NONE,
       10,
       REQUEST_TIMEOUT_MS,
@@ -68,7 +68,7 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
     client.close()
     const afterwards = startAt(setup)
     try {
-      await trackerReady(afterwards)
+      await waitForTrackerReady(afterwards)
       const second = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
       const faults = await recorder.check(second)
       second.close()

@@ -4,12 +4,19 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { wholeNumber } from '@skep/cli/command.ts'
+import { integerArgumentParser } from '@skep/cli/command.ts'
 import { median } from '@skep/load/stats/statistics.ts'
 import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { print, runSuite, type Suite, seedOption, someOf, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { missing } from '@skep/testing/prerequisites.ts'
+import {
+  nameListParser,
+  print,
+  runSuite,
+  type Suite,
+  seedOption,
+  suiteCommand,
+} from '@skep/testing/harness/suite.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { damageRuns } from './corruption.ts'
 import { fullDisk, tryMountTmpfs, unmount } from './full-disk.ts'
@@ -25,14 +32,14 @@ const command = suiteCommand(
   'crash',
   'Test that a tracker loses nothing in a crash. --folder should be on a real disk.',
 )
-  .option('--rounds <n>', 'Number of kills under load.', wholeNumber(0, 1_000_000), 200)
+  .option('--rounds <n>', 'Number of kills under load.', integerArgumentParser(0, 1_000_000), 200)
   .option(
     '--damage <n>',
     'Number of flipped bytes. Truncated and torn logs each add a quarter.',
-    wholeNumber(0, 1_000_000),
+    integerArgumentParser(0, 1_000_000),
     60,
   )
-  .option('--only <parts>', 'Run only these parts.', someOf(PARTS), PARTS)
+  .option('--only <parts>', 'Run only these parts.', nameListParser(PARTS), PARTS)
   .addOption(seedOption())
 
 /** Runs the kill rounds, then corrupts the data that they left. */
@@ -71,7 +78,7 @@ await runSuite<Options>(command, {
       await suite.scenario('threads', async () => (await threadRuns(setup)).join('\n        '))
     if (!only.includes('disk')) return
     const mounted = join(folder, 'small-disk')
-    if (!tryMountTmpfs(mounted)) return missing('root', 'the full disk test mounts a tmpfs')
+    if (!tryMountTmpfs(mounted)) return reportMissingPrerequisite('root', 'the full disk test mounts a tmpfs')
     // This must run before the temporary directory is deleted.
     process.prependListener('exit', () => unmount(mounted))
     const dataDir = join(mounted, 'data')

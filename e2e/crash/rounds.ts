@@ -4,7 +4,7 @@
 import { join } from 'node:path'
 import type { JoinRecorder, Violation } from '@skep/testing/harness/join-recorder.ts'
 import { logTail, toFlags } from '@skep/testing/harness/processes.ts'
-import { startTracker, type Tracker, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { startTracker, type Tracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 
 export const SOURCE = '127.0.0.1'
@@ -84,7 +84,7 @@ export async function crashRounds(
     for (let round = 0; round <= rounds; round++) {
       const begin = performance.now()
       tracker = startAt(setup)
-      await trackerReady(tracker)
+      await waitForTrackerReady(tracker)
       result.restartMs.push(performance.now() - begin)
       client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
       const faults = await recorder.check(client)
@@ -120,7 +120,7 @@ export async function crashRounds(
 export async function leaveTail(setup: TrackerSetup, recorder: JoinRecorder, random: Random): Promise<void> {
   const tracker = startAt(setup)
   try {
-    await trackerReady(tracker)
+    await waitForTrackerReady(tracker)
     const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
     await killUnderLoad(tracker, client, recorder, random)
     client.close()
@@ -169,7 +169,7 @@ async function killUnderLoad(
   tracker.program.kill('SIGKILL')
   // Responses sent before the kill may still be in the socket buffer, and they count as acknowledgements.
   await tracker.program.stop()
-  await client.drained()
+  await client.waitUntilDrained()
   running = false
   died()
   await load

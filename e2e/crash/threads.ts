@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { logTail, startProgram } from '@skep/testing/harness/processes.ts'
-import { trackerCommand, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { trackerCommand, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { TrackerSetup } from './rounds.ts'
 import { SOURCE } from './rounds.ts'
@@ -40,7 +40,7 @@ async function endThread(setup: TrackerSetup, index: number): Promise<string | u
   })
   const program = startProgram([command[0]!, '--inspect=127.0.0.1:0', ...command.slice(1)], { log })
   try {
-    await trackerReady({ program, udpPort: setup.udpPort, httpPort: setup.httpPort })
+    await waitForTrackerReady({ program, udpPort: setup.udpPort, httpPort: setup.httpPort })
     const url = /ws:\/\/\S+/.exec(readFileSync(log, 'utf8'))?.[0]
     if (url === undefined) throw new Error(`no inspector: ${logTail(log)}`)
     const workers = await attach(url)

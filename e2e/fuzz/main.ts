@@ -4,16 +4,16 @@
 
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { wholeNumber } from '@skep/cli/command.ts'
+import { integerArgumentParser } from '@skep/cli/command.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import {
-  numberIn,
+  nameSubstringParser,
+  numberRangeParser,
   print,
   runSuite,
   type Suite,
   seedOption,
   suiteCommand,
-  textIn,
 } from '@skep/testing/harness/suite.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { fuzzSocket } from './socket.ts'
@@ -139,15 +139,24 @@ const PARSERS: FuzzTarget[] = [
 
 type Options = { minutes?: number; each?: number; datagrams: number; seed: number; only?: string[] }
 
-const parseName = textIn([...PARSERS.map(({ name }) => name), PACKETS.name, 'socket'])
+const parseName = nameSubstringParser([...PARSERS.map(({ name }) => name), PACKETS.name, 'socket'])
 const command = suiteCommand('fuzz', 'Fuzz every parser, the UDP packet handler and a real tracker process.')
   .option(
     '--minutes <n>',
     `Time limit (default: 5, or ${MAX_MINUTES} with --each).`,
-    numberIn(0.01, MAX_MINUTES),
+    numberRangeParser(0.01, MAX_MINUTES),
   )
-  .option('--each <n>', `Cases per parser (default: ${CASES_PER_MINUTE} per minute).`, wholeNumber(1))
-  .option('--datagrams <n>', 'Maximum number of cases for the packet handler.', wholeNumber(1), 10_000_000)
+  .option(
+    '--each <n>',
+    `Cases per parser (default: ${CASES_PER_MINUTE} per minute).`,
+    integerArgumentParser(1),
+  )
+  .option(
+    '--datagrams <n>',
+    'Maximum number of cases for the packet handler.',
+    integerArgumentParser(1),
+    10_000_000,
+  )
   .option(
     '--only <text>',
     'Run only the targets whose name contains this text. "socket" is the real process. Repeatable.',

@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import { JoinRecorder } from '@skep/testing/harness/join-recorder.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
@@ -50,7 +50,7 @@ export async function fuzzSocket(
   const result: SocketResult = { sent: 0, seen: [], faults: [] }
   const sources: Source[] = []
   try {
-    await trackerReady(tracker)
+    await waitForTrackerReady(tracker)
     for (let i = 0; i < SOURCES; i++) sources.push(await openSource(`127.0.0.${20 + i}`, ports.udp))
     const before = await stats(ports.http)
     const initialLogBytes = statSync(log).size

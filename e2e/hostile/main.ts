@@ -4,13 +4,13 @@
 
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { wholeNumber } from '@skep/cli/command.ts'
+import { integerArgumentParser } from '@skep/cli/command.ts'
 import { findClients, SKEP } from '@skep/load/bench/agent/clients.ts'
 import { makeContent } from '@skep/load/bench/agent/content.ts'
 import { BENCH_ADDRESS, makeNetwork } from '@skep/load/bench/agent/network.ts'
 import { openTracker } from '@skep/load/bench/agent/tracker.ts'
 import { fixed, table } from '@skep/load/stats/table.ts'
-import { print, runSuite, type Suite, someOf, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { nameListParser, print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { NAMES, pathTraversalTrial } from './path-traversal.ts'
 import { HOSTILE_BEHAVIORS, type Trial, trialWithHonestPeer, trialWithoutHonestPeer } from './trials.ts'
 
@@ -31,12 +31,12 @@ const command = suiteCommand(
   'Test the agent against malicious peers. Needs Linux and root.',
   TMPFS_DIR,
 )
-  .option('--only <behaviors>', `Test only these: ${ALL.join(', ')}.`, someOf(ALL))
+  .option('--only <behaviors>', `Test only these: ${ALL.join(', ')}.`, nameListParser(ALL))
   .option('--quick', `Test only ${QUICK.join(', ')}.`)
   .option(
     '--size <MiB>',
     'Size of the download. --folder needs three times as much.',
-    wholeNumber(16, 16_384),
+    integerArgumentParser(16, 16_384),
     128,
   )
 

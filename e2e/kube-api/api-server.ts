@@ -20,7 +20,7 @@ import {
   toFlags,
 } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { type KubeTools, needKubeTools } from '@skep/testing/tools/kube.ts'
+import { type KubeTools, requireKubeTools } from '@skep/testing/tools/kube.ts'
 import { serversFolder } from '../kube/cluster/servers.ts'
 
 const run = promisify(execFile)
@@ -46,7 +46,7 @@ export type ApiServer = {
  * out.
  */
 export async function startApiServer(): Promise<ApiServer> {
-  const tools = await needKubeTools()
+  const tools = await requireKubeTools()
   const bin = serversFolder()
   if (!existsSync(join(bin, 'kube-apiserver')))
     throw new Error('the API server is not installed; npm run e2e -- kube-api installs it')

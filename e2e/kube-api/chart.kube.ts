@@ -7,23 +7,33 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
-import { needKubeTools } from '@skep/testing/tools/kube.ts'
-import { CHART, differing, RENDERED, ROOT, renderedFiles } from '../../tools/chart/generate.ts'
-import { render } from '../../tools/chart/manifests.ts'
-import { type Manifest, parseAll } from '../../tools/chart/yaml.ts'
+import { requireKubeTools } from '@skep/testing/tools/kube.ts'
+import {
+  CHART_DIR,
+  findOutdatedFiles,
+  RENDERED_FOLDERS,
+  ROOT,
+  renderFilesWithHelm,
+} from '../../tools/chart/generate.ts'
+import { renderChart } from '../../tools/chart/manifests.ts'
+import { type Manifest, parseYamlDocuments } from '../../tools/chart/yaml.ts'
 
 const run = promisify(execFile)
-const { helm3, helm4, kubectl } = await needKubeTools()
+const { helm3, helm4, kubectl } = await requireKubeTools()
 
 const set = (values: Record<string, string | number | boolean>): string[] =>
   Object.entries(values).flatMap(([name, value]) => ['--set', `${name}=${value}`])
 /** The chart has no default image repository. */
 const IMAGE = ['--set', 'image.repository=registry.example/skep']
 const objects = async (...args: string[]): Promise<Manifest[]> =>
-  parseAll(await render(helm4, CHART, [...IMAGE, '--namespace', 'ns', ...args]))
+  parseYamlDocuments(await renderChart(helm4, CHART_DIR, [...IMAGE, '--namespace', 'ns', ...args]))
 const one = (all: readonly Manifest[], kind: string, name?: string): Manifest => {
   const found = all.filter((o) => o.kind === kind && (name === undefined || o.metadata.name === name))
-  assert.equal(found.length, 1, `expected one ${kind} ${name ?? ''}, found ${found.map((o) => o.metadata.name)}`)
+  assert.equal(
+    found.length,
+    1,
+    `expected one ${kind} ${name ?? ''}, found ${found.map((o) => o.metadata.name)}`,
+  )
   return found[0]!
 }
 const at = (object: unknown, path: string): unknown =>
@@ -38,7 +48,7 @@ describe('Helm chart', () => {
 
   test('passes strict lint and renders identically with Helm 3 and Helm 4', async () => {
     for (const helm of [helm4, helm3])
-      await run(helm, ['lint', '--strict', '--kube-version', '1.35.0', CHART])
+      await run(helm, ['lint', '--strict', '--kube-version', '1.35.0', CHART_DIR])
     const everything = [
       ...set({ 'ingress.enabled': true, 'ingress.hosts[0]': 'a.example', 'gateway.enabled': true }),
       ...set({ 'gateway.parentRefs[0].name': 'g', 'cluster.services.http.trustedProxies[0]': '10.0.0.0/8' }),
@@ -47,20 +57,20 @@ describe('Helm chart', () => {
     ]
     for (const args of [[], everything])
       assert.deepEqual(
-        parseAll(await render(helm3, CHART, [...IMAGE, ...args])),
-        parseAll(await render(helm4, CHART, [...IMAGE, ...args])),
+        parseYamlDocuments(await renderChart(helm3, CHART_DIR, [...IMAGE, ...args])),
+        parseYamlDocuments(await renderChart(helm4, CHART_DIR, [...IMAGE, ...args])),
       )
   })
 
   test('manifests/ matches the rendered chart (npm run generate -- manifests) and builds with kustomize', async () => {
-    assert.deepEqual(differing(await renderedFiles(helm4), RENDERED), [])
+    assert.deepEqual(findOutdatedFiles(await renderFilesWithHelm(helm4), RENDERED_FOLDERS), [])
     const built = await run(kubectl, ['kustomize', join(ROOT, 'manifests/base')], { maxBuffer: 1 << 24 })
-    const kinds = parseAll(built.stdout).map((o) => o.kind)
+    const kinds = parseYamlDocuments(built.stdout).map((o) => o.kind)
     assert.equal(kinds.filter((k) => k === 'CustomResourceDefinition').length, 3)
     assert.ok(kinds.includes('Deployment') && kinds.includes('Namespace'))
     for (const sample of ['one', 'three', 'autoscaled']) {
       const { stdout } = await run(kubectl, ['kustomize', join(ROOT, 'manifests/samples', sample)])
-      one(parseAll(stdout), 'TrackerCluster')
+      one(parseYamlDocuments(stdout), 'TrackerCluster')
     }
   })
 
@@ -159,10 +169,10 @@ describe('Helm chart', () => {
       ['agents.replicas=1,cluster.create', false, /agents require this release's cluster/],
     ] as const)
       for (const helm of [helm4, helm3])
-        await assert.rejects(render(helm, CHART, [...IMAGE, ...set({ [name]: value })]), message)
+        await assert.rejects(renderChart(helm, CHART_DIR, [...IMAGE, ...set({ [name]: value })]), message)
     for (const helm of [helm4, helm3])
       await assert.rejects(
-        render(helm, CHART),
+        renderChart(helm, CHART_DIR),
         /image.repository is empty: no public Skep image.*docs\/kubernetes\/install.md/,
       )
   })
@@ -416,7 +426,7 @@ describe('Helm chart', () => {
   test('the notes show the announce URLs and the web UI addresses', async () => {
     const env = { ...process.env, KUBECONFIG: '/nonexistent' }
     const notes = async (...args: string[]): Promise<string> => {
-      const dry = ['install', 'skep', CHART, '--dry-run=client', '--namespace', 'ns', ...IMAGE, ...args]
+      const dry = ['install', 'skep', CHART_DIR, '--dry-run=client', '--namespace', 'ns', ...IMAGE, ...args]
       return (await run(helm4, dry, { env, maxBuffer: 1 << 24 })).stdout.split('\nNOTES:\n')[1]!
     }
     assert.match(await notes(), /udp:\/\/ADDRESS:6969[\s\S]*get service skep-udp/)

@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
-import { CHART, ROOT } from '../../tools/chart/generate.ts'
-import { render } from '../../tools/chart/manifests.ts'
+import { CHART_DIR, ROOT } from '../../tools/chart/generate.ts'
+import { renderChart } from '../../tools/chart/manifests.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
 const KINDS: Readonly<Record<string, { kind: string; plural: string }>> = {
@@ -97,7 +97,7 @@ describe('a real API server', async () => {
     }
     const set = Object.entries(everything).flatMap(([name, value]) => ['--set', `${name}=${value}`])
     for (const extraArgs of [[], ['--set', 'operator.scope=namespace']]) {
-      const text = await render(server.tools.helm4, CHART, [
+      const text = await renderChart(server.tools.helm4, CHART_DIR, [
         '--namespace',
         'skep-system',
         ...set,

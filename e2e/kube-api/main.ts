@@ -5,7 +5,7 @@ import { spawnSync } from 'node:child_process'
 import { globSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { print } from '@skep/testing/harness/suite.ts'
-import { missing } from '@skep/testing/prerequisites.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { buildServers } from '../kube/cluster/servers.ts'
 
 const ROOT = resolve(import.meta.dirname, '../..')
@@ -23,7 +23,7 @@ async function main(chosen: readonly string[]): Promise<number> {
   }
   const built = await buildServers(print)
   if (built.kind === 'missing') {
-    missing('kubernetes', built.reason)
+    reportMissingPrerequisite('kubernetes', built.reason)
     return 0
   }
   const files = chosen.length > 0 ? chosen : globSync('e2e/kube-api/*.kube.ts', { cwd: ROOT })

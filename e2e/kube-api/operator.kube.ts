@@ -22,9 +22,9 @@ import { backupRun, backupVolume } from '@skep/operator/resources/backup.ts'
 import { difference } from '@skep/operator/resources/drift.ts'
 import { job } from '@skep/operator/resources/jobs.ts'
 import { hashed } from '@skep/operator/resources/objects.ts'
-import { CHART } from '../../tools/chart/generate.ts'
-import { render } from '../../tools/chart/manifests.ts'
-import { parseAll } from '../../tools/chart/yaml.ts'
+import { CHART_DIR } from '../../tools/chart/generate.ts'
+import { renderChart } from '../../tools/chart/manifests.ts'
+import { parseYamlDocuments } from '../../tools/chart/yaml.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
 /** Timeout for the whole suite, because `until` has none. */
@@ -249,7 +249,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
  */
 async function asOperator(server: ApiServer): Promise<string> {
   const values = ['--namespace', 'default', '--set', 'image.repository=x,cluster.create=false']
-  const all = parseAll(await render(server.tools.helm4, CHART, values))
+  const all = parseYamlDocuments(await renderChart(server.tools.helm4, CHART_DIR, values))
   const rbac = all.filter((o) => /^(ServiceAccount|(Cluster)?Role(Binding)?)$/.test(o.kind))
   const own = `${server.kubeconfig}.operator`
   copyFileSync(server.kubeconfig, own)

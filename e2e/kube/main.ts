@@ -4,20 +4,20 @@
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { wholeNumber } from '@skep/cli/command.ts'
+import { integerArgumentParser } from '@skep/cli/command.ts'
 import { table } from '@skep/load/stats/table.ts'
 import { LATEST_RELEASE } from '@skep/testing/harness/release.ts'
 import {
-  numberIn,
+  nameListParser,
+  numberRangeParser,
   print,
   runSuite,
   type Suite,
   seedOption,
-  someOf,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
 import { withTimeout } from '@skep/testing/harness/wait.ts'
-import { missing } from '@skep/testing/prerequisites.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { openTarget, type Target } from './cluster/target.ts'
 import { dump } from './diagnostics.ts'
@@ -104,11 +104,11 @@ const command = suiteCommand(
   'Test the operator, chart and image on a local test cluster (needs Linux, root and micromamba), or on the cluster in KUBECONFIG. --keep leaves the test cluster running.',
 )
   .option('--full', 'Also run the long and repetitive scenarios.')
-  .option('--only <names>', `Run only these scenarios: ${NAMES.join(', ')}.`, someOf(NAMES))
-  .option('--nodes <n>', 'Number of nodes in the test cluster.', wholeNumber(1, 9), 3)
+  .option('--only <names>', `Run only these scenarios: ${NAMES.join(', ')}.`, nameListParser(NAMES))
+  .option('--nodes <n>', 'Number of nodes in the test cluster.', integerArgumentParser(1, 9), 3)
   .option('--from <version>', 'Release, tag or commit that the upgrade scenarios start from.', LATEST_RELEASE)
   .option('--state <directory>', 'Use the test cluster that --keep left, and leave it running.')
-  .option('--timeout-factor <n>', 'Multiply all timeouts, for a busy machine.', numberIn(1, 20), 1)
+  .option('--timeout-factor <n>', 'Multiply all timeouts, for a busy machine.', numberRangeParser(1, 20), 1)
   .option('--image <repository:tag>', 'Image that an external cluster can pull. kind does not need it.')
   .option('--next-image <repository:tag>', 'Second image for rollouts on an external cluster.')
   .option('--json <file>', 'Write the results and events to this file.')
@@ -145,7 +145,7 @@ function skip(suite: Suite, scenario: Scenario, target: Target, keep: boolean): 
   if (suite.failed.includes(create.name)) print(`skipped ${name}: the cluster could not be created`)
   else if (scenario === uninstall && keep) print(`skipped ${name}: the cluster is kept`)
   else if (scenario.needsTestCluster && target.lab === undefined)
-    missing('test-cluster', `${name} needs control of the nodes`)
+    reportMissingPrerequisite('test-cluster', `${name} needs control of the nodes`)
   else return false
   return true
 }
@@ -160,13 +160,16 @@ async function run(suite: Suite, options: Options): Promise<'skipped' | undefine
   if (only === undefined && !full) print(`only with --full: scenarios ${omitted.join(', ')}`)
   const upgrades = chosen.some((one) => UPGRADE_SCENARIOS.includes(one))
   if (upgrades && image !== undefined) {
-    missing('release-image', 'upgrades from a release run only on the test cluster and on kind')
+    reportMissingPrerequisite(
+      'release-image',
+      'upgrades from a release run only on the test cluster and on kind',
+    )
     chosen = chosen.filter((one) => !UPGRADE_SCENARIOS.includes(one))
   }
   const from = upgrades ? options.from : undefined
   const target = await openTarget({ nodes, keep, state, image, nextImage, from, print })
   if ('missing' in target) {
-    missing('kubernetes', target.missing)
+    reportMissingPrerequisite('kubernetes', target.missing)
     return 'skipped'
   }
   const rows: EventRow[] = []

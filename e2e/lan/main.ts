@@ -7,7 +7,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
-import { buildNetwork, type Host, plug, unplug } from '@skep/testing/harness/network.ts'
+import { buildNetwork, connectHost, disconnectHost, type Host } from '@skep/testing/harness/network.ts'
 import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
@@ -56,7 +56,7 @@ class Lan {
   }
 
   begin(): void {
-    this.replicas.begin(3)
+    this.replicas.bootstrap(3)
     for (const { name, slot } of this.replicas.all) this.startSidecar(name, slot.host, this.replicas.keyFile)
   }
 
@@ -162,7 +162,7 @@ class Lan {
   async end(): Promise<void> {
     for (const client of this.clients) client.stop()
     await Promise.all([...this.sidecars.values()].map((program) => program.stop()))
-    await this.replicas.end()
+    await this.replicas.killAll()
   }
 }
 
@@ -245,7 +245,7 @@ async function leadershipMoved(lan: Lan): Promise<string> {
   const move = async (): Promise<void> => {
     lan.sidecarOf(other.name).kill('SIGSTOP')
     await sleep(QUIET_MS)
-    await lan.replicas.control(leader, 'TransferLeadership', { member: other.name })
+    await lan.replicas.callControlApi(leader, 'TransferLeadership', { member: other.name })
     await until('the replica becomes leader', TIMEOUT_MS, async () => (await lan.leader()) === other)
     await sleep(LEADER_WARMUP_MS)
     lan.sidecarOf(other.name).kill('SIGCONT')
@@ -274,8 +274,8 @@ async function sidecarKilled(lan: Lan): Promise<string> {
 async function interfaceVanished(lan: Lan): Promise<string> {
   const leader = await lan.leader()
   const { host } = leader.slot
-  const measurement = await lan.checkWithFault(() => unplug(host), isNotFrom(leader))
-  plug(host)
+  const measurement = await lan.checkWithFault(() => disconnectHost(host), isNotFrom(leader))
+  connectHost(host)
   await until('the sidecar is back', TIMEOUT_MS, async () => (await lan.ready(host)) === 'ok')
   await lan.checkFaultFree()
   return measurement

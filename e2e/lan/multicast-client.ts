@@ -8,7 +8,7 @@ import { networkInterfaces } from 'node:os'
 import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
 import { startJsonProcess } from '@skep/testing/harness/processes.ts'
-import { announceRequest, hash20 } from '@skep/testing/harness/udp-client.ts'
+import { announceRequest, hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import { decodeUdpResponse, EVENT_NONE, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
 const GROUP = '239.192.69.69:5556'
@@ -69,7 +69,7 @@ class Client {
           announceRequest({
             transactionId,
             connectionId: this.id!.value,
-            infoHash: hash20(1),
+            infoHash: hashFromNumber(1),
             event: EVENT_NONE,
           }),
         )

@@ -6,7 +6,7 @@ import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { cached, keyOf } from '@skep/testing/tools/cache.ts'
+import { getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
 import { installPackages } from '../clients/drivers/install.ts'
 
 const NPM = ['@connectrpc/connect-web@2.2.0', 'playwright-core@1.64.1']
@@ -23,7 +23,7 @@ const run = (command: string, ...args: string[]): string => {
 
 /** Installs the npm packages and returns the directory that contains `node_modules`. */
 export const npmPackages = (): Promise<string> =>
-  cached(`services-npm-${keyOf(NPM)}`, async (folder) => {
+  getOrCreateCachedFolder(`services-npm-${keyOf(NPM)}`, async (folder) => {
     writeFileSync(join(folder, 'package.json'), '{ "private": true, "type": "module" }')
     run('npm', 'install', '--prefix', folder, '--ignore-scripts', '--no-fund', '--no-audit', ...NPM)
   })
@@ -32,7 +32,7 @@ export const npmPackages = (): Promise<string> =>
 export async function python(): Promise<string> {
   if (!hasProgram('python3')) throw new Error('python3 is not installed')
   const version = run('python3', '-c', 'import sys; print("%d.%d" % sys.version_info[:2])')
-  const folder = await cached(`services-python${version}-${keyOf(PYPI)}`, async (venv) => {
+  const folder = await getOrCreateCachedFolder(`services-python${version}-${keyOf(PYPI)}`, async (venv) => {
     run('python3', '-m', 'venv', '--symlinks', venv)
     const quiet = ['--quiet', '--disable-pip-version-check', '--only-binary', ':all:']
     run(join(venv, 'bin/python'), '-m', 'pip', 'install', ...quiet, ...PYPI)

@@ -6,7 +6,7 @@ import { execFile } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
-import { runSuite, suiteCommand, textIn } from '@skep/testing/harness/suite.ts'
+import { nameSubstringParser, runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { openBrowser, testApiInBrowser, testCrossOrigin, testStartPage } from './browser.ts'
 import { testClusterApi } from './cluster.ts'
 import { testCommands } from './commands.ts'
@@ -82,7 +82,7 @@ const command = suiteCommand(
 ).option(
   '--only <text>',
   'Run only the parts whose name contains this text.',
-  textIn([...PARTS, LAST].map(([name]) => name)),
+  nameSubstringParser([...PARTS, LAST].map(([name]) => name)),
 )
 
 await runSuite<{ only?: string }>(command, {

@@ -2,9 +2,9 @@
 // at a time and under client load, and tests rollback for as long as it is supported.
 
 import { table } from '@skep/load/stats/table.ts'
-import { testNetwork } from '@skep/testing/harness/network.ts'
-import { LATEST_RELEASE, olderTree } from '@skep/testing/harness/release.ts'
-import { numberIn, print, runSuite, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
+import { LATEST_RELEASE, prepareOlderTree } from '@skep/testing/harness/release.ts'
+import { numberRangeParser, print, runSuite, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { runUpgrade } from './steps.ts'
 
 /** Two extra hosts: one for a replica that joins and leaves, and one for restoring backups. */
@@ -24,16 +24,16 @@ const command = suiteCommand(
     'Release, tag or commit to start from. It is built once and cached.',
     LATEST_RELEASE,
   )
-  .option('--rate <n>', 'Requests per second.', numberIn(20, 1000), 120)
+  .option('--rate <n>', 'Requests per second.', numberRangeParser(20, 1000), 120)
   .addOption(seedOption())
 
 await runSuite<Options>(command, {
   namespaces: 'preferred',
-  prepare: ({ from }) => olderTree(from, print),
+  prepare: ({ from }) => prepareOlderTree(from, print),
   async run(suite, { from, seed, rate, keep }) {
     const { rows, faults, notes } = await runUpgrade({
-      ...(await testNetwork(suite.isolated, 3 + SPARE, SOURCES)),
-      older: await olderTree(from, () => {}),
+      ...(await setUpTestNetwork(suite.isolated, 3 + SPARE, SOURCES)),
+      older: await prepareOlderTree(from, () => {}),
       seed,
       rate,
       folder: suite.folder,

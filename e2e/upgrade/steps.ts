@@ -6,13 +6,18 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
-import { leaseOf, type Replica, Replicas, type Status } from '@skep/testing/harness/cluster/replicas.ts'
-import { BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
+import {
+  leaseDurationMs,
+  type Replica,
+  Replicas,
+  type Status,
+} from '@skep/testing/harness/cluster/replicas.ts'
+import { STALENESS_BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
 import { deprecatedFlags, THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
-import { startTracker, trackerReady, trackerStats } from '@skep/testing/harness/tracker.ts'
+import { startTracker, trackerStats, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
@@ -85,7 +90,7 @@ class Upgrade {
   readonly rows: Row[] = []
   readonly notes: string[] = []
   private readonly options: UpgradeOptions
-  private readonly history = new History(TORRENTS, leaseOf(KEEPALIVE_MS))
+  private readonly history = new History(TORRENTS, leaseDurationMs(KEEPALIVE_MS))
   private readonly client: ClusterClient
   private readonly replicas: Replicas
   private readonly users: Users
@@ -108,7 +113,7 @@ class Upgrade {
   /** Returns the replicas that a load balancer would route to. */
   private ready(): ReplicaEndpoint[] {
     return this.replicas.targets().filter(({ name, faultInjected }) => {
-      const replica = this.replicas.named(name)
+      const replica = this.replicas.getByName(name)
       return !faultInjected && !this.draining.has(replica)
     })
   }
@@ -120,7 +125,7 @@ class Upgrade {
     replicas.tree = older
     // Both versions get the same command line, with the flag names of the older one.
     replicas.flagsOf = (_, flags) => deprecatedFlags(flags)
-    replicas.begin(3)
+    replicas.bootstrap(3)
     await replicas.waitUntilServing()
     this.users.start()
     await this.step('three replicas of the older version', async () => {})
@@ -191,8 +196,8 @@ class Upgrade {
     const what = `the older version refuses to start as ${replica.name}`
     await this.step(what, async () => {
       draining.add(replica)
-      await replicas.control(replica, 'Drain', { forMs: DRAIN_MS })
-      await this.client.settled([replica.name])
+      await replicas.callControlApi(replica, 'Drain', { forMs: DRAIN_MS })
+      await this.client.waitForOutstanding([replica.name])
       replica.fault = 'killed'
       await this.stop(replica)
       replica.tree = older
@@ -213,20 +218,20 @@ class Upgrade {
     const { users, client, replicas, history } = this
     const { folder } = this.options
     users.stop()
-    await client.settled(replicas.all.map(({ name }) => name))
+    await client.waitForOutstanding(replicas.all.map(({ name }) => name))
     client.close()
     const faults = [...history.faults]
     if (history.faultCount > faults.length) faults.push(`and ${history.faultCount - faults.length} more`)
-    if (keep || faults.length > 0) writeFileSync(join(folder, 'history.jsonl'), client.lines())
+    if (keep || faults.length > 0) writeFileSync(join(folder, 'history.jsonl'), client.logAsJsonLines())
     if (faults.length > 0)
       faults.push(
         ...replicas.all.map(
           ({ name }) => `last log line of ${name}: ${logTail(join(folder, `${name}.log`), 1)}`,
         ),
       )
-    await replicas.end()
-    const { checked, acknowledged } = history
-    this.notes.push(`${checked} responses checked, ${acknowledged} announces acknowledged`)
+    await replicas.killAll()
+    const { checkedResponseCount, acknowledged } = history
+    this.notes.push(`${checkedResponseCount} responses checked, ${acknowledged} announces acknowledged`)
     return faults
   }
 
@@ -244,8 +249,8 @@ class Upgrade {
   private async step(description: string, act: () => Promise<void>, allowUnanswered = false): Promise<void> {
     const { users, history, client } = this
     await client.acknowledged(ACKS_BETWEEN_STEPS, HEAL_MS)
-    users.mark()
-    client.note({ step: description })
+    users.startMeasurement()
+    client.appendToLog({ step: description })
     const startMs = performance.now()
     try {
       await act()
@@ -292,8 +297,8 @@ class Upgrade {
       if (how === 'killed') await replicas.kill(replica)
       else {
         draining.add(replica)
-        await replicas.control(replica, 'Drain', { forMs: DRAIN_MS })
-        await this.client.settled([replica.name])
+        await replicas.callControlApi(replica, 'Drain', { forMs: DRAIN_MS })
+        await this.client.waitForOutstanding([replica.name])
         replica.fault = 'killed'
         await this.stop(replica)
       }
@@ -312,7 +317,7 @@ class Upgrade {
 
   private transfer(to: Replica): Promise<void> {
     return this.step(`leadership moves to ${to.name}, ${this.versionOf(to.tree)}`, () =>
-      this.replicas.transferTo(to),
+      this.replicas.transferLeadershipTo(to),
     )
   }
 
@@ -326,7 +331,7 @@ class Upgrade {
       await memberReady({ replicas }, joined, '')
       await this.users.check()
       this.draining.add(joined)
-      await this.client.settled([joined.name])
+      await this.client.waitForOutstanding([joined.name])
       await remove({ replicas }, joined)
       await replicas.destroy(joined)
       this.draining.delete(joined)
@@ -384,7 +389,7 @@ class Upgrade {
         extraFlags: ['--name', 's0', '--allow-private-ips', 'on', '--udp-workers', '1', '--memory', '64MiB'],
       })
       try {
-        await trackerReady(tracker, host.address4)
+        await waitForTrackerReady(tracker, host.address4)
         const { torrents, peers } = (await trackerStats(tracker, host.address4))!
         if (torrents !== saved.torrents || peers !== saved.peers || peers === 0)
           throw new Error(
@@ -398,7 +403,7 @@ class Upgrade {
 }
 
 /** The users' staleness bound must be longer than the lease. */
-if (BOUND_MS <= leaseOf(KEEPALIVE_MS))
+if (STALENESS_BOUND_MS <= leaseDurationMs(KEEPALIVE_MS))
   throw new Error('clients announce new changes before all replicas have the previous ones')
 
 /** Returns the message of a JSON log line, or the line itself if it is not JSON. */

@@ -10,7 +10,7 @@ import { runSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
-import { missing } from '@skep/testing/prerequisites.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import { chromium } from '../services/install.ts'
 import { chromiumPages, type Pages, sha256Of, startNodePeer, type WebTorrentPeer } from './peers.ts'
@@ -99,7 +99,7 @@ await runSuite(command, {
     try {
       process.env.SKEP_E2E_CHROMIUM = chromium()
     } catch (error) {
-      missing('chromium', (error as Error).message)
+      reportMissingPrerequisite('chromium', (error as Error).message)
     }
   },
   async run(suite) {
@@ -107,7 +107,7 @@ await runSuite(command, {
     const replicas = new Replicas(suite.folder, await buildNetwork(['r0', 'r1', 'r2']), false, [])
     // Chromium exposes only the address of the default route to pages, so add one.
     spawnSync('ip', ['route', 'add', 'default', 'dev', 'hub'])
-    replicas.begin(3)
+    replicas.bootstrap(3)
     const program = process.env.SKEP_E2E_CHROMIUM
     const pages = program === undefined ? undefined : await chromiumPages(packages, program)
     const node = await startNodePeer(packages, suite.folder)
@@ -120,6 +120,6 @@ await runSuite(command, {
         diagnose,
       )
     await pages?.close()
-    await replicas.end()
+    await replicas.killAll()
   },
 })

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { type Stats, startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { type Stats, startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { type Misbehavior, openTracker } from '../generator/reference-tracker.case.ts'
 import { announceTo } from './command.ts'
 
@@ -25,7 +25,7 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
     await tracker.program.stop()
     rmSync(folder, { recursive: true, force: true })
   })
-  await trackerReady(tracker)
+  await waitForTrackerReady(tracker)
   const urls = ['127.0.0.1', '[::1]'].flatMap((host) => [
     `udp://${host}:${udpPort}`,
     `http://${host}:${httpPort}/announce`,

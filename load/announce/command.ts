@@ -8,7 +8,7 @@ import { InvalidArgumentError, newCommand, UsageError } from '@skep/cli/command.
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
-import { counted, rounded } from '@skep/wire/format.ts'
+import { formatCount, formatRounded } from '@skep/wire/format.ts'
 import { type Announce, type AnnounceResult, announceHttp, openUdp, type UdpAnnouncer } from './client.ts'
 
 /** Maximum number of URLs. */
@@ -177,4 +177,4 @@ function parseTimeout(text: string): number {
 }
 
 const formatResult = ({ url, ms, intervalSeconds, seeders, leechers }: UrlResult): string =>
-  `${url} responds in ${rounded(ms)} ms: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, interval ${intervalSeconds} s`
+  `${url} responds in ${formatRounded(ms)} ms: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, interval ${intervalSeconds} s`

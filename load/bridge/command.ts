@@ -6,8 +6,8 @@ import { randomBytes, randomInt } from 'node:crypto'
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setFlagsFromString } from 'node:v8'
-import { type Command, Flag, newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
+import { type Command, Flag, integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import type { LoadSettings } from './load.ts'
@@ -40,34 +40,53 @@ function command(): Command {
     'Send UDP tracker requests (BEP 15) for scripts that cannot use UDP, such as those of an unmodified k6.\n' +
       'The bridge verifies every response and reports the results. It listens only on loopback.',
   )
-    .option('--port <n>', 'Port on 127.0.0.1 for scripts. 0 picks a free port.', wholeNumber(0, 65_535), 0)
+    .option(
+      '--port <n>',
+      'Port on 127.0.0.1 for scripts. 0 picks a free port.',
+      integerArgumentParser(0, 65_535),
+      0,
+    )
     .option('--file <path>', 'Store the port and token in this file. The BRIDGE variable may name the file.')
     .option('--scripts <folder>', 'Write the k6 module and scenarios to this folder, and exit.')
     .option(
       '--timeout <s>',
       'Time after which a request without a response counts as lost.',
-      wholeNumber(1, 3600),
+      integerArgumentParser(1, 3600),
       5,
     )
-    .option('--retransmit <s>', 'Retransmit after s x 2^n seconds, as in BEP 15.', wholeNumber(1, 3600), 15)
+    .option(
+      '--retransmit <s>',
+      'Retransmit after s x 2^n seconds, as in BEP 15.',
+      integerArgumentParser(1, 3600),
+      15,
+    )
     .option(
       '--window <n>',
       'Maximum number of outstanding requests in a batch that is not paced.',
-      wholeNumber(1, 8192),
+      integerArgumentParser(1, 8192),
       192,
     )
-    .option('--max-rate <n>', 'Maximum number of requests per second.', wholeNumber(1, MAX_RATE), 200_000)
+    .option(
+      '--max-rate <n>',
+      'Maximum number of requests per second.',
+      integerArgumentParser(1, MAX_RATE),
+      200_000,
+    )
     .option(
       '--sources <n>',
       'Number of local source addresses for the peers.',
-      wholeNumber(1, MAX_SOURCES),
+      integerArgumentParser(1, MAX_SOURCES),
       8,
     )
-    .option('--seed <n>', 'Seed for the torrents and peers. Random by default.', wholeNumber(0, 2 ** 31 - 1))
+    .option(
+      '--seed <n>',
+      'Seed for the torrents and peers. Random by default.',
+      integerArgumentParser(0, 2 ** 31 - 1),
+    )
     .option(
       '--list <n>',
       "Print the seed's first n info-hashes for an allow list, and exit.",
-      wholeNumber(1, MAX_LIST_LENGTH),
+      integerArgumentParser(1, MAX_LIST_LENGTH),
     )
     .addOption(
       new Flag('--engine <name>', 'Socket implementation: batched system calls or node:dgram.')
@@ -127,7 +146,7 @@ const NON_SCRIPT_FILES = /(cost[\w-]*|\.test)\.ts$/
 /** Runs the bridge until SIGINT, SIGTERM or SIGHUP, and returns the exit code. */
 export async function benchBridge(args: string[]): Promise<number> {
   const program = addFlagAliases(command(), ALIASES.bridge)
-  const exitCode = parseOr(program, args)
+  const exitCode = parseArgsOrExitCode(program, args)
   if (exitCode !== null) return exitCode
   for (const warning of flagWarnings(program)) printErrorLines(warning)
   const options = program.opts<Options>()

@@ -2,8 +2,14 @@
 // on another machine requires `--i-own-this-tracker`.
 
 import { writeFileSync } from 'node:fs'
-import { type Command, Flag, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
+import {
+  type Command,
+  Flag,
+  InvalidArgumentError,
+  integerArgumentParser,
+  newCommand,
+} from '@skep/cli/command.ts'
+import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { residentBytes } from '../stats/process-cost.ts'
 import { fixed, short, table } from '../stats/table.ts'
@@ -59,7 +65,7 @@ const readMix = (text: string): readonly [number, number, number] => {
     throw new InvalidArgumentError('It must have the form announces:scrapes:connects, such as 1000:10:1')
   return parts as unknown as readonly [number, number, number]
 }
-const readJoins = (text: string): number => (text === 'all' ? 1000 : wholeNumber(0, 1000)(text))
+const readJoins = (text: string): number => (text === 'all' ? 1000 : integerArgumentParser(0, 1000)(text))
 const list = (text: string): string[] => text.split(',').filter((part) => part !== '')
 
 function command(): Command {
@@ -70,8 +76,8 @@ function command(): Command {
   )
     .argument('<target>', 'udp://host:port, host:port, [::1]:port, or a local port.')
     .option('--mix <a:s:c>', 'Ratio of announces, scrapes and connects.', readMix, [1000, 10, 1])
-    .option('--torrents <n>', 'swarms', wholeNumber(1, 10_000_000), 10_000)
-    .option('--peers <n>', 'Total number of peers.', wholeNumber(1, MAX_PEERS), 100_000)
+    .option('--torrents <n>', 'swarms', integerArgumentParser(1, 10_000_000), 10_000)
+    .option('--peers <n>', 'Total number of peers.', integerArgumentParser(1, MAX_PEERS), 100_000)
     .option(
       '--skew <x>',
       'Skew of swarm sizes (torrent = n x u^skew). 1 is uniform; 3 gives a few large swarms.',
@@ -79,16 +85,21 @@ function command(): Command {
       3,
     )
     .option('--seeders <share>', 'Fraction of peers that are seeders.', numberInRange(0, 1), 0.75)
-    .option('--numwant <n>', 'Number of peers to request.', wholeNumber(0, 1000), 30)
+    .option('--numwant <n>', 'Number of peers to request.', integerArgumentParser(0, 1000), 30)
     .option('--joins <permille|all>', 'Fraction of announces that come from new peers.', readJoins, 0)
-    .option('--window <n>', 'Outstanding requests per source address.', wholeNumber(1, 1024), 24)
+    .option('--window <n>', 'Outstanding requests per source address.', integerArgumentParser(1, 1024), 24)
     .option(
       '--rate <n>',
       'Requests per second over all sources. 0 sends as fast as responses arrive.',
-      wholeNumber(0, 10_000_000),
+      integerArgumentParser(0, 10_000_000),
       0,
     )
-    .option('--burst <n>', 'With --rate: number of requests that are sent together.', wholeNumber(1, 60), 1)
+    .option(
+      '--burst <n>',
+      'With --rate: number of requests that are sent together.',
+      integerArgumentParser(1, 60),
+      1,
+    )
     .option('--seconds <s>', 'Duration of the measurement.', numberInRange(0.1, MAX_SECONDS), 10)
     .option('--warm <s>', 'Warm-up time before the measurement.', numberInRange(0, 600), 1)
     .option(
@@ -102,7 +113,7 @@ function command(): Command {
       'Skip preloading, because the tracker already has the peers (same sizes, seed and sources).',
     )
     .option('--no-verify', 'Count responses without verifying them.')
-    .option('--sources <n>', 'Number of source addresses.', wholeNumber(1, MAX_SOURCES), 8)
+    .option('--sources <n>', 'Number of source addresses.', integerArgumentParser(1, MAX_SOURCES), 8)
     .option('--source <addresses>', 'Source addresses, separated by commas.', list)
     .addOption(
       new Flag('--engine <name>', 'Socket implementation: batched system calls or node:dgram.')
@@ -112,10 +123,15 @@ function command(): Command {
     .option(
       '--pid <pids>',
       'Process IDs of a local tracker, to read its CPU time and memory from /proc.',
-      (text) => list(text).map(wholeNumber(1, 2 ** 31)),
+      (text) => list(text).map(integerArgumentParser(1, 2 ** 31)),
       [] as number[],
     )
-    .option('--seed <n>', 'Seed for the torrents, peers and requests.', wholeNumber(0, 2 ** 31 - 1), 1)
+    .option(
+      '--seed <n>',
+      'Seed for the torrents, peers and requests.',
+      integerArgumentParser(0, 2 ** 31 - 1),
+      1,
+    )
     .option('--json [file]', 'Write the report as JSON to a file or to standard output.')
     .option('--i-own-this-tracker', 'Confirm that you may load-test a tracker on another machine.')
     .addHelpText(
@@ -141,7 +157,7 @@ export type Report = {
 /** Runs the command and returns its exit code. */
 export async function benchUdp(args: string[]): Promise<number> {
   const program = command()
-  const exitCode = parseOr(program, args)
+  const exitCode = parseArgsOrExitCode(program, args)
   if (exitCode !== null) return exitCode
   const options = program.opts<Options>()
   try {

@@ -1,6 +1,6 @@
 // Encodes the load generator's BEP 15 requests into existing buffers, without allocating.
 
-import { ANNOUNCE, CONNECT, MAGIC, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
+import { ANNOUNCE, CONNECT, PROTOCOL_ID, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { isSeeder, type Model, peerWord, portOf, type SourceLayout } from './model.ts'
 
 const CLIENT = new TextEncoder().encode('-SK0100-')
@@ -64,8 +64,8 @@ export function writeAnnounce(
 
 /** Writes a 16-byte connect request at offset `at`. */
 export function writeConnect(out: Uint8Array, at: number, transaction: number): void {
-  put32(out, at, Number(MAGIC >> 32n))
-  put32(out, at + 4, Number(MAGIC & 0xffffffffn))
+  put32(out, at, Number(PROTOCOL_ID >> 32n))
+  put32(out, at + 4, Number(PROTOCOL_ID & 0xffffffffn))
   put32(out, at + 8, CONNECT)
   put32(out, at + 12, transaction)
 }

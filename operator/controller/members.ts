@@ -7,7 +7,7 @@ import { Agent } from 'node:http'
 import { isIPv6 } from 'node:net'
 import { type Client, Code, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
-import { pinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
+import { createPinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
 import { controlToken } from '@skep/wire/crypto/network-key.ts'
 import { Cluster, Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { MemberAddress, MemberResponse, Members } from '../api/clients.ts'
@@ -38,7 +38,7 @@ export const controlClients = (secretsOf: (at: MemberAddress) => Secrets): Contr
     const cached = clients.get(id)
     if (cached !== undefined) return cached
     const host = isIPv6(at.ip) ? `[${at.ip}]` : at.ip
-    const agent = at.tls ? pinnedAgent(() => secretsOf(at).certificates, AGENT) : plain
+    const agent = at.tls ? createPinnedAgent(() => secretsOf(at).certificates, AGENT) : plain
     const transport = createConnectTransport({
       baseUrl: `${at.tls ? 'https' : 'http'}://${host}:${CONTROL_PORT}`,
       httpVersion: '1.1',

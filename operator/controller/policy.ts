@@ -2,7 +2,7 @@
 // replicas have applied it. Deleting the policy disables the list. Policies for the same list are not merged;
 // the oldest wins.
 
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import type { KubeObject, MemberAddress } from '../api/clients.ts'
 import type { Condition, TorrentPolicy, TrackerCluster } from '../api/types.ts'
 import { rfc3339 } from '../api/units.ts'
@@ -117,7 +117,7 @@ const enforce = async (
     ready: {
       ok: complete,
       reason: complete ? 'Applied' : 'Propagating',
-      message: `${counted(desired.hashes.length, 'torrent')}, applied on ${appliedText} replicas`,
+      message: `${formatCount(desired.hashes.length, 'torrent')}, applied on ${appliedText} replicas`,
     },
     extraStatus: {
       entries: desired.hashes.length,

@@ -2,7 +2,7 @@
 // initial values at bootstrap, so later changes are sent to the leader and need no restart. The settings are
 // rechecked when the spec or the leader changes, and periodically.
 
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import type { KubeObject, MemberAddress } from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
@@ -69,6 +69,6 @@ const syncDeniedNetworks = async (
   const seen = await lists.read(at, 'Networks')
   if (seen.hashes.join() === hashes.join()) return
   await lists.replace(at, 'Networks', hashes, seen.revision)
-  const message = `updated the deny list: ${counted(hashes.length, 'network')}`
+  const message = `updated the deny list: ${formatCount(hashes.length, 'network')}`
   await context.api.event({ regarding, type: 'Normal', reason: 'SettingChanged', message })
 }

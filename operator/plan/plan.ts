@@ -2,7 +2,7 @@
 // list of checks, and the first that returns a decision chooses the step or the reason to wait. Every
 // decision is safe to repeat.
 
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import { deprecationWarnings } from '../api/aliases.ts'
 import type { Observed } from '../api/observed.ts'
 import type { Plan, PlanEvent } from '../api/steps.ts'
@@ -200,7 +200,7 @@ const eventsOf = (
     events.push({
       type: 'Normal',
       reason: 'Scaling',
-      message: `scaling to ${counted(v.scale.replicas, 'replica')}: ${v.scale.changeReason}`,
+      message: `scaling to ${formatCount(v.scale.replicas, 'replica')}: ${v.scale.changeReason}`,
     })
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)

@@ -1,7 +1,7 @@
 // Computes the desired replica count, from the spec or by autoscaling with hysteresis. The load must stay
 // high or low for a configured time, and the count changes by one replica at a time.
 
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import type { ResolvedSpec } from '../api/defaults.ts'
 import type { MemberReport } from '../api/observed.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
@@ -59,13 +59,13 @@ export const desiredScale = (
   const due = (from: string | null, seconds: number): number =>
     from === null ? Number.POSITIVE_INFINITY : epochMs(from) + seconds * 1000 - nowMs
   const [up, down] = [due(highFrom, a.upAfterSeconds), due(lowFrom, a.downAfterSeconds)]
-  const per = `${counted(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
+  const per = `${formatCount(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
   if (up <= 0)
     return changed(
       before + 1,
       memoryWarning,
       nowMs,
-      `more than ${per} for ${counted(a.upAfterSeconds, 'second')}`,
+      `more than ${per} for ${formatCount(a.upAfterSeconds, 'second')}`,
     )
   if (down <= 0)
     return changed(

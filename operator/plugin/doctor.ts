@@ -1,7 +1,7 @@
 // Checks for `kubectl skep doctor`. Inspects the objects that plugin.ts fetched for common problems and
 // suggests a fix for each. A kind that could not be read is reported as unchecked.
 
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import { upgradeStatus } from '../api/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
@@ -158,7 +158,7 @@ function pods({ cluster, pods }: ClusterObjects): Finding[] {
   const count =
     pods.length >= desired || cluster.spec.hibernated
       ? []
-      : [fair(`${pods.length} of ${counted(desired, 'pod')} created`, 'the operator adds one at a time')]
+      : [fair(`${pods.length} of ${formatCount(desired, 'pod')} created`, 'the operator adds one at a time')]
   const nodes = pods.map((p) => (p.spec as { nodeName?: string } | undefined)?.nodeName)
   const shared = pods.length > 1 && new Set(nodes).size < pods.length
   const spread = shared
@@ -214,7 +214,7 @@ function pod(object: KubeObject): Finding[] {
           {
             pod: name,
             ...fair(
-              `restarted ${counted(restarts, 'time')}; last termination: ${last?.reason ?? last?.exitCode ?? '?'}`,
+              `restarted ${formatCount(restarts, 'time')}; last termination: ${last?.reason ?? last?.exitCode ?? '?'}`,
               `kubectl logs -p ${name}`,
             ),
           },

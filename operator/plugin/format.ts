@@ -1,6 +1,6 @@
 // Formats the human-readable output of `kubectl skep`.
 
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import { upgradeStatus } from '../api/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
@@ -24,13 +24,13 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
   ]
   if (status === undefined) return `${lines[0]}\n  not reconciled by an operator yet\n`
   const facts = [
-    `${status.readyReplicas ?? 0} of ${counted(upgradeStatus(status).desiredReplicas ?? spec.replicas ?? 3, 'replica')} ready`,
-    `${counted(status.voters ?? 0, 'voter')}`,
+    `${status.readyReplicas ?? 0} of ${formatCount(upgradeStatus(status).desiredReplicas ?? spec.replicas ?? 3, 'replica')} ready`,
+    `${formatCount(status.voters ?? 0, 'voter')}`,
     status.leader === undefined ? 'no leader' : `leader ${status.leader} (term ${status.term ?? '?'})`,
-    `${counted(Math.round(status.announcesPerSecond ?? 0), 'announce')} per second`,
+    `${formatCount(Math.round(status.announcesPerSecond ?? 0), 'announce')} per second`,
     ...(status.peers === undefined
       ? []
-      : [`${counted(status.peers, 'peer')} in ${counted(status.torrents ?? 0, 'torrent')}`]),
+      : [`${formatCount(status.peers, 'peer')} in ${formatCount(status.torrents ?? 0, 'torrent')}`]),
     ...(status.version === undefined ? [] : [`version ${status.version}`]),
   ]
   lines.push(`  ${facts.join(', ')}`, '')
@@ -157,5 +157,5 @@ function ago(time: string, nowMs: number): string {
   if (seconds < 7200) return `${Math.floor(seconds / 60)} min ago`
   return seconds < 172_800
     ? `${Math.floor(seconds / 3600)} h ago`
-    : `${counted(Math.floor(seconds / 86_400), 'day')} ago`
+    : `${formatCount(Math.floor(seconds / 86_400), 'day')} ago`
 }

@@ -6,7 +6,7 @@
 import '@skep/cli/process-setup.ts'
 import { execFile } from 'node:child_process'
 import { parseArgs } from 'node:util'
-import { printErrorLines, usageText } from '@skep/cli/errors.ts'
+import { formatUsageError, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { identity } from '../api/labels.ts'
@@ -62,7 +62,7 @@ const COMMANDS: Readonly<Record<string, (call: Call) => Promise<number>>> = {
 export async function plugin(args: readonly string[], dependencies: PluginDependencies): Promise<number> {
   const { values, positionals } = parsed(args)
   if (values === null) {
-    return usageError(dependencies, usageText(new Error(positionals[0])))
+    return usageError(dependencies, formatUsageError(new Error(positionals[0])))
   }
   const [name, ...operands] = positionals
   if (values.help === true || name === undefined) {

@@ -52,7 +52,7 @@ export class Operator {
       api: apiOf(s, this.cache),
       members: membersOf(s),
       nowMs: s.nowMs,
-      generateKey: () => `${String(++this.keys).padStart(8, '0')}-${s.random.word()}-`.padEnd(40, 'k'),
+      generateKey: () => `${String(++this.keys).padStart(8, '0')}-${s.random.nextUint32()}-`.padEnd(40, 'k'),
       issueCertificate: (_purpose, names, kept) => ({
         ca: kept?.ca ?? 'authority',
         caKey: kept?.caKey ?? 'key',
@@ -89,7 +89,7 @@ export class Operator {
     } catch (error) {
       if (error instanceof Crash) throw error
       this.s.trace(`failed: ${(error as Error).message}`)
-      this.queue.failed(key, this.s.nowMs(), random.unit())
+      this.queue.failed(key, this.s.nowMs(), random.nextFraction())
     }
   }
 }

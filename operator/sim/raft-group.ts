@@ -206,7 +206,8 @@ export class RaftGroup {
       // A large backlog takes several ticks, while new entries replicate almost immediately.
       disk.match = Math.min(
         this.last,
-        disk.match + Math.max(40, Math.ceil(behind * (m.id === this.leader ? 1 : this.random.unit()))),
+        disk.match +
+          Math.max(40, Math.ceil(behind * (m.id === this.leader ? 1 : this.random.nextFraction()))),
       )
       if (behind <= CAUGHT_UP) this.lastFollowedMs.set(m.id, nowMs)
     }

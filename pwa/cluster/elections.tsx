@@ -3,13 +3,13 @@
 import { useState } from 'preact/hooks'
 import { type LeaderTerm, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from '../model/elections.ts'
 import { language } from '../state/preferences.ts'
-import { clusterMessages, number } from './state/language.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
 import { events, instances } from './state/watch.ts'
 
 /** Time span of the timeline, in milliseconds. */
-const SHOWN_MS = 10 * 60_000
+const TIMELINE_SPAN_MS = 10 * 60_000
 /** Number of slider steps. */
-const STEPS = 600
+const SLIDER_STEPS = 600
 /** Number of recent leader changes listed. */
 const MAX_LISTED_TERMS = 5
 
@@ -23,8 +23,8 @@ export function Elections() {
   const terms = mergeLeaderTerms(eventLogs.map(leaderTermsOf))
   if (terms.length === 0) return null
   const to = Math.max(Date.now(), terms.at(-1)!.from)
-  const from = Math.max(to - SHOWN_MS, terms[0]!.from)
-  const at = to - (cursorOffset / STEPS) * (to - from)
+  const from = Math.max(to - TIMELINE_SPAN_MS, terms[0]!.from)
+  const at = to - (cursorOffset / SLIDER_STEPS) * (to - from)
   const clock = (ms: number): string => new Date(ms).toLocaleTimeString(language.value)
   const termAtCursor = leaderTermAt(terms, at)
   const description =
@@ -41,11 +41,11 @@ export function Elections() {
         <input
           type="range"
           min={0}
-          max={STEPS}
-          value={STEPS - cursorOffset}
+          max={SLIDER_STEPS}
+          value={SLIDER_STEPS - cursorOffset}
           aria-label={t.time}
           aria-valuetext={description}
-          onInput={({ currentTarget }) => setCursorOffset(STEPS - Number(currentTarget.value))}
+          onInput={({ currentTarget }) => setCursorOffset(SLIDER_STEPS - Number(currentTarget.value))}
         />
       </div>
       <p class="timeline-caption">{description}</p>
@@ -58,7 +58,7 @@ export function Elections() {
               <time dateTime={new Date(electedAt).toISOString()}>{clock(electedAt)}</time>{' '}
               {gapMs === null
                 ? t.becameLeader(leader)
-                : t.electedAfter(leader, `${number(gapMs / 1000, 1)} s`)}
+                : t.electedAfter(leader, `${formatNumber(gapMs / 1000, 1)} s`)}
             </li>
           ))}
       </ol>

@@ -1,24 +1,24 @@
 // Startup of the cluster web UI when a tracker serves it without an agent. It authenticates with a cluster
 // token that is stored in the browser.
 
-import { routeOf } from '../model/route.ts'
-import { paired, route } from '../state/store.ts'
+import { parseRoute } from '../model/route.ts'
+import { currentPairedAgent, route } from '../state/store.ts'
 import { read, write } from '../storage/indexed-db.ts'
 
 /** Updates the route. Any route outside the cluster screens falls back to the replica list. */
 const updateRoute = (): void => {
-  const at = routeOf(location.hash)
+  const at = parseRoute(location.hash)
   route.value = at.screen === 'cluster' ? at : { screen: 'cluster', part: 'replicas', selected: '' }
 }
 
 export async function openCluster(): Promise<void> {
   addEventListener('hashchange', updateRoute)
   updateRoute()
-  paired.value = (await read('agents', 'own')) ?? null
+  currentPairedAgent.value = (await read('agents', 'own')) ?? null
 }
 
-export async function enterCluster(token: string): Promise<void> {
+export async function signInToCluster(token: string): Promise<void> {
   const credentials = { id: 'own', name: '', token }
-  paired.value = credentials
+  currentPairedAgent.value = credentials
   await write('agents', credentials.id, credentials)
 }

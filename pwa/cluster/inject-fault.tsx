@@ -2,9 +2,9 @@
 // closed.
 
 import { useState } from 'preact/hooks'
-import { duration } from '../model/format.ts'
+import { formatDuration } from '../model/format.ts'
 import { ConfirmButton } from './confirm-button.tsx'
-import { call, reportOutcome } from './state/api.ts'
+import { callClusterApi, reportOutcome } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 import { instances } from './state/watch.ts'
 
@@ -20,8 +20,8 @@ const FAULTS = {
   packetLoss: { loss: 0.33 },
 } as const
 type Fault = keyof typeof FAULTS
-const KINDS = Object.keys(FAULTS) as Fault[]
-const SECONDS = [10, 30, 60, 300] as const
+const FAULT_KINDS = Object.keys(FAULTS) as Fault[]
+const FAULT_DURATIONS_SECONDS = [10, 30, 60, 300] as const
 
 export function InjectFault({ name }: { name: string }) {
   const [kind, setKind] = useState<Fault>('partition')
@@ -32,8 +32,8 @@ export function InjectFault({ name }: { name: string }) {
     const others = instances.value.filter((instance) => instance.name !== name)
     const all =
       'own' in fault
-        ? [call('InjectFault', fault, name)]
-        : others.map((other) => call('InjectFault', { ...fault, member: other.name }, name))
+        ? [callClusterApi('InjectFault', fault, name)]
+        : others.map((other) => callClusterApi('InjectFault', { ...fault, member: other.name }, name))
     reportOutcome(Promise.all(all), t.failed(name))
   }
   return (
@@ -44,7 +44,7 @@ export function InjectFault({ name }: { name: string }) {
       text={t.injectFaultText}
       onConfirm={inject}
     >
-      {KINDS.map((faultKind) => (
+      {FAULT_KINDS.map((faultKind) => (
         <label key={faultKind} class="switch">
           <input type="radio" name="fault" checked={faultKind === kind} onChange={() => setKind(faultKind)} />
           {t.faults[faultKind]}
@@ -53,9 +53,9 @@ export function InjectFault({ name }: { name: string }) {
       <label class="field">
         {t.duration}
         <select value={seconds} onChange={({ currentTarget }) => setSeconds(Number(currentTarget.value))}>
-          {SECONDS.map((second) => (
+          {FAULT_DURATIONS_SECONDS.map((second) => (
             <option key={second} value={second}>
-              {duration(second)}
+              {formatDuration(second)}
             </option>
           ))}
         </select>

@@ -6,18 +6,23 @@ import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
 import type { Instance } from '../model/cluster.ts'
 import { leaderTermsOf, mergeLeaderTerms } from '../model/elections.ts'
-import { type Mark, marksOf, type Point } from '../model/history.ts'
+import { type MarkedPeriod, markedPeriodsOf, type PlotPoint } from '../model/history.ts'
 import { language } from '../state/preferences.ts'
-import { clusterMessages, number } from './state/language.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
 import { events, instances, samples } from './state/watch.ts'
 
-const LINES = ['announces', 'responseMs', 'lag'] as const
-type Line = (typeof LINES)[number]
-const DIGITS = { announces: 1, responseMs: 1, lag: 0 } as const
-const HEIGHT = 140
-const CLOCK = { hour: '2-digit', minute: '2-digit', second: '2-digit', hourCycle: 'h23' } as const
+const PLOTTED_METRICS = ['announces', 'responseMs', 'lag'] as const
+type PlottedMetric = (typeof PLOTTED_METRICS)[number]
+const FRACTION_DIGITS = { announces: 1, responseMs: 1, lag: 0 } as const
+const PLOT_HEIGHT_PX = 140
+const TIME_FORMAT_OPTIONS = {
+  hour: '2-digit',
+  minute: '2-digit',
+  second: '2-digit',
+  hourCycle: 'h23',
+} as const
 /** Axis increments, all integers. */
-const STEPS = [1, 2, 5]
+const AXIS_INCREMENTS = [1, 2, 5]
   .flatMap((one) => Array.from({ length: 7 }, (_, power) => one * 10 ** power))
   .sort((a, b) => a - b)
 /** Minimum time span shown, in milliseconds. */
@@ -26,17 +31,17 @@ const MIN_SPAN_MS = 60_000
 export function Plots() {
   const t = clusterMessages.value
   const eventLogs = [...events.value.values()]
-  const marks = marksOf(mergeLeaderTerms(eventLogs.map(leaderTermsOf)), eventLogs[0] ?? [])
+  const marks = markedPeriodsOf(mergeLeaderTerms(eventLogs.map(leaderTermsOf)), eventLogs[0] ?? [])
   return (
     <section class="plots" aria-labelledby="plots">
       <h2 id="plots">{t.plots}</h2>
-      {LINES.map((line) => (
+      {PLOTTED_METRICS.map((line) => (
         <figure key={line}>
           <figcaption>
             <span>{t.plotTitles[line]}</span>
             {instances.value.map(({ name, number: replicaNumber }) => (
               <span key={name} class={`legend-item series${replicaNumber % 4}`}>
-                {name} <b>{latest(name, line)}</b>
+                {name} <b>{formatLatestValue(name, line)}</b>
               </span>
             ))}
           </figcaption>
@@ -47,12 +52,16 @@ export function Plots() {
   )
 }
 
-function latest(name: string, line: Line): string {
+function formatLatestValue(name: string, line: PlottedMetric): string {
   const value = samples.value.at(-1)?.points.get(name)?.[line] ?? null
-  return value === null ? '–' : number(value, DIGITS[line])
+  return value === null ? '–' : formatNumber(value, FRACTION_DIGITS[line])
 }
 
-type Props = { readonly line: Line; readonly marks: readonly Mark[]; readonly replicas: readonly Instance[] }
+type Props = {
+  readonly line: PlottedMetric
+  readonly marks: readonly MarkedPeriod[]
+  readonly replicas: readonly Instance[]
+}
 
 function Plot({ line, marks, replicas }: Props) {
   const container = useRef<HTMLDivElement>(null)
@@ -63,12 +72,12 @@ function Plot({ line, marks, replicas }: Props) {
   useEffect(() => {
     const at = container.current!
     const chart = new uPlot(
-      optionsOf(at, lines.split(','), () => marked.current),
+      buildPlotOptions(at, lines.split(','), () => marked.current),
       [[]],
       at,
     )
     plot.current = chart
-    const size = new ResizeObserver(() => chart.setSize({ width: at.clientWidth, height: HEIGHT }))
+    const size = new ResizeObserver(() => chart.setSize({ width: at.clientWidth, height: PLOT_HEIGHT_PX }))
     size.observe(at)
     return () => {
       size.disconnect()
@@ -77,23 +86,29 @@ function Plot({ line, marks, replicas }: Props) {
   }, [lines, language.value])
   const all = samples.value
   useEffect(() => {
-    const column = (name: string) => all.map(({ points }) => valueIn(points.get(name), line))
+    const column = (name: string) => all.map(({ points }) => metricValueAt(points.get(name), line))
     plot.current?.setData([all.map(({ atMs }) => atMs / 1000), ...replicas.map(({ name }) => column(name))])
   })
   return <div ref={container} aria-hidden="true" />
 }
 
-const valueIn = (point: Point | undefined, line: Line): number | null => point?.[line] ?? null
+const metricValueAt = (point: PlotPoint | undefined, line: PlottedMetric): number | null =>
+  point?.[line] ?? null
 
 /** Returns the uPlot options. Colors are read from CSS at draw time, so they follow the theme. */
-function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => readonly Mark[]): uPlot.Options {
+function buildPlotOptions(
+  at: HTMLElement,
+  lines: readonly string[],
+  marks: () => readonly MarkedPeriod[],
+): uPlot.Options {
   const color = (name: string) => () => getComputedStyle(at).getPropertyValue(name)
   const axis = { stroke: () => getComputedStyle(at).color, ticks: { show: false }, font: '12px system-ui' }
   const grid = { stroke: () => getComputedStyle(at).borderTopColor, width: 1 }
-  const clock = (seconds: number) => new Date(seconds * 1000).toLocaleTimeString(language.value, CLOCK)
+  const clock = (seconds: number) =>
+    new Date(seconds * 1000).toLocaleTimeString(language.value, TIME_FORMAT_OPTIONS)
   return {
     width: at.clientWidth,
-    height: HEIGHT,
+    height: PLOT_HEIGHT_PX,
     legend: { show: false },
     cursor: { show: false },
     scales: {
@@ -107,8 +122,8 @@ function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => reado
         grid,
         size: 44,
         space: 36,
-        incrs: STEPS,
-        values: (_, all) => all.map((value) => number(value)),
+        incrs: AXIS_INCREMENTS,
+        values: (_, all) => all.map((value) => formatNumber(value)),
       },
     ],
     series: [
@@ -119,11 +134,11 @@ function optionsOf(at: HTMLElement, lines: readonly string[], marks: () => reado
         points: { show: false },
       })),
     ],
-    hooks: { drawClear: [(plot) => shade(plot, marks(), color('--shading')())] },
+    hooks: { drawClear: [(plot) => shadeMarkedPeriods(plot, marks(), color('--shading')())] },
   }
 }
 
-function shade(plot: uPlot, marks: readonly Mark[], color: string): void {
+function shadeMarkedPeriods(plot: uPlot, marks: readonly MarkedPeriod[], color: string): void {
   const { ctx, bbox } = plot
   ctx.save()
   ctx.fillStyle = color

@@ -3,13 +3,13 @@
 import { useRef, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import type { Instance } from '../model/cluster.ts'
-import { bytes, duration } from '../model/format.ts'
+import { formatBytes, formatDuration } from '../model/format.ts'
 import { language, messages } from '../state/preferences.ts'
 import { ConfirmButton } from './confirm-button.tsx'
 import { InjectFault } from './inject-fault.tsx'
-import { Setup } from './setup.tsx'
-import { call, reportOutcome } from './state/api.ts'
-import { clusterMessages, number } from './state/language.ts'
+import { ReplicaConfigForm } from './setup.tsx'
+import { callClusterApi, reportOutcome } from './state/api.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
 import { instances } from './state/watch.ts'
 
 export function Replica({ name }: { name: string }) {
@@ -46,13 +46,13 @@ export function Replica({ name }: { name: string }) {
             <button
               type="button"
               class="primary"
-              onClick={() => reportOutcome(call('Start', {}, name), t.started(name))}
+              onClick={() => reportOutcome(callClusterApi('Start', {}, name), t.started(name))}
             >
               <Icon name="resume" /> {t.start}
             </button>
           </div>
           <h2>{t.configuration}</h2>
-          <Setup name={name} number={instance.number} />
+          <ReplicaConfigForm name={name} number={instance.number} />
         </>
       ) : status === null || instance?.role === 'starting' ? null : (
         <>
@@ -61,14 +61,14 @@ export function Replica({ name }: { name: string }) {
               <button
                 type="button"
                 onClick={() =>
-                  reportOutcome(call('TransferLeadership', {}, name), t.leadershipTransferred(name))
+                  reportOutcome(callClusterApi('TransferLeadership', {}, name), t.leadershipTransferred(name))
                 }
               >
                 <Icon name="share" /> {t.transferLeadership}
               </button>
             ) : null}
             <InjectFault name={name} />
-            <Stop name={name} />
+            <StopReplicaButton name={name} />
           </div>
           <h2>{t.configuration}</h2>
           <Configuration name={name} />
@@ -78,7 +78,7 @@ export function Replica({ name }: { name: string }) {
   )
 }
 
-function Stop({ name }: { name: string }) {
+function StopReplicaButton({ name }: { name: string }) {
   const t = clusterMessages.value
   const [keepControl, setKeepControl] = useState(true)
   return (
@@ -87,7 +87,7 @@ function Stop({ name }: { name: string }) {
       name={t.stop}
       question={t.stopQuestion(name)}
       text={t.stopText}
-      onConfirm={() => reportOutcome(call('Stop', { keepControl }, name), t.stopped(name))}
+      onConfirm={() => reportOutcome(callClusterApi('Stop', { keepControl }, name), t.stopped(name))}
     >
       {[true, false].map((each) => (
         <label key={String(each)} class="switch">
@@ -115,11 +115,11 @@ function Configuration({ name }: { name: string }) {
     [t.addresses, (status.hosts ?? []).join(', ')],
     [t.udpPort, String(status.udpPort ?? '–')],
     [t.httpPort, String(status.httpPort ?? '–')],
-    [t.uptime, duration(status.uptimeSeconds ?? 0)],
+    [t.uptime, formatDuration(status.uptimeSeconds ?? 0)],
     [messages.value.version, instance.version],
-    [t.torrents, number(Number(status.table?.torrents ?? 0))],
-    [t.peers, number(Number(status.table?.peers ?? 0))],
-    [t.freeSpace, bytes(Number(status.disk?.freeBytes ?? 0), locale)],
+    [t.torrents, formatNumber(Number(status.table?.torrents ?? 0))],
+    [t.peers, formatNumber(Number(status.table?.peers ?? 0))],
+    [t.freeSpace, formatBytes(Number(status.disk?.freeBytes ?? 0), locale)],
     ['ID', instance.id],
     [t.clusterId, status.raft?.clusterId ?? ''],
   ]

@@ -4,22 +4,22 @@ import { useEffect } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import type { Instance } from '../model/cluster.ts'
-import { bytes } from '../model/format.ts'
-import { fragmentOf } from '../model/route.ts'
+import { formatBytes } from '../model/format.ts'
+import { routeToFragment } from '../model/route.ts'
 import { language, messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
 import { Elections } from './elections.tsx'
 import { Invariants } from './invariants.tsx'
 import { Replica } from './replica.tsx'
-import { clusterMessages, number } from './state/language.ts'
-import { instances, pollError, watch } from './state/watch.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
+import { instances, pollError, startPollingCluster } from './state/watch.ts'
 import { Swarm } from './swarm.tsx'
 import { Swarms } from './swarms.tsx'
 import '../styles/screens.css'
 import './cluster.css'
 
 export function Cluster() {
-  useEffect(watch, [])
+  useEffect(startPollingCluster, [])
   const t = clusterMessages.value
   const at = route.value
   if (at.screen !== 'cluster') return null
@@ -37,7 +37,7 @@ export function Cluster() {
         {(['replicas', 'swarms'] as const).map((part) => (
           <a
             key={part}
-            href={fragmentOf({ screen: 'cluster', part, selected: '' })}
+            href={routeToFragment({ screen: 'cluster', part, selected: '' })}
             aria-current={part === at.part ? 'page' : undefined}
           >
             {t[part]}
@@ -67,7 +67,7 @@ function Summary() {
   )
 }
 
-const plots = () => import('./plots.tsx').then(({ Plots }) => Plots)
+const loadPlots = () => import('./plots.tsx').then(({ Plots }) => Plots)
 
 function Replicas() {
   // Render everything together, because replicas that appear later would shift the layout.
@@ -83,7 +83,7 @@ function Replicas() {
       </ul>
       <Invariants />
       <Elections />
-      <Lazy load={plots} />
+      <Lazy load={loadPlots} />
     </>
   )
 }
@@ -95,7 +95,7 @@ function ReplicaCard({ one }: { one: Instance }) {
     <>
       <h2>
         <span class="replica-badge">{one.number === 0 ? <Icon name="cluster" /> : one.number}</span>
-        <a href={fragmentOf({ screen: 'cluster', part: 'replicas', selected: name })}>
+        <a href={routeToFragment({ screen: 'cluster', part: 'replicas', selected: name })}>
           <bdi>{name}</bdi>
         </a>
         <span class="role">{t.roles[role]}</span>
@@ -103,15 +103,15 @@ function ReplicaCard({ one }: { one: Instance }) {
       <dl>
         <Stat
           name={t.responses}
-          value={status && t.perSecond(number(status.load?.responsesPerSecond ?? 0))}
+          value={status && t.perSecond(formatNumber(status.load?.responsesPerSecond ?? 0))}
         />
         <Stat
           name={t.lastHeartbeat}
-          value={lastContactSeconds === null ? null : t.ago(`${number(lastContactSeconds, 1)} s`)}
+          value={lastContactSeconds === null ? null : t.ago(`${formatNumber(lastContactSeconds, 1)} s`)}
         />
-        <Stat name={t.lag} value={lag === null ? null : t.entries(number(lag))} />
+        <Stat name={t.lag} value={lag === null ? null : t.entries(formatNumber(lag))} />
         <Stat name={t.term} value={term === null ? null : String(term)} />
-        <Stat name={t.disk} value={diskBytes === null ? null : bytes(diskBytes, language.value)} />
+        <Stat name={t.disk} value={diskBytes === null ? null : formatBytes(diskBytes, language.value)} />
         <Stat name={messages.value.version} value={version} />
       </dl>
     </>

@@ -2,7 +2,7 @@
 // its next start.
 
 import { useEffect, useState } from 'preact/hooks'
-import { call } from './state/api.ts'
+import { callClusterApi } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 
 type Option = {
@@ -14,20 +14,20 @@ type Option = {
 type ConfigurationResponse = { readonly options?: readonly Option[] }
 
 /** `number` is the replica's effective ID, shown as a placeholder if none is configured. */
-export function Setup({ name, number }: { name: string; number: number }) {
+export function ReplicaConfigForm({ name, number }: { name: string; number: number }) {
   const t = clusterMessages.value
   const [options, setOptions] = useState<readonly Option[]>([])
   const [edits, setEdits] = useState<Readonly<Record<string, string>>>({})
   const [feedback, setFeedback] = useState({ text: '', isError: false })
   useEffect(() => {
-    void call<ConfigurationResponse>('GetConfiguration', {}, name).then(
+    void callClusterApi<ConfigurationResponse>('GetConfiguration', {}, name).then(
       ({ options: all = [] }) => setOptions(all),
       (error: Error) => setFeedback({ text: error.message, isError: true }),
     )
   }, [name])
   const change = async (changes: readonly { name: string; value?: string }[]): Promise<void> => {
     try {
-      const { options: all = [] } = await call<ConfigurationResponse>(
+      const { options: all = [] } = await callClusterApi<ConfigurationResponse>(
         'ChangeConfiguration',
         { changes },
         name,

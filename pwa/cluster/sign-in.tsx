@@ -2,8 +2,8 @@
 
 import { useState } from 'preact/hooks'
 import { messages } from '../state/preferences.ts'
-import { paired } from '../state/store.ts'
-import { enterCluster } from './entry.ts'
+import { currentPairedAgent } from '../state/store.ts'
+import { signInToCluster } from './entry.ts'
 import { Cluster } from './screen.tsx'
 import { clusterMessages } from './state/language.ts'
 import { tokenRejected } from './state/watch.ts'
@@ -11,11 +11,11 @@ import { tokenRejected } from './state/watch.ts'
 export function ClusterSignIn() {
   const [token, setToken] = useState('')
   const t = clusterMessages.value
-  if (paired.value !== null && !tokenRejected.value) return <Cluster />
+  if (currentPairedAgent.value !== null && !tokenRejected.value) return <Cluster />
   const submit = (event: Event): void => {
     event.preventDefault()
     tokenRejected.value = false
-    void enterCluster(token.trim())
+    void signInToCluster(token.trim())
   }
   return (
     <form class="add" aria-labelledby="title" onSubmit={submit}>

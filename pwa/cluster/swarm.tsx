@@ -2,19 +2,19 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
-import { bytes } from '../model/format.ts'
+import { formatBytes } from '../model/format.ts'
 import { language, messages } from '../state/preferences.ts'
 import { type SwarmPeer, type WatchedSwarm, watchSwarm } from './state/api.ts'
-import { clusterMessages, number } from './state/language.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
 import { Pager } from './swarms.tsx'
 
 const PAGE_SIZE = 50
 /** Delay before reopening an ended stream, in milliseconds. */
-const RECONNECT_MS = 2000
+const RECONNECT_DELAY_MS = 2000
 
-type Listed = WatchedSwarm['swarms'][number]
+type ListedSwarm = WatchedSwarm['swarms'][number]
 type SwarmPage = {
-  readonly swarm: Listed | null
+  readonly swarm: ListedSwarm | null
   readonly peers: readonly SwarmPeer[]
   readonly total: number
 }
@@ -42,9 +42,9 @@ export function Swarm({ infoHash }: { infoHash: string }) {
           t.noSwarm
         ) : (
           <>
-            <span>{t.seeders(number(swarm.seeders))}</span>
-            <span>{t.leechers(number(swarm.leechers))}</span>
-            <span>{t.completed(number(swarm.completed))}</span>
+            <span>{t.seeders(formatNumber(swarm.seeders))}</span>
+            <span>{t.leechers(formatNumber(swarm.leechers))}</span>
+            <span>{t.completed(formatNumber(swarm.completed))}</span>
           </>
         )}
       </p>
@@ -73,16 +73,16 @@ function Peer({ peer }: { peer: SwarmPeer }) {
     <li class="peer">
       <span class="name">{endpoint}</span>
       <span class="details">
-        <span>{seeder ? t.seeding : t.left(bytes(Number(leftBytes), locale))}</span>
-        <span>{t.downloaded(bytes(Number(downloadedBytes), locale))}</span>
-        {peerId === '' ? null : <code>{idOf(peerId)}</code>}
+        <span>{seeder ? t.seeding : t.left(formatBytes(Number(leftBytes), locale))}</span>
+        <span>{t.downloaded(formatBytes(Number(downloadedBytes), locale))}</span>
+        {peerId === '' ? null : <code>{formatPeerId(peerId)}</code>}
       </span>
     </li>
   )
 }
 
 /** Formats a peer ID as in announce URLs: unreserved characters as is, other bytes as %xx. */
-const idOf = (base64: string): string =>
+const formatPeerId = (base64: string): string =>
   Array.from(atob(base64), (one) =>
     /[\w.~-]/.test(one) ? one : `%${one.charCodeAt(0).toString(16).padStart(2, '0')}`,
   ).join('')
@@ -111,7 +111,7 @@ function useSwarm(infoHash: string, from: number) {
       } catch (error) {
         if (!end.signal.aborted) setProblem((error as Error).message)
       }
-      if (!end.signal.aborted) timer = window.setTimeout(watch, RECONNECT_MS)
+      if (!end.signal.aborted) timer = window.setTimeout(watch, RECONNECT_DELAY_MS)
     }
     void watch()
     return () => {

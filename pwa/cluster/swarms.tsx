@@ -2,23 +2,23 @@
 
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
-import { bytes } from '../model/format.ts'
-import { fragmentOf } from '../model/route.ts'
+import { formatBytes } from '../model/format.ts'
+import { routeToFragment } from '../model/route.ts'
 import { language, messages } from '../state/preferences.ts'
 import { type ListedSwarms, listSwarms } from './state/api.ts'
-import { clusterMessages, number } from './state/language.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
 
 const PAGE_SIZE = 25
 /** Refresh interval in milliseconds. */
-const PERIOD_MS = 2000
-const ORDERS = {
+const REFRESH_INTERVAL_MS = 2000
+const SORT_ORDERS = {
   largest: 'ORDER_UNSPECIFIED',
   seeders: 'ORDER_SEEDERS',
   leechers: 'ORDER_LEECHERS',
   name: 'ORDER_NAME',
   age: 'ORDER_AGE',
 } as const
-type Order = keyof typeof ORDERS
+type Order = keyof typeof SORT_ORDERS
 
 export function Swarms() {
   const t = clusterMessages.value
@@ -26,7 +26,7 @@ export function Swarms() {
   const [filter, setFilter] = useState('')
   /** Stack of page tokens, ending with that of the current page. */
   const [pages, setPages] = useState<readonly string[]>([''])
-  const { found, problem } = usePage(order, filter, pages.at(-1)!)
+  const { found, problem } = useSwarmPage(order, filter, pages.at(-1)!)
   const fromFirstPage = (change: () => void): void => {
     setPages([''])
     change()
@@ -50,7 +50,7 @@ export function Swarms() {
           value={order}
           onChange={({ currentTarget }) => fromFirstPage(() => setOrder(currentTarget.value as Order))}
         >
-          {(Object.keys(ORDERS) as Order[]).map((each) => (
+          {(Object.keys(SORT_ORDERS) as Order[]).map((each) => (
             <option key={each} value={each}>
               {t.orders[each]}
             </option>
@@ -63,7 +63,7 @@ export function Swarms() {
           {problem === '' ? messages.value.connecting : ''}
         </p>
       ) : (
-        <Page found={found} filtered={filter !== ''} />
+        <SwarmListPage found={found} filtered={filter !== ''} />
       )}
       {found === null || (pages.length === 1 && found.nextPageToken === '') ? null : (
         <Pager
@@ -97,19 +97,19 @@ export function Pager({
 }
 
 /** Polls one page of the list. The previous result stays visible until a new one arrives. */
-function usePage(order: Order, filter: string, pageToken: string) {
+function useSwarmPage(order: Order, filter: string, pageToken: string) {
   const [found, setFound] = useState<ListedSwarms | null>(null)
   const [problem, setProblem] = useState('')
   useEffect(() => {
     let timer = 0
     let ended = false
     const poll = async (): Promise<void> => {
-      const request = { pageSize: PAGE_SIZE, order: ORDERS[order], filter, pageToken }
+      const request = { pageSize: PAGE_SIZE, order: SORT_ORDERS[order], filter, pageToken }
       const result = await listSwarms(request).catch((error: Error) => error)
       if (ended) return
       setProblem(result instanceof Error ? result.message : '')
       if (!(result instanceof Error)) setFound(result)
-      timer = window.setTimeout(poll, PERIOD_MS)
+      timer = window.setTimeout(poll, REFRESH_INTERVAL_MS)
     }
     void poll()
     return () => {
@@ -120,27 +120,27 @@ function usePage(order: Order, filter: string, pageToken: string) {
   return { found, problem }
 }
 
-function Page({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
+function SwarmListPage({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
   const t = clusterMessages.value
   if (found.totalCount === 0)
     return <p class="placeholder">{filtered ? messages.value.noResults : t.noSwarms}</p>
   return (
     <>
-      <p class="details">{t.swarmCount(number(found.totalCount))}</p>
+      <p class="details">{t.swarmCount(formatNumber(found.totalCount))}</p>
       <ul class="rows" aria-label={t.swarms}>
         {found.swarms.map(({ infoHash, seeders, leechers, completed, publication }) => (
           <li key={infoHash}>
             <a
               class="name"
-              href={fragmentOf({ screen: 'cluster', part: 'swarms', selected: hexOf(infoHash) })}
+              href={routeToFragment({ screen: 'cluster', part: 'swarms', selected: base64ToHex(infoHash) })}
             >
-              <bdi>{publication?.name ?? hexOf(infoHash)}</bdi>
+              <bdi>{publication?.name ?? base64ToHex(infoHash)}</bdi>
             </a>
             <span class="details">
-              {publication ? <span>{bytes(Number(publication.sizeBytes), language.value)}</span> : null}
-              <span>{t.seeders(number(seeders))}</span>
-              <span>{t.leechers(number(leechers))}</span>
-              <span>{t.completed(number(completed))}</span>
+              {publication ? <span>{formatBytes(Number(publication.sizeBytes), language.value)}</span> : null}
+              <span>{t.seeders(formatNumber(seeders))}</span>
+              <span>{t.leechers(formatNumber(leechers))}</span>
+              <span>{t.completed(formatNumber(completed))}</span>
             </span>
           </li>
         ))}
@@ -149,5 +149,5 @@ function Page({ found, filtered }: { found: ListedSwarms; filtered: boolean }) {
   )
 }
 
-const hexOf = (base64: string): string =>
+const base64ToHex = (base64: string): string =>
   Array.from(atob(base64), (one) => one.charCodeAt(0).toString(16).padStart(2, '0')).join('')

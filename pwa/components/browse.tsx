@@ -2,7 +2,7 @@
 
 import type { Folder } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { bytes } from '../model/format.ts'
+import { formatBytes } from '../model/format.ts'
 import { send } from '../state/outbox.ts'
 import { language } from '../state/preferences.ts'
 import { Icon } from './icon.tsx'
@@ -18,7 +18,7 @@ type Props = {
   readonly onError: (problem: string) => void
 }
 
-export function Browse({ description, name, files, onChange, onError: setError }: Props) {
+export function FolderBrowser({ description, name, files, onChange, onError: setError }: Props) {
   const [folder, setFolder] = useState<Folder | null>(null)
   const browse = (path?: string): void => {
     send({ command: 'browse', ...(path === undefined ? {} : { path }) }).then(
@@ -53,7 +53,7 @@ export function Browse({ description, name, files, onChange, onError: setError }
               ) : (
                 <span class="text-button">
                   <Icon name="file" /> <bdi class="name">{entry.name}</bdi>
-                  <small>{bytes(entry.sizeBytes, language.value)}</small>
+                  <small>{formatBytes(entry.sizeBytes, language.value)}</small>
                 </span>
               )}
               <button

@@ -5,25 +5,28 @@ import type { ComponentType } from 'preact'
 import { useEffect, useState } from 'preact/hooks'
 import { messages } from '../state/preferences.ts'
 
-type Load<Props> = () => Promise<ComponentType<Props>>
+type ComponentLoader<Props> = () => Promise<ComponentType<Props>>
 
 /** Retry interval in milliseconds. */
-const RETRY_MS = 3000
-const loaded = new Map<unknown, unknown>()
+const RETRY_DELAY_MS = 3000
+const loadedComponents = new Map<unknown, unknown>()
 
 /** Loads a screen, possibly ahead of time. */
-export async function fetchScreen<Props>(load: Load<Props>): Promise<void> {
-  if (!loaded.has(load)) loaded.set(load, await load())
+export async function fetchScreen<Props>(load: ComponentLoader<Props>): Promise<void> {
+  if (!loadedComponents.has(load)) loadedComponents.set(load, await load())
 }
 
 /**
  * Renders a lazily loaded screen. `load` must keep its identity between renders. Other props go to the
  * screen.
  */
-export function Lazy<Props extends object>({ load, ...props }: Props & { readonly load: Load<Props> }) {
+export function Lazy<Props extends object>({
+  load,
+  ...props
+}: Props & { readonly load: ComponentLoader<Props> }) {
   /** The state is a new object each time, so that every completed load triggers a render. */
   const [{ failed }, setState] = useState({ failed: false })
-  const Screen = loaded.get(load) as ComponentType<Props> | undefined
+  const Screen = loadedComponents.get(load) as ComponentType<Props> | undefined
   useEffect(() => {
     // Check what was rendered, not the cache: a preload may have finished since the render.
     if (Screen !== undefined) return
@@ -31,7 +34,7 @@ export function Lazy<Props extends object>({ load, ...props }: Props & { readonl
       () => setState({ failed: false }),
       () => {
         setState({ failed: true })
-        setTimeout(reloadWhenReachable, RETRY_MS)
+        setTimeout(reloadWhenReachable, RETRY_DELAY_MS)
       },
     )
   }, [load])
@@ -45,5 +48,5 @@ export function Lazy<Props extends object>({ load, ...props }: Props & { readonl
 async function reloadWhenReachable(): Promise<void> {
   const response = await fetch(location.pathname, { method: 'HEAD', cache: 'no-store' }).catch(() => null)
   if (response?.ok) location.reload()
-  else setTimeout(reloadWhenReachable, RETRY_MS)
+  else setTimeout(reloadWhenReachable, RETRY_DELAY_MS)
 }

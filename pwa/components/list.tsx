@@ -6,7 +6,7 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks'
 import { viewState } from '../storage/view-state.ts'
 
 /** Number of extra rows rendered beyond each edge. */
-const OVERSCAN = 4
+const OVERSCAN_ROWS = 4
 
 type Props = {
   readonly keys: readonly string[]
@@ -16,7 +16,7 @@ type Props = {
   readonly row: (key: string) => ComponentChildren
 }
 
-export function List({ keys, rem, label, row }: Props) {
+export function VirtualList({ keys, rem, label, row }: Props) {
   const height = rem * Number.parseFloat(getComputedStyle(document.documentElement).fontSize)
   const list = useRef<HTMLUListElement>(null)
   const [range, setRange] = useState({ from: 0, to: 20 })
@@ -28,8 +28,8 @@ export function List({ keys, rem, label, row }: Props) {
     const update = (): void => {
       viewState.top = scroller.scrollTop
       const top = scroller.scrollTop - current.offsetTop
-      const from = Math.max(0, Math.floor(top / height) - OVERSCAN)
-      const to = Math.ceil((top + scroller.clientHeight) / height) + OVERSCAN
+      const from = Math.max(0, Math.floor(top / height) - OVERSCAN_ROWS)
+      const to = Math.ceil((top + scroller.clientHeight) / height) + OVERSCAN_ROWS
       setRange((before) => (before.from === from && before.to === to ? before : { from, to }))
     }
     update()

@@ -3,9 +3,9 @@
 
 import type { PieceMap } from '@skep/wire/agent/control.ts'
 import { useLayoutEffect, useRef } from 'preact/hooks'
-import { columns } from '../model/piece-columns.ts'
+import { groupPiecesIntoColumns } from '../model/piece-columns.ts'
 
-const HEIGHT = 28
+const CANVAS_HEIGHT_PX = 28
 
 type Props = { readonly map: PieceMap | undefined; readonly progress: number; readonly label: string }
 
@@ -16,21 +16,21 @@ export function Pieces({ map, progress, label }: Props) {
     if (current === null) return
     const width = Math.max(1, Math.round(current.clientWidth * devicePixelRatio))
     current.width = width
-    current.height = HEIGHT
+    current.height = CANVAS_HEIGHT_PX
     const context = current.getContext('2d')!
     const style = getComputedStyle(current)
     const color = (name: string): string => style.getPropertyValue(name)
     const [have, partialColor, availableColor] = [color('--have'), color('--partial'), color('--available')]
     if (map === undefined) {
       context.fillStyle = have
-      context.fillRect(0, 0, width * progress, HEIGHT)
+      context.fillRect(0, 0, width * progress, CANVAS_HEIGHT_PX)
       return
     }
-    columns(map, width).forEach((column, x) => {
+    groupPiecesIntoColumns(map, width).forEach((column, x) => {
       context.globalAlpha = 1
       context.fillStyle = have
-      context.fillRect(x, HEIGHT * (1 - column.have), 1, HEIGHT * column.have)
-      const missingHeight = HEIGHT * (1 - column.have)
+      context.fillRect(x, CANVAS_HEIGHT_PX * (1 - column.have), 1, CANVAS_HEIGHT_PX * column.have)
+      const missingHeight = CANVAS_HEIGHT_PX * (1 - column.have)
       context.fillStyle = column.hasPartial ? partialColor : availableColor
       context.globalAlpha = column.hasPartial ? 1 : Math.min(1, column.peers / 8)
       context.fillRect(x, 0, 1, missingHeight)

@@ -4,29 +4,30 @@
 
 import type { Media } from '@skep/wire/agent/control.ts'
 import { useEffect, useRef, useState } from 'preact/hooks'
-import { percent } from '../model/format.ts'
+import { formatPercent } from '../model/format.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
-import { paired } from '../state/store.ts'
+import { currentPairedAgent } from '../state/store.ts'
 import { Icon } from './icon.tsx'
 
-const PLAYABLE = /\.(mp4|m4v|webm|mkv|mov|mp3|m4a|ogg|oga|opus|flac|wav)$/i
+const PLAYABLE_EXTENSIONS = /\.(mp4|m4v|webm|mkv|mov|mp3|m4a|ogg|oga|opus|flac|wav)$/i
 /** True if the file can be streamed while it downloads, which is not possible through the relay. */
-export const isPlayable = (path: string): boolean => paired.value?.key === undefined && PLAYABLE.test(path)
+export const isPlayable = (path: string): boolean =>
+  currentPairedAgent.value?.key === undefined && PLAYABLE_EXTENSIONS.test(path)
 
-const AUDIO = /\.(mp3|m4a|ogg|oga|opus|flac|wav)$/i
+const AUDIO_EXTENSIONS = /\.(mp3|m4a|ogg|oga|opus|flac|wav)$/i
 
 type Props = { readonly infoHash: string; readonly file: number; readonly path: string }
 
 export function Play({ infoHash, file, path }: Props) {
   const t = messages.value
-  const canPlay = PLAYABLE.test(path)
+  const canPlay = PLAYABLE_EXTENSIONS.test(path)
   const dialog = useRef<HTMLDialogElement>(null)
   const abortRef = useRef<AbortController>(null)
   const [address, setAddress] = useState('')
   const [progress, setProgress] = useState(0)
-  const isRelayed = paired.value?.key !== undefined
+  const isRelayed = currentPairedAgent.value?.key !== undefined
   // Navigating back unmounts the screen without closing the dialog, so abort here.
   useEffect(() => () => abortRef.current?.abort(), [])
   const fetchAll = async (): Promise<void> => {
@@ -44,7 +45,7 @@ export function Play({ infoHash, file, path }: Props) {
   const open = async (): Promise<void> => {
     if (isRelayed) return await fetchAll()
     const media = (await send({ command: 'media', torrent: infoHash, file })) as Media
-    if (!canPlay) return save(media.path, nameOf(path))
+    if (!canPlay) return startBrowserDownload(media.path, fileNameOf(path))
     setAddress(media.path)
     dialog.current?.showModal()
   }
@@ -74,7 +75,7 @@ export function Play({ infoHash, file, path }: Props) {
         <PlayerContent path={path} address={address} progress={progress} />
         <form method="dialog" class="actions">
           {address === '' ? null : (
-            <a class="button-like" href={address} download={nameOf(path)}>
+            <a class="button-like" href={address} download={fileNameOf(path)}>
               {lazyMessages.value.save}
             </a>
           )}
@@ -102,12 +103,12 @@ function PlayerContent({
   if (address === '')
     return (
       <label>
-        {lazyMessages.value.relayProgress(percent(share, language.value))}
+        {lazyMessages.value.relayProgress(formatPercent(share, language.value))}
         <progress value={share} />
       </label>
     )
-  if (!PLAYABLE.test(path)) return <bdi>{nameOf(path)}</bdi>
-  return AUDIO.test(path) ? (
+  if (!PLAYABLE_EXTENSIONS.test(path)) return <bdi>{fileNameOf(path)}</bdi>
+  return AUDIO_EXTENSIONS.test(path) ? (
     // biome-ignore lint/a11y/useMediaCaption: only the tracks inside the file are available
     <audio src={address} controls autoplay />
   ) : (
@@ -116,8 +117,8 @@ function PlayerContent({
   )
 }
 
-const nameOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
+const fileNameOf = (path: string): string => path.slice(path.lastIndexOf('/') + 1)
 
-function save(href: string, download: string): void {
+function startBrowserDownload(href: string, download: string): void {
   Object.assign(document.createElement('a'), { href, download }).click()
 }

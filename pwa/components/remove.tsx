@@ -4,7 +4,7 @@ import { useId, useRef, useState } from 'preact/hooks'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError, undoLastCommand } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
-import { showToast, TOAST_MS } from '../state/toast.ts'
+import { showToast, TOAST_DURATION_MS } from '../state/toast.ts'
 import { Icon } from './icon.tsx'
 
 /** `name` is the display name of what is removed. */
@@ -18,7 +18,7 @@ export function Remove({ torrents, name, onDone }: Props) {
   const t = messages.value
   const remove = (): void => {
     const options = { torrents: [...torrents], data, adopted: data && adopted }
-    void send({ command: 'remove', ...options }, TOAST_MS).catch(showCommandError)
+    void send({ command: 'remove', ...options }, TOAST_DURATION_MS).catch(showCommandError)
     showToast({ text: t.removed(name), undo: undoLastCommand })
     onDone()
   }

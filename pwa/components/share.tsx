@@ -1,6 +1,6 @@
 // Shares a magnet link by the system's share dialog, as text to copy, or as a QR code.
 
-import type { Exported } from '@skep/wire/agent/control.ts'
+import type { ExportResult } from '@skep/wire/agent/control.ts'
 import { useRef, useState } from 'preact/hooks'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
@@ -22,7 +22,7 @@ export function Share({ infoHash, name }: { infoHash: string; name: string }) {
       command: 'export',
       torrent: infoHash,
       passkeys: withPasskeys,
-    })) as Exported
+    })) as ExportResult
     setExport({ ...exported, passkeys: withPasskeys })
   }
   const open = async (): Promise<void> => {

@@ -1,8 +1,8 @@
 // A row of the torrent list: name, progress and a pause/resume button.
 
-import { bytes, duration, percent, rate } from '../model/format.ts'
-import { hasProblem, isUnknown } from '../model/selection.ts'
-import { pending, send, showCommandError } from '../state/outbox.ts'
+import { formatBytes, formatDuration, formatPercent, formatRate } from '../model/format.ts'
+import { hasProblem, isSizeUnknown } from '../model/selection.ts'
+import { pendingInfoHashes, send, showCommandError } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
 import { selectedTorrents, toggleSelected } from '../state/selected.ts'
 import { route, rowOf } from '../state/store.ts'
@@ -13,7 +13,7 @@ export function TransferRow({ infoHash }: { infoHash: string }) {
   if (row === undefined) return null
   const t = messages.value
   const isStopped = row.state === 'paused' || row.state === 'failed'
-  const isPending = pending.value.has(infoHash)
+  const isPending = pendingInfoHashes.value.has(infoHash)
   const name = row.name || infoHash
   const marks = selectedTorrents.value
   const at = route.value
@@ -63,20 +63,21 @@ function Details({ infoHash }: { infoHash: string }) {
   const row = rowOf(infoHash)!.value
   const t = messages.value
   const locale = language.value
-  if (pending.value.has(infoHash)) return <span>{t.waiting}</span>
+  if (pendingInfoHashes.value.has(infoHash)) return <span>{t.waiting}</span>
   if (row.problem !== null) return <span class="problem">{row.problem}</span>
   if (row.state === 'metadata') return <span>{t.state.metadata}</span>
-  if (isUnknown(row)) return [t.state[row.state], t.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
-  const size = bytes(row.sizeBytes, locale)
+  if (isSizeUnknown(row))
+    return [t.state[row.state], t.sizeUnknown].map((fact) => <span key={fact}>{fact}</span>)
+  const size = formatBytes(row.sizeBytes, locale)
   const details =
     row.progress >= 1
       ? [t.state[row.state], size, t.peers(row.peers)]
       : [
           row.state === 'downloading' ? '' : t.state[row.state],
-          t.partOfTotal(percent(row.progress, locale), size),
+          t.partOfTotal(formatPercent(row.progress, locale), size),
         ]
-  if (row.downBytesPerSecond > 0) details.push(`↓ ${rate(row.downBytesPerSecond, locale)}`)
-  if (row.upBytesPerSecond > 0) details.push(`↑ ${rate(row.upBytesPerSecond, locale)}`)
-  if (row.secondsLeft !== null && row.progress < 1) details.push(t.timeLeft(duration(row.secondsLeft)))
+  if (row.downBytesPerSecond > 0) details.push(`↓ ${formatRate(row.downBytesPerSecond, locale)}`)
+  if (row.upBytesPerSecond > 0) details.push(`↑ ${formatRate(row.upBytesPerSecond, locale)}`)
+  if (row.secondsLeft !== null && row.progress < 1) details.push(t.timeLeft(formatDuration(row.secondsLeft)))
   return details.filter((fact) => fact !== '').map((fact) => <span key={fact}>{fact}</span>)
 }

@@ -7,29 +7,29 @@ import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
-import { startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { checkAccessibility } from './support/accessibility.ts'
 import { startCluster } from './support/agent.ts'
 import { test } from './support/test.ts'
 import { PHONE } from './support/testbed.ts'
 
-const HASH = '0123456789abcdef0123456789abcdef01234567'
+const INFO_HASH = '0123456789abcdef0123456789abcdef01234567'
 /** A BEP 15 connect request: protocol ID, action and transaction ID. */
-const CONNECT = Buffer.from('0000041727101980000000000000002a', 'hex')
+const UDP_CONNECT_REQUEST = Buffer.from('0000041727101980000000000000002a', 'hex')
 
-const probe = async (http: number, path: string): Promise<number> =>
+const fetchHttpStatus = async (http: number, path: string): Promise<number> =>
   (await fetch(`http://127.0.0.1:${http}${path}`)).status
 
 const announce = (http: number, port: number): Promise<unknown> =>
   fetch(
-    `http://127.0.0.1:${http}/announce?info_hash=${HASH.replace(/../g, '%$&')}&event=started&left=5000000` +
+    `http://127.0.0.1:${http}/announce?info_hash=${INFO_HASH.replace(/../g, '%$&')}&event=started&left=5000000` +
       `&peer_id=-TS0000-${String(port).padStart(12, '0')}&port=${port}&downloaded=1000000&compact=1`,
   ).then((response) => response.text())
 
 /** Sends a BEP 15 connect request and returns the length of the response. */
 async function udpConnectResponseLength(port: number): Promise<number> {
   const socket = createSocket('udp4')
-  socket.send(CONNECT, port, '127.0.0.1')
+  socket.send(UDP_CONNECT_REQUEST, port, '127.0.0.1')
   const [response] = (await once(socket, 'message', { signal: AbortSignal.timeout(5000) })) as [Buffer]
   socket.close()
   return response.length
@@ -46,7 +46,7 @@ async function confirmAction(page: Page, action: string, choice: string): Promis
 test('shows the new leader and the failover time after the leader is killed', async ({ testbed }) => {
   test.slow()
   const { agent, pids } = await startCluster(testbed)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Cluster' }).click()
   const status = page.getByRole('status').filter({ hasText: /leads 3 replicas/ })
   await expect(status).toBeVisible()
@@ -90,11 +90,11 @@ test('a tracker without an agent shows its cluster only with a valid token, and 
     extraFlags: ['--control-port', String(control), '--health-port=0', '--memory=16MiB'],
   })
   testbed.defer(() => tracker.program.stop())
-  await trackerReady(tracker)
+  await waitForTrackerReady(tracker)
   const args = ['ctl', 'token', 'add', 'anna', '--role', 'reader', '--json', '--data-dir', dataDir]
   const created = await runSkep([...args, '--control-port', String(control)])
   const { token } = JSON.parse(created) as { token: string }
-  const page = await (await testbed.context(PHONE)).newPage()
+  const page = await (await testbed.newBrowserContext(PHONE)).newPage()
   await page.goto(`http://127.0.0.1:${http}/`)
   await page.getByRole('link', { name: 'Cluster' }).click()
   const enter = async (text: string): Promise<void> => {
@@ -124,7 +124,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
 }) => {
   test.slow()
   const { agent, httpPorts } = await startCluster(testbed)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Cluster' }).click()
   const list = page.getByRole('list', { name: 'Replicas' })
   const follower = list.getByRole('listitem').filter({ hasText: 'Follower' }).getByRole('link').first()
@@ -134,7 +134,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   await confirmAction(page, 'Stop', 'Standby: you can start it again here')
   const role = (text: string) => page.getByRole('status').filter({ hasText: text })
   await expect(role('Stopped')).toBeVisible()
-  expect([await probe(port, '/livez'), await probe(port, '/readyz')]).toEqual([200, 503])
+  expect([await fetchHttpStatus(port, '/livez'), await fetchHttpStatus(port, '/readyz')]).toEqual([200, 503])
 
   const field = page.getByLabel('UDP port')
   await field.fill('70000')
@@ -157,7 +157,7 @@ test('stops, reconfigures, restarts and freezes a replica, and shows its swarms 
   await announce([...httpPorts.values()].find((each) => each !== port)!, 7001)
   await page.getByRole('link', { name: 'Back' }).click()
   await page.getByRole('link', { name: 'Swarms' }).click()
-  await page.getByRole('link', { name: HASH }).click()
+  await page.getByRole('link', { name: INFO_HASH }).click()
   await expect(page.getByText('127.0.0.1:7001')).toBeVisible()
   await announce(port, 7002)
   await expect(page.getByText('127.0.0.1:7002')).toBeVisible()

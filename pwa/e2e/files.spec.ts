@@ -8,9 +8,9 @@ import { test } from './support/test.ts'
 import { PHONE } from './support/testbed.ts'
 
 test('publishes a private hybrid torrent with custom trackers and piece size', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   writeFileSync(join(agent.downloads, 'mine.txt'), 'Dear bees')
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Add' }).click()
   await page.getByRole('link', { name: 'Publish' }).click()
   await page.getByRole('button', { name: /^\/.*downloads$/ }).click()
@@ -37,7 +37,7 @@ test('publishes a private hybrid torrent with custom trackers and piece size', a
 })
 
 test('moves and verifies files, and logs the move', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('song.bin', 1 << 18)
   // Add it again as a download: an edit would stop a published torrent instead of lowering its progress.
   const torrent = join(testbed.folder, 'song.torrent')
@@ -45,7 +45,7 @@ test('moves and verifies files, and logs the move', async ({ testbed }) => {
   await agent.run('remove', 'song.bin')
   await agent.run('add', torrent, '--wait')
   mkdirSync(join(agent.downloads, 'music'))
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: /song.bin/ }).click()
   await page.getByRole('link', { name: 'Options' }).click()
   await page.getByRole('button', { name: 'Move', exact: true }).click()
@@ -63,12 +63,12 @@ test('moves and verifies files, and logs the move', async ({ testbed }) => {
 test("does not overwrite a user's file, and lists the files that a removal leaves in place", async ({
   testbed,
 }) => {
-  const [seeder, agent] = [await testbed.agent('seeder'), await testbed.agent()]
+  const [seeder, agent] = [await testbed.startAgent('seeder'), await testbed.startAgent()]
   const path = (name: string): string => join(agent.downloads, name)
   writeFileSync(path('film.mkv'), 'another film')
   await agent.run('add', await seeder.publishRandom('film.mkv', 1 << 16), '--wait')
   for (const name of ['own.bin', 'unwanted.bin']) await agent.publishRandom(name, 1 << 16)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   const dialog = page.getByRole('dialog')
   await page.getByText('film.mkv').click()
   await expect(page.getByText('Saved as film (2).mkv')).toBeVisible()
@@ -91,9 +91,9 @@ test("does not overwrite a user's file, and lists the files that a removal leave
 test('plays and saves a file through a URL that the service worker does not intercept', async ({
   testbed,
 }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('song.wav', 1 << 16)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
   await page.reload()
   await page.getByRole('link', { name: /song.wav/ }).click()

@@ -24,7 +24,7 @@ async function openInProfile(
 }
 
 /** Has the agent create a .torrent file and returns its path. */
-async function torrentFile(testbed: Testbed, agent: Agent): Promise<string> {
+async function createTorrentFile(testbed: Testbed, agent: Agent): Promise<string> {
   const path = join(agent.downloads, 'letter.txt')
   writeFileSync(path, 'Dear bees')
   const output = await agent.run('publish', path, '--json')
@@ -35,8 +35,8 @@ async function torrentFile(testbed: Testbed, agent: Agent): Promise<string> {
 }
 
 test('the installed app opens magnet links and .torrent files', async ({ testbed }) => {
-  const agent = await testbed.agent()
-  const file = await torrentFile(testbed, agent)
+  const agent = await testbed.startAgent()
+  const file = await createTorrentFile(testbed, agent)
   const { context, page } = await openInProfile(testbed, agent)
   const session = await context.newCDPSession(page)
   const { installabilityErrors } = await session.send('Page.getInstallabilityErrors')
@@ -57,9 +57,9 @@ test('the installed app opens magnet links and .torrent files', async ({ testbed
 })
 
 test('adds a .torrent file that another app shares', async ({ testbed }) => {
-  const agent = await testbed.agent()
-  const file = await torrentFile(testbed, agent)
-  const page = await testbed.open(agent.url, PHONE)
+  const agent = await testbed.startAgent()
+  const file = await createTorrentFile(testbed, agent)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
   await page.reload()
   await page.evaluate(`{

@@ -5,22 +5,22 @@ import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { chromium } from '@skep/e2e/services/install.ts'
-import { missing } from '@skep/testing/prerequisites.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 
-const PLAYWRIGHT = join(import.meta.dirname, '../node_modules/@playwright/test/cli.js')
+const PLAYWRIGHT_CLI_PATH = join(import.meta.dirname, '../node_modules/@playwright/test/cli.js')
 
 function main(): number {
-  if (!existsSync(PLAYWRIGHT)) {
-    missing('playwright', 'run npm --prefix pwa ci')
+  if (!existsSync(PLAYWRIGHT_CLI_PATH)) {
+    reportMissingPrerequisite('playwright', 'run npm --prefix pwa ci')
     return 0
   }
   try {
     chromium()
   } catch (error) {
-    missing('chromium', (error as Error).message)
+    reportMissingPrerequisite('chromium', (error as Error).message)
     return 0
   }
-  const args = [PLAYWRIGHT, 'test', ...process.argv.slice(2)]
+  const args = [PLAYWRIGHT_CLI_PATH, 'test', ...process.argv.slice(2)]
   return spawnSync(process.execPath, args, { cwd: import.meta.dirname, stdio: 'inherit' }).status ?? 1
 }
 

@@ -22,14 +22,14 @@ const pushManagerStub = (subscription: object): string => `
   PushManager.prototype.getSubscription = async () => subscription`
 
 /** Makes the web UI detect itself as an installed app, which Chromium cannot emulate. */
-const AS_APP = `{
+const INSTALLED_APP_STUB = `{
   const real = matchMedia
   window.matchMedia = (query) => (query.includes('display-mode') ? { matches: true } : real(query))
 }`
 
-async function installedPage(testbed: Testbed, url: string, script: string): Promise<Page> {
-  const context = await testbed.context(PHONE, { permissions: ['notifications'] })
-  await context.addInitScript(AS_APP + script)
+async function openAsInstalledApp(testbed: Testbed, url: string, script: string): Promise<Page> {
+  const context = await testbed.newBrowserContext(PHONE, { permissions: ['notifications'] })
+  await context.addInitScript(INSTALLED_APP_STUB + script)
   const page = await context.newPage()
   await page.goto(url)
   await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
@@ -37,7 +37,10 @@ async function installedPage(testbed: Testbed, url: string, script: string): Pro
 }
 
 /** Returns a function that delivers a push message to the service worker. */
-async function pushSender(context: BrowserContext, page: Page): Promise<(data: string) => Promise<void>> {
+async function createPushSender(
+  context: BrowserContext,
+  page: Page,
+): Promise<(data: string) => Promise<void>> {
   const session = await context.newCDPSession(page)
   const origin = new URL(page.url()).origin
   const known = new Promise<string>((resolve) =>
@@ -62,16 +65,20 @@ const notificationBody = (page: Page, title: string): Promise<string> =>
 test('notifies of a completed download, opens the torrent on a click and deletes an expired subscription', async ({
   testbed,
 }) => {
-  const seeder = await testbed.agent('seeder')
+  const seeder = await testbed.startAgent('seeder')
   const authority = createCertificateAuthority('push test', 2)
   writeFileSync(join(testbed.folder, 'ca.crt'), authority.pair.cert)
   const service = await startPushService(authority.issue({ names: ['localhost'], days: 1 }))
   testbed.defer(() => service.stop())
   const { endpoint } = service.subscription('localhost')
   const options = ['--ca', join(testbed.folder, 'ca.crt'), '--push-services', new URL(endpoint).origin]
-  const agent = await testbed.agent('agent', options)
-  const page = await installedPage(testbed, agent.url, pushManagerStub(service.subscription('localhost')))
-  const deliver = await pushSender(page.context(), page)
+  const agent = await testbed.startAgent('agent', options)
+  const page = await openAsInstalledApp(
+    testbed,
+    agent.url,
+    pushManagerStub(service.subscription('localhost')),
+  )
+  const deliver = await createPushSender(page.context(), page)
   await page.getByRole('link', { name: 'Settings' }).click()
   await page.getByLabel('Enable notifications on this device').check()
   await page.getByRole('button', { name: 'Send a test' }).click()

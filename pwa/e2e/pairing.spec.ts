@@ -9,28 +9,28 @@ import { DESKTOP, PHONE } from './support/testbed.ts'
 import { uploadLargeTorrent } from './support/upload.ts'
 
 /** Large enough that the file takes more than one `read` chunk. */
-const LINES = 20_000
+const TEST_FILE_LINE_COUNT = 20_000
 
-async function publish(agent: Agent, name: string): Promise<void> {
-  writeFileSync(join(agent.downloads, name), name.repeat(LINES))
+async function publishTestFile(agent: Agent, name: string): Promise<void> {
+  writeFileSync(join(agent.downloads, name), name.repeat(TEST_FILE_LINE_COUNT))
   await agent.publish(join(agent.downloads, name))
 }
 
-const offerOf = async (agent: Agent): Promise<{ relayed: string; code: string }> =>
+const createPairingOffer = async (agent: Agent): Promise<{ relayed: string; code: string }> =>
   JSON.parse(await agent.run('pair', '--json'))
 
 test('pairs a device by a single-use URL or code, and locks out a revoked device at once', async ({
   testbed,
 }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('mine.bin', 1 << 18)
   const offer = JSON.parse(await agent.run('pair', '--json')) as { address: string; code: string }
-  const phone = await (await testbed.context(PHONE)).newPage()
+  const phone = await (await testbed.newBrowserContext(PHONE)).newPage()
   await phone.goto(offer.address)
   await expect(phone.getByText('mine.bin')).toBeVisible()
   expect(phone.url()).not.toContain(offer.code)
   // Reuse the same URL in another browser, and then type in a new code.
-  const other = await (await testbed.context(DESKTOP)).newPage()
+  const other = await (await testbed.newBrowserContext(DESKTOP)).newPage()
   await other.goto(offer.address)
   await expect(other.getByRole('alert').getByText('already been used')).toBeVisible()
   const { code } = JSON.parse(await agent.run('pair', '--json')) as { code: string }
@@ -48,9 +48,9 @@ test('pairs a device by a single-use URL or code, and locks out a revoked device
 })
 
 test('pairs with a second agent from the settings, and remembers it', async ({ testbed }) => {
-  const [home, away] = [await testbed.agent('home'), await testbed.agent('away')]
+  const [home, away] = [await testbed.startAgent('home'), await testbed.startAgent('away')]
   await away.publishRandom('remote.bin', 1 << 18)
-  const page = await testbed.open(home.url, PHONE)
+  const page = await testbed.openPage(home.url, PHONE)
   await page.getByRole('link', { name: 'Settings' }).click()
   const { address } = JSON.parse(await away.run('pair', '--json')) as { address: string }
   await page.getByLabel('Agent URL').fill(address)
@@ -69,18 +69,18 @@ test('reaches two agents through any replica, and reconnects when their replica 
   const [first, second] = [...httpPorts.values()]
   const relays = [...httpPorts.values()].map((port) => `http://127.0.0.1:${port}`).join()
   const [home, work] = await Promise.all(
-    ['home', 'work'].map((name) => testbed.agent(name, ['--relay', relays, '--name', name])),
+    ['home', 'work'].map((name) => testbed.startAgent(name, ['--relay', relays, '--name', name])),
   )
-  await Promise.all([publish(home!, 'one.bin'), publish(work!, 'two.bin')])
-  const page = await (await testbed.context(PHONE)).newPage()
+  await Promise.all([publishTestFile(home!, 'one.bin'), publishTestFile(work!, 'two.bin')])
+  const page = await (await testbed.newBrowserContext(PHONE)).newPage()
   // Pair by the QR code's URL, through a different replica than the one the agents are connected to.
-  await page.goto((await offerOf(home!)).relayed.replace(`:${first}/`, `:${second}/`))
+  await page.goto((await createPairingOffer(home!)).relayed.replace(`:${first}/`, `:${second}/`))
   await expect(page.getByText('one.bin')).toBeVisible()
   await uploadLargeTorrent(page, home!.downloads)
   await page.evaluate("location.hash = '#/'")
   // Pair by code alone, trying a wrong one first.
   await page.getByRole('link', { name: 'Settings' }).click()
-  const { code } = await offerOf(work!)
+  const { code } = await createPairingOffer(work!)
   const enter = async (text: string): Promise<void> => {
     await page.getByLabel('Agent URL').fill(text)
     await page.getByRole('button', { name: 'Open' }).click()
@@ -100,21 +100,21 @@ test('reaches two agents through any replica, and reconnects when their replica 
   await page.getByRole('button', { name: 'Save: two.bin' }).click()
   const saved = page.waitForEvent('download')
   await page.getByRole('dialog').getByRole('link', { name: 'Save' }).click()
-  expect(readFileSync(await (await saved).path(), 'utf8')).toBe('two.bin'.repeat(LINES))
+  expect(readFileSync(await (await saved).path(), 'utf8')).toBe('two.bin'.repeat(TEST_FILE_LINE_COUNT))
   await page.getByRole('button', { name: 'Close' }).click()
   await page.getByRole('link', { name: 'work' }).click()
   await expect(row('two.bin', 'work')).toBeVisible()
   process.kill([...pids.values()][0]!, 'SIGKILL')
-  await publish(home!, 'three.bin')
+  await publishTestFile(home!, 'three.bin')
   await expect(row('three.bin', 'home')).toBeVisible()
   await page.getByRole('button', { name: 'Pause: three.bin, home' }).click()
   await expect(page.getByRole('button', { name: 'Resume: three.bin, home' })).toBeVisible()
   await row('three.bin', 'home').getByRole('link').click()
   await expect(page.getByRole('heading', { name: 'three.bin' })).toBeVisible()
   // The cluster's local agent proxies its web UI to the relayed agents.
-  const local = await testbed.open(agent.url, PHONE)
+  const local = await testbed.openPage(agent.url, PHONE)
   await local.getByRole('link', { name: 'Settings' }).click()
-  await local.getByLabel('Agent URL').fill((await offerOf(work!)).relayed)
+  await local.getByLabel('Agent URL').fill((await createPairingOffer(work!)).relayed)
   await local.getByRole('button', { name: 'Open' }).click()
   await expect(local.getByText('two.bin')).toBeVisible()
 })

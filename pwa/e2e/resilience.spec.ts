@@ -3,16 +3,16 @@
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, type Page, type WebSocketRoute } from '@playwright/test'
-import type { FromAgent } from '@skep/wire/agent/control.ts'
+import type { MessageFromAgent } from '@skep/wire/agent/control.ts'
 import { CONTROL_PATH } from '@skep/wire/agent/control-socket.ts'
 import type { Agent } from './support/agent.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, PHONE, type Testbed } from './support/testbed.ts'
 import { UiProxy } from './support/ui-proxy.ts'
 
-const CONTROL_SOCKET = new RegExp(`${CONTROL_PATH}$`)
+const CONTROL_SOCKET_URL = new RegExp(`${CONTROL_PATH}$`)
 
-async function stateOf(agent: Agent): Promise<string> {
+async function firstTorrentState(agent: Agent): Promise<string> {
   const [row] = JSON.parse(await agent.run('list', '--json')) as { state: string }[]
   return row?.state ?? 'gone'
 }
@@ -35,9 +35,9 @@ function copyAsNewerVersion(testbed: Testbed): string {
 test('shows the last state while offline, and runs queued commands after reconnecting', async ({
   testbed,
 }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('song.bin', 1 << 20)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   const pause = page.getByRole('button', { name: 'Pause: song.bin' })
   await expect(pause).toBeVisible()
   await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
@@ -51,13 +51,13 @@ test('shows the last state while offline, and runs queued commands after reconne
   await expect(page.getByText(/Last updated/)).toBeVisible()
   await agent.start()
   await expect(page.getByRole('button', { name: 'Resume: song.bin' })).toBeVisible()
-  expect(await stateOf(agent)).toBe('paused')
+  expect(await firstTorrentState(agent)).toBe('paused')
 })
 
 test('reports a queued command that fails after reconnecting', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('gone.bin', 1 << 16)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   const pause = page.getByRole('button', { name: 'Pause: gone.bin' })
   await expect(pause).toBeVisible()
   await page.context().setOffline(true)
@@ -68,18 +68,18 @@ test('reports a queued command that fails after reconnecting', async ({ testbed 
 })
 
 test('requests the full state after a lost patch', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   for (const name of ['one.bin', 'two.bin']) await agent.publishRandom(name, 1 << 16)
-  const page = await (await testbed.context(PHONE)).newPage()
+  const page = await (await testbed.newBrowserContext(PHONE)).newPage()
   let [lost, subscriptions] = [0, 0]
-  await page.routeWebSocket(CONTROL_SOCKET, (socket) => {
+  await page.routeWebSocket(CONTROL_SOCKET_URL, (socket) => {
     const server = socket.connectToServer()
     socket.onMessage((text) => {
       if (/"subscribe"/.test(String(text))) subscriptions++
       server.send(text)
     })
     server.onMessage((text) => {
-      const message = JSON.parse(String(text)) as FromAgent
+      const message = JSON.parse(String(text)) as MessageFromAgent
       if (message.kind === 'patch' && /"paused"/.test(String(text)) && lost === 0) lost++
       else socket.send(text)
     })
@@ -95,14 +95,14 @@ test('requests the full state after a lost patch', async ({ testbed }) => {
 })
 
 test('replaces a frozen socket, and a command that is sent twice runs once', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('song.bin', 1 << 16)
-  const page = await (await testbed.context(PHONE)).newPage()
+  const page = await (await testbed.newBrowserContext(PHONE)).newPage()
   await page.clock.install()
   const delayed: { server: WebSocketRoute; text: string | Buffer }[] = []
   let isFrozen = false
   let sockets = 0
-  await page.routeWebSocket(CONTROL_SOCKET, (socket) => {
+  await page.routeWebSocket(CONTROL_SOCKET_URL, (socket) => {
     const isFirst = ++sockets === 1
     const server = socket.connectToServer()
     const hold = (): boolean => isFirst && isFrozen
@@ -126,13 +126,13 @@ test('replaces a frozen socket, and a command that is sent twice runs once', asy
   // Now deliver the first socket's delayed messages. The pause has already been applied and reverted.
   for (const { server, text } of delayed) server.send(text)
   await agent.run('list')
-  expect(await stateOf(agent)).toBe('seeding')
+  expect(await firstTorrentState(agent)).toBe('seeding')
 })
 
 test('a second tab does not run a removal that the first tab has undone', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('kept.bin', 1 << 16)
-  const context = await testbed.context(DESKTOP)
+  const context = await testbed.newBrowserContext(DESKTOP)
   const first = await context.newPage()
   await first.goto(agent.url)
   await first.getByRole('link', { name: /kept.bin/ }).click()
@@ -153,12 +153,12 @@ test('a second tab does not run a removal that the first tab has undone', async 
 test('activates a new version only when the page is hidden, and stays on the same screen', async ({
   testbed,
 }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('long.bin', 1 << 16)
   const proxy = new UiProxy(agent.origin)
   testbed.defer(() => proxy.close())
   const origin = await proxy.open()
-  const page = await testbed.open(agent.url.replace(agent.origin, origin), PHONE)
+  const page = await testbed.openPage(agent.url.replace(agent.origin, origin), PHONE)
   await page.getByRole('link', { name: /long.bin/ }).click()
   await page.evaluate('navigator.serviceWorker.ready.then(() => true)')
   await page.reload()

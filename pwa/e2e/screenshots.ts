@@ -12,11 +12,11 @@ import { DESKTOP, launchOptions, PHONE, Testbed } from './support/testbed.ts'
 
 /** Budget for all screenshots together, in bytes. */
 const MAX_TOTAL_BYTES = 4 << 20
-const QUALITY = 82
+const IMAGE_QUALITY = 82
 /** Playwright timeout in milliseconds. */
 const TIMEOUT_MS = 120_000
 /** Time to collect data for the charts, in milliseconds. */
-const PLOTTED_MS = 15_000
+const PLOT_WARM_UP_MS = 15_000
 const MB = 1_000_000
 
 const { out, only } = parseArgs({
@@ -27,20 +27,20 @@ const { out, only } = parseArgs({
 }).values
 
 /** `[name, megabytes]`, including long and right-to-left names. */
-const SEEDED = [
+const SEEDED_SAMPLES = [
   ['debian-13.2.0-amd64-netinst.iso', 62],
   ['Archive of the village choir, all concerts since 1987, recorded from the gallery.flac', 48],
   ['موسيقى الصحراء.mp3', 9],
   ['Observaciones del cometa.tar', 27],
 ] as const
-const DOWNLOADING = [
+const DOWNLOADING_SAMPLES = [
   ['Open Street Map of the Pyrenees.pbf', 96],
   ['Sintel, 4K.mkv', 120],
   ['Lectures on beekeeping.mp4', 74],
 ] as const
 
 /** Creates a sparse file. */
-function sparseFile(folder: string, name: string, megabytes: number): string {
+function createSparseFile(folder: string, name: string, megabytes: number): string {
   const path = join(folder, name)
   writeFileSync(path, '')
   truncateSync(path, megabytes * MB)
@@ -50,14 +50,15 @@ function sparseFile(folder: string, name: string, megabytes: number): string {
 /** Adds torrents that are seeding, downloading slowly, paused and without peers. */
 async function addSampleTorrents(agent: Agent, seeder: Agent): Promise<void> {
   await seeder.run('limit', '--up', '900kB')
-  for (const [name, megabytes] of SEEDED) await agent.publish(sparseFile(agent.downloads, name, megabytes))
+  for (const [name, megabytes] of SEEDED_SAMPLES)
+    await agent.publish(createSparseFile(agent.downloads, name, megabytes))
   const photos = join(seeder.downloads, 'Photographs of the summer')
   mkdirSync(photos)
-  for (const month of ['June', 'July', 'August']) sparseFile(photos, `${month}.zip`, 21)
-  sparseFile(photos, 'Walk to the lake.mp4', 34)
+  for (const month of ['June', 'July', 'August']) createSparseFile(photos, `${month}.zip`, 21)
+  createSparseFile(photos, 'Walk to the lake.mp4', 34)
   const magnets = [await seeder.publish(photos)]
-  for (const [name, megabytes] of DOWNLOADING)
-    magnets.push(await seeder.publish(sparseFile(seeder.downloads, name, megabytes)))
+  for (const [name, megabytes] of DOWNLOADING_SAMPLES)
+    magnets.push(await seeder.publish(createSparseFile(seeder.downloads, name, megabytes)))
   for (const magnet of magnets) await agent.run('add', magnet)
   await agent.run('add', `magnet:?xt=urn:btih:${'5'.repeat(40)}&dn=A%20rare%20recording`)
   await agent.run('limit', '--schedule', '08:00-18:00/mon-fri', '--alternative-down', '500kB')
@@ -105,7 +106,7 @@ const SCREENS = {
 } as const
 type Screen = keyof typeof SCREENS
 
-async function open(page: Page, screen: Screen): Promise<void> {
+async function openScreen(page: Page, screen: Screen): Promise<void> {
   const [torrent, hash] = [
     await page.evaluate<string>('window.torrent'),
     await page.evaluate<string>('window.swarm'),
@@ -119,14 +120,14 @@ async function open(page: Page, screen: Screen): Promise<void> {
     await page.evaluate("document.querySelector('.scroll-area').scrollTop = 0")
   }
   if (screen === 'plots') await page.evaluate("document.querySelector('#elections').scrollIntoView()")
-  if (screen === 'plots') await sleep(PLOTTED_MS)
+  if (screen === 'plots') await sleep(PLOT_WARM_UP_MS)
   // Wait for the next patches, which bring rates and details.
   await page.waitForTimeout(700)
 }
 
 async function screenshot(page: Page, name: string): Promise<number> {
   const session = await page.context().newCDPSession(page)
-  const { data } = await session.send('Page.captureScreenshot', { format: 'webp', quality: QUALITY })
+  const { data } = await session.send('Page.captureScreenshot', { format: 'webp', quality: IMAGE_QUALITY })
   const bytes = Buffer.from(data, 'base64')
   writeFileSync(join(out, `${name}.webp`), bytes)
   return bytes.length
@@ -147,7 +148,7 @@ const testbed = new Testbed(browser)
 let totalBytes = 0
 try {
   mkdirSync(out, { recursive: true })
-  const [cluster, seeder] = await Promise.all([startCluster(testbed), testbed.agent('seeder')])
+  const [cluster, seeder] = await Promise.all([startCluster(testbed), testbed.startAgent('seeder')])
   const { agent } = cluster
   await addSampleTorrents(agent, seeder)
   const rows = JSON.parse(await agent.run('list', '--json')) as { infoHash: string; name: string }[]
@@ -156,7 +157,7 @@ try {
     rows.map(({ infoHash }) => infoHash),
   )
   testbed.defer(stopAnnounces)
-  const first = await testbed.open(agent.url, DESKTOP)
+  const first = await testbed.openPage(agent.url, DESKTOP)
   first.setDefaultTimeout(TIMEOUT_MS)
   await first.getByRole('link', { name: 'Cluster' }).click()
   await forceElection(cluster.pids, first)
@@ -166,7 +167,7 @@ try {
     ['desktop', DESKTOP],
   ] as const)
     for (const colorScheme of ['light', 'dark'] as const) {
-      const page = await testbed.open(agent.url, device, {
+      const page = await testbed.openPage(agent.url, device, {
         colorScheme,
         deviceScaleFactor: kind === 'phone' ? 2 : 1,
       })
@@ -177,7 +178,7 @@ try {
       await page.evaluate(`window.torrent = ${JSON.stringify(await torrent.getAttribute('href'))}`)
       await page.evaluate(`window.swarm = ${JSON.stringify(swarm!.infoHash)}`)
       for (const screen of (Object.keys(SCREENS) as Screen[]).filter((each) => each.includes(only))) {
-        await open(page, screen)
+        await openScreen(page, screen)
         totalBytes += await screenshot(page, `${screen}-${kind}-${colorScheme}`)
         if (screen === 'select') await page.getByRole('button', { name: 'Close' }).click()
       }

@@ -10,9 +10,9 @@ import { PHONE } from './support/testbed.ts'
 test('the alternative speed button asks for limits when none are set, and never raises a limit', async ({
   testbed,
 }) => {
-  const agent = await testbed.agent('agent', ['--max-up', '100kB'])
+  const agent = await testbed.startAgent('agent', ['--max-up', '100kB'])
   await expect(agent.run('limit', '--alternative', 'on')).rejects.toThrow('no alternative limit is set')
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('button', { name: 'Use alternative limits' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('Download speed').selectOption('500000')
@@ -24,12 +24,12 @@ test('the alternative speed button asks for limits when none are set, and never 
 })
 
 test('browser settings still work when the agent cannot access its settings file', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   const path = join(agent.dataDir, 'settings.json')
   rmSync(path, { force: true })
   // A directory at this path makes saving fail.
   mkdirSync(path)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Settings' }).click()
   await expect(page.getByText(/^Failed: /)).toBeVisible()
   await page.getByLabel('Language').selectOption('Español')
@@ -37,9 +37,9 @@ test('browser settings still work when the agent cannot access its settings file
 })
 
 test('the data saver requests fewer updates, loses none and survives a reload', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('one.bin', 1 << 16)
-  const page = await (await testbed.context(PHONE)).newPage()
+  const page = await (await testbed.newBrowserContext(PHONE)).newPage()
   const frames: string[] = []
   page.on('websocket', (socket) => socket.on('framesent', ({ payload }) => frames.push(String(payload))))
   await page.goto(agent.url)

@@ -9,9 +9,9 @@ import { DESKTOP, PHONE } from './support/testbed.ts'
 import { uploadLargeTorrent } from './support/upload.ts'
 
 test('downloads a magnet link from another agent on a phone', async ({ testbed }) => {
-  const [seeder, agent] = [await testbed.agent('seeder'), await testbed.agent()]
+  const [seeder, agent] = [await testbed.startAgent('seeder'), await testbed.startAgent()]
   const magnet = await seeder.publishRandom('film.bin')
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Add' }).click()
   await page.getByLabel(/Magnet link/).fill(magnet)
   await page.getByRole('button', { name: 'Download' }).click()
@@ -23,13 +23,13 @@ test('downloads a magnet link from another agent on a phone', async ({ testbed }
 test('adds several pasted links, and shows the errors of an invalid link and of a web seed', async ({
   testbed,
 }) => {
-  const seeder = await testbed.agent('seeder')
+  const seeder = await testbed.startAgent('seeder')
   // The other agent's control port stands in for a web server without the file.
-  const agent = await testbed.agent('agent', ['--tracker', seeder.origin])
+  const agent = await testbed.startAgent('agent', ['--tracker', seeder.origin])
   await seeder.publishRandom('film.bin')
   await seeder.run('export', 'film.bin', join(testbed.folder, 'film.torrent'))
   const { infoHash } = JSON.parse(await agent.run('add', '--json', join(testbed.folder, 'film.torrent')))
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: 'Add' }).click()
   const field = page.getByLabel(/Magnet link/)
   await field.fill(
@@ -44,17 +44,17 @@ test('adds several pasted links, and shows the errors of an invalid link and of 
 })
 
 test('uploads a large .torrent file, and rejects one above the limit', async ({ testbed }) => {
-  const agent = await testbed.agent()
-  await uploadLargeTorrent(await testbed.open(agent.url, PHONE), agent.downloads)
+  const agent = await testbed.startAgent()
+  await uploadLargeTorrent(await testbed.openPage(agent.url, PHONE), agent.downloads)
 })
 
 test('keeps the scroll position of the list, and offers to add a pasted link or a dropped file', async ({
   testbed,
 }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   const magnet = (digit: string): string => `magnet:?xt=urn:btih:${digit.repeat(40)}&dn=Number ${digit}`
   for (const digit of '123456789abc') await agent.run('add', magnet(digit))
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await expect(page.getByRole('link', { name: 'Number c' })).toBeVisible()
   const top = "document.querySelector('.scroll-area').scrollTop"
   await page.evaluate(`${top} = 300`)
@@ -81,20 +81,20 @@ test('keeps the scroll position of the list, and offers to add a pasted link or 
 })
 
 test('renders hostile names as text that does not widen the page', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   const names = ['<img src=x onerror=alert(1)>', '\u202egnp.exe', 'a'.repeat(300), '"><script>x</script>']
   for (const [i, name] of names.entries())
     await agent.run('add', `magnet:?xt=urn:btih:${String(i + 1).repeat(40)}&dn=${encodeURIComponent(name)}`)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await expect(page.getByText('<img src=x onerror=alert(1)>')).toBeVisible()
   expect(await page.locator('main img, main script').count()).toBe(0)
   await assertNoOverflow(page)
 })
 
 test('undoes the removal of a torrent', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('kept.bin', 1 << 18)
-  const page = await testbed.open(agent.url, DESKTOP)
+  const page = await testbed.openPage(agent.url, DESKTOP)
   await page.getByText('kept.bin').click()
   await page.getByRole('button', { name: 'Remove' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Remove' }).click()
@@ -104,9 +104,9 @@ test('undoes the removal of a torrent', async ({ testbed }) => {
 })
 
 test('pauses several selected torrents while another one is open', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   for (const name of ['one.bin', 'two.bin', 'three.bin']) await agent.publishRandom(name, 1 << 16)
-  const page = await testbed.open(agent.url, DESKTOP)
+  const page = await testbed.openPage(agent.url, DESKTOP)
   await page.getByRole('link', { name: /one.bin/ }).click()
   await expect(page.getByRole('heading', { name: 'one.bin' })).toBeVisible()
   await page.getByRole('link', { name: /three.bin/ }).focus()
@@ -121,9 +121,9 @@ test('pauses several selected torrents while another one is open', async ({ test
 })
 
 test('adds a label, filters the list by it and removes it', async ({ testbed }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   for (const name of ['one.flac', 'two.iso']) await agent.publishRandom(name, 1 << 16)
-  const page = await testbed.open(agent.url, PHONE)
+  const page = await testbed.openPage(agent.url, PHONE)
   await page.getByRole('link', { name: /one.flac/ }).click()
   await page.getByRole('link', { name: 'Options' }).click()
   await page.getByLabel('New label').fill('music')
@@ -142,7 +142,7 @@ test('adds a label, filters the list by it and removes it', async ({ testbed }) 
 test('every screen passes axe (WCAG 2.2 AA) in both themes, on a phone and a desktop', async ({
   testbed,
 }) => {
-  const agent = await testbed.agent()
+  const agent = await testbed.startAgent()
   await agent.publishRandom('one.mp3', 1 << 20)
   await checkAccessibility(testbed, agent.url, async (page) => {
     await expect(page.getByText('one.mp3')).toBeVisible()

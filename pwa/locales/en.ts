@@ -15,7 +15,7 @@ export const en = {
   chooseFiles: 'Select files before downloading',
   publish: 'Publish',
   publishText: "Select a file or folder on the agent's machine. It is seeded in place, without a copy.",
-  onChange: 'Choose',
+  choose: 'Choose',
   private: 'Private torrent (no DHT, PEX or LSD)',
   trackers: 'Tracker URLs, one per line',
   pieceSize: 'Piece size',

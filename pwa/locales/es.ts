@@ -18,7 +18,7 @@ export const es: Messages = {
   publish: 'Publicar',
   publishText:
     'Selecciona un archivo o una carpeta del equipo del agente. Se comparte desde su ubicación, sin copiarlo.',
-  onChange: 'Elegir',
+  choose: 'Elegir',
   private: 'Torrent privado (sin DHT, PEX ni LSD)',
   trackers: 'URL de trackers, una por línea',
   pieceSize: 'Tamaño de pieza',

@@ -5,15 +5,15 @@ import { test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { selectAcrossAgents } from './all-agents.ts'
 
-const torrents = (...names: string[]): Map<string, TorrentRow> =>
+const makeTorrentRows = (...names: string[]): Map<string, TorrentRow> =>
   new Map(
     names.map((name, i) => [name, { infoHash: name, name, addedAt: i, state: 'seeding' } as TorrentRow]),
   )
 
 test('a torrent on two agents yields two rows in a stable order', () => {
   const agents = new Map([
-    ['home', torrents('b', 'a')],
-    ['work', torrents('c', 'a')],
+    ['home', makeTorrentRows('b', 'a')],
+    ['work', makeTorrentRows('c', 'a')],
   ])
   const all = selectAcrossAgents(agents, { filter: 'all', order: 'name', search: '' })
   assert.deepEqual(

@@ -1,7 +1,7 @@
 // Merges the torrents of several agents into one list, with one row per torrent and agent.
 
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
-import { type Selection, select } from './selection.ts'
+import { filterAndSortTorrents, type Selection } from './selection.ts'
 
 /** `agent` is the agent's ID in this browser. */
 export type AgentTorrent = { readonly agent: string; readonly row: TorrentRow }
@@ -20,5 +20,5 @@ export function selectAcrossAgents(
       owned.set(infoHash, { agent, row })
       rows.push({ ...row, infoHash })
     }
-  return select(rows, selection).map((infoHash) => owned.get(infoHash)!)
+  return filterAndSortTorrents(rows, selection).map((infoHash) => owned.get(infoHash)!)
 }

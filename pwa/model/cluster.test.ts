@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { instancesOf, memberAt, type Status } from './cluster.ts'
+import { instancesFromStatuses, memberNameAtEndpoint, type Status } from './cluster.ts'
 import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
 
-const member = (i: number, more: object = {}) => ({
+const makeMember = (i: number, more: object = {}) => ({
   id: `${i}00`,
   name: `r${i}`,
   number: i + 1,
@@ -15,16 +15,20 @@ const member = (i: number, more: object = {}) => ({
 
 test('marks an unresponsive replica as lost and takes lag from the leader', () => {
   const r0: Status = {
-    raft: { role: 'ROLE_FOLLOWER', term: '7', members: [member(0, { self: true }), member(1), member(2)] },
+    raft: {
+      role: 'ROLE_FOLLOWER',
+      term: '7',
+      members: [makeMember(0, { self: true }), makeMember(1), makeMember(2)],
+    },
   }
   const r1: Status = {
     raft: {
       role: 'ROLE_LEADER',
       term: '7',
       members: [
-        member(2, { lag: '12', lastContactMsAgo: 3400 }),
-        member(0, { lag: '0' }),
-        member(1, { self: true }),
+        makeMember(2, { lag: '12', lastContactMsAgo: 3400 }),
+        makeMember(0, { lag: '0' }),
+        makeMember(1, { self: true }),
       ],
     },
   }
@@ -34,7 +38,7 @@ test('marks an unresponsive replica as lost and takes lag from the leader', () =
     ['r2', null],
   ])
   assert.deepEqual(
-    instancesOf(statuses).map(({ name, role, term, lag, lastContactSeconds }) => [
+    instancesFromStatuses(statuses).map(({ name, role, term, lag, lastContactSeconds }) => [
       name,
       role,
       term,
@@ -57,15 +61,15 @@ test('identifies a member by address and port, and returns null if that is ambig
     hosts: [host],
   })
   const pods = [at('r0', 6969, '10.0.0.1'), at('r1', 6969, '10.0.0.2'), null]
-  assert.equal(memberAt('10.0.0.2:6969', pods), 'r1')
-  assert.equal(memberAt('192.0.2.7:6969', pods), null)
+  assert.equal(memberNameAtEndpoint('10.0.0.2:6969', pods), 'r1')
+  assert.equal(memberNameAtEndpoint('192.0.2.7:6969', pods), null)
   const here = [at('r0', 6969, '0.0.0.0'), at('r1', 6970, '0.0.0.0')]
-  assert.equal(memberAt('127.0.0.1:6970', here), 'r1')
-  assert.equal(memberAt('127.0.0.1:8168', here), null)
-  assert.equal(memberAt('[::1]:7000', here), null)
+  assert.equal(memberNameAtEndpoint('127.0.0.1:6970', here), 'r1')
+  assert.equal(memberNameAtEndpoint('127.0.0.1:8168', here), null)
+  assert.equal(memberNameAtEndpoint('[::1]:7000', here), null)
 })
 
-const event = (
+const makeEvent = (
   seconds: number,
   kind: string,
   memberName: string,
@@ -82,12 +86,12 @@ const event = (
 
 test("measures a leaderless gap from the lost leader's last message", () => {
   const terms = leaderTermsOf([
-    event(1, 'started', 'r1', 0),
-    event(2, 'leader', 'r0', 1),
-    event(60, 'leader lost', 'r0', 1, 'silent for 900 ms'),
-    event(60.2, 'campaign', 'r1', 1),
-    event(60.5, 'elected', 'r1', 2),
-    event(90, 'leader', 'r2', 3),
+    makeEvent(1, 'started', 'r1', 0),
+    makeEvent(2, 'leader', 'r0', 1),
+    makeEvent(60, 'leader lost', 'r0', 1, 'silent for 900 ms'),
+    makeEvent(60.2, 'campaign', 'r1', 1),
+    makeEvent(60.5, 'elected', 'r1', 2),
+    makeEvent(90, 'leader', 'r2', 3),
   ])
   assert.deepEqual(
     terms.map(({ leader, gapMs }) => [leader, gapMs]),
@@ -104,16 +108,16 @@ test("measures a leaderless gap from the lost leader's last message", () => {
 
 test("a partitioned former leader's late view does not lengthen the gap", () => {
   const others = leaderTermsOf([
-    event(2, 'leader', 'r2', 1),
-    event(61, 'leader lost', 'r2', 1, 'silent for 1000 ms'),
-    event(61.5, 'elected', 'r1', 2),
-    event(92, 'leader', 'r2', 3),
+    makeEvent(2, 'leader', 'r2', 1),
+    makeEvent(61, 'leader lost', 'r2', 1, 'silent for 1000 ms'),
+    makeEvent(61.5, 'elected', 'r1', 2),
+    makeEvent(92, 'leader', 'r2', 3),
   ])
   const cutOff = leaderTermsOf([
-    event(2, 'elected', 'r2', 1),
-    event(62, 'leader lost', 'r2', 1, 'silent for 0 ms'),
-    event(90, 'leader', 'r1', 2),
-    event(92, 'elected', 'r2', 3),
+    makeEvent(2, 'elected', 'r2', 1),
+    makeEvent(62, 'leader lost', 'r2', 1, 'silent for 0 ms'),
+    makeEvent(90, 'leader', 'r1', 2),
+    makeEvent(92, 'elected', 'r2', 3),
   ])
   assert.deepEqual(
     mergeLeaderTerms([cutOff, others]).map(({ leader, from, to, gapMs }) => [leader, from, to, gapMs]),

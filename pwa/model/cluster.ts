@@ -36,7 +36,7 @@ export type Status = {
 }
 
 /** Returns a status with the current field names. Replicas of 0.4.0 and earlier use other ones in `load`. */
-export function upgraded(status: Status): Status {
+export function normalizeLegacyStatus(status: Status): Status {
   const { answersPerSecond, answeredBatches, answeredSeconds } = (status.load ?? {}) as Record<string, never>
   const old = {
     responsesPerSecond: answersPerSecond,
@@ -79,7 +79,7 @@ export type Instance = {
 }
 
 /** Returns the replicas, sorted by number. `statuses` maps names to responses, with null for no response. */
-export function instancesOf(statuses: ReadonlyMap<string, Status | null>): Instance[] {
+export function instancesFromStatuses(statuses: ReadonlyMap<string, Status | null>): Instance[] {
   const all = [...statuses.values()].filter((status) => status !== null)
   const running = all.filter(({ state }) => !INACTIVE_STATES.test(state ?? ''))
   // A stopped replica's view of the others is stale.
@@ -119,7 +119,7 @@ export function instancesOf(statuses: ReadonlyMap<string, Status | null>): Insta
         lastContactSeconds: lastContacts.length === 0 ? null : Math.min(...lastContacts),
         lag: member.lag === undefined ? null : Number(member.lag),
         version: status?.version ?? member.version ?? '',
-        diskBytes: amount(status?.disk?.logBytes ?? member.diskBytes),
+        diskBytes: parseOptionalNumber(status?.disk?.logBytes ?? member.diskBytes),
       } satisfies Instance
     })
     .sort((a, b) => a.number - b.number || a.name.localeCompare(b.name))
@@ -128,7 +128,7 @@ export function instancesOf(statuses: ReadonlyMap<string, Status | null>): Insta
 const WILDCARD_HOSTS = ['0.0.0.0', '::']
 
 /** Returns the member that serves announces at `ADDRESS:PORT`, or null if there is none or more than one. */
-export function memberAt(endpoint: string, views: Iterable<Status | null>): string | null {
+export function memberNameAtEndpoint(endpoint: string, views: Iterable<Status | null>): string | null {
   const [, address, port] = /^\[?(.*?)\]?:(\d+)$/.exec(endpoint) ?? []
   const found = [...views].filter(
     (view) => view !== null && [view.udpPort, view.httpPort].includes(Number(port)),
@@ -151,6 +151,7 @@ const leaderOf = (views: readonly Status[]): Status | undefined =>
     .filter(({ raft }) => raft?.role === 'ROLE_LEADER')
     .sort((a, b) => Number(b.raft?.term) - Number(a.raft?.term))[0]
 
-const amount = (text: string | undefined): number | null => (text === undefined ? null : Number(text))
+const parseOptionalNumber = (text: string | undefined): number | null =>
+  text === undefined ? null : Number(text)
 
 const roleOf = ({ raft }: Status): Role => (raft?.role === 'ROLE_FOLLOWER' ? 'follower' : 'candidate')

@@ -1,6 +1,6 @@
 // Derives a default device name from the user agent string. It is not translated.
 
-const SYSTEMS = [
+const OPERATING_SYSTEMS = [
   [/iPhone/, 'iPhone'],
   [/iPad/, 'iPad'],
   [/Android/, 'Android'],
@@ -21,4 +21,6 @@ const BROWSERS = [
 
 /** Returns the OS and browser, or an empty string if neither is recognized. */
 export const deviceName = (userAgent: string): string =>
-  [SYSTEMS, BROWSERS].flatMap((names) => names.find(([sign]) => sign.test(userAgent))?.[1] ?? []).join(', ')
+  [OPERATING_SYSTEMS, BROWSERS]
+    .flatMap((names) => names.find(([sign]) => sign.test(userAgent))?.[1] ?? [])
+    .join(', ')

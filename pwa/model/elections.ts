@@ -26,7 +26,7 @@ export type LeaderTerm = {
 }
 
 /** A gap shorter than this many milliseconds counts as a leadership transfer. */
-const MIN_GAP_MS = 100
+const MIN_LEADERLESS_GAP_MS = 100
 
 export function leaderTermsOf(events: readonly ClusterEvent[]): LeaderTerm[] {
   const terms: LeaderTerm[] = []
@@ -42,7 +42,7 @@ export function leaderTermsOf(events: readonly ClusterEvent[]): LeaderTerm[] {
     } else if (kind === 'elected' || kind === 'leader') {
       if (last?.to === null) terms[terms.length - 1] = { ...last, to: now }
       const gapMs = silentSince === null || last === undefined ? 0 : now - silentSince
-      const wasLost = gapMs >= MIN_GAP_MS
+      const wasLost = gapMs >= MIN_LEADERLESS_GAP_MS
       terms.push({ leader, term: Number(term), from: now, to: null, gapMs: wasLost ? gapMs : null })
       silentSince = null
     }

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { instancesOf, type Status } from './cluster.ts'
+import { instancesFromStatuses, type Status } from './cluster.ts'
 import { leaderTermsOf } from './elections.ts'
-import { marksOf, type Sample, withSample } from './history.ts'
+import { appendSample, markedPeriodsOf, type Sample } from './history.ts'
 import { checkInvariants, INITIAL_INVARIANT_STATE } from './invariants.ts'
 
 type StatusFields = {
@@ -20,7 +20,7 @@ type StatusFields = {
 
 const MEMBERS = [0, 1].map((i) => ({ id: `${i}00`, name: `r${i}`, number: i + 1, voter: true, lag: '5' }))
 
-const statusOf = (name: string, fields: StatusFields): Status => ({
+const makeStatus = (name: string, fields: StatusFields): Status => ({
   name,
   uptimeSeconds: fields.up ?? 10,
   state: fields.state ?? 'STATE_SERVING',
@@ -39,22 +39,22 @@ const statusOf = (name: string, fields: StatusFields): Status => ({
   },
 })
 
-const poll = (r0: StatusFields, r1: StatusFields | null) =>
-  instancesOf(
+const makePoll = (r0: StatusFields, r1: StatusFields | null) =>
+  instancesFromStatuses(
     new Map([
-      ['r0', statusOf('r0', r0)],
-      ['r1', r1 === null ? null : statusOf('r1', r1)],
+      ['r0', makeStatus('r0', r0)],
+      ['r1', r1 === null ? null : makeStatus('r1', r1)],
     ]),
   )
 
 test('computes rates from counter differences and leaves a gap after a restart', () => {
-  const first = poll({ isLeader: true, announces: 100 }, { announces: 50 })
-  const next = poll(
+  const first = makePoll({ isLeader: true, announces: 100 }, { announces: 50 })
+  const next = makePoll(
     { isLeader: true, up: 12, announces: 140, waited: [4, 0.02] },
     { up: 1, announces: 3, waited: [1, 9] },
   )
-  const initial: Sample[] = withSample([], null, { atMs: 1000, instances: first })
-  const samples = withSample(initial, { atMs: 1000, instances: first }, { atMs: 3000, instances: next })
+  const initial: Sample[] = appendSample([], null, { atMs: 1000, instances: first })
+  const samples = appendSample(initial, { atMs: 1000, instances: first }, { atMs: 3000, instances: next })
   assert.deepEqual(samples.at(-1)!.points.get('r0'), { announces: 20, responseMs: 5, lag: 0 })
   assert.deepEqual(samples.at(-1)!.points.get('r1'), { announces: null, responseMs: null, lag: 5 })
   assert.equal(samples[0]!.points.get('r0')!.announces, null)
@@ -69,7 +69,7 @@ test('marks leaderless periods and injected faults', () => {
     { number: '4', at: at(8), kind: 'leader lost', detail: 'silent for 2000 ms' },
     { number: '5', at: at(9), kind: 'leader', term: '3', memberName: 'r1' },
   ]
-  assert.deepEqual(marksOf(leaderTermsOf(events), events), [
+  assert.deepEqual(markedPeriodsOf(leaderTermsOf(events), events), [
     { fromMs: 6000, toMs: 9000 },
     { fromMs: 5000, toMs: 5000 },
   ])
@@ -78,7 +78,7 @@ test('marks leaderless periods and injected faults', () => {
 test('detects two leaders in a term, a decreasing commit index and diverging tables, and keeps the verdict', () => {
   const healthy = checkInvariants(
     INITIAL_INVARIANT_STATE,
-    poll({ isLeader: true, commit: 9 }, { commit: 9 }),
+    makePoll({ isLeader: true, commit: 9 }, { commit: 9 }),
     [],
   )
   assert.deepEqual(healthy.verdicts, {
@@ -88,7 +88,7 @@ test('detects two leaders in a term, a decreasing commit index and diverging tab
   })
   const stillHealthy = checkInvariants(
     healthy,
-    poll({ isLeader: true, commit: 9, up: 11 }, { commit: 9, up: 11 }),
+    makePoll({ isLeader: true, commit: 9, up: 11 }, { commit: 9, up: 11 }),
     [],
   )
   assert.deepEqual(stillHealthy.verdicts, {
@@ -99,40 +99,44 @@ test('detects two leaders in a term, a decreasing commit index and diverging tab
   // After a restart, a replica replays its log and may report a lower commit index.
   const restarted = checkInvariants(
     stillHealthy,
-    poll({ isLeader: true, commit: 9, up: 12 }, { commit: 2, up: 1 }),
+    makePoll({ isLeader: true, commit: 9, up: 12 }, { commit: 2, up: 1 }),
     [],
   )
   assert.equal(restarted.verdicts.monotonicCommit, 'passed')
 
   const twoLeaders = checkInvariants(
     stillHealthy,
-    poll({ isLeader: true, up: 12 }, { isLeader: true, up: 12 }),
+    makePoll({ isLeader: true, up: 12 }, { isLeader: true, up: 12 }),
     [],
   )
   assert.equal(twoLeaders.verdicts.oneLeader, 'failed')
   const regressed = checkInvariants(
     stillHealthy,
-    poll({ isLeader: true, commit: 9, up: 12 }, { commit: 8, up: 12 }),
+    makePoll({ isLeader: true, commit: 9, up: 12 }, { commit: 8, up: 12 }),
     [],
   )
   assert.equal(regressed.verdicts.monotonicCommit, 'failed')
   const other = checkInvariants(
     stillHealthy,
-    poll({ isLeader: true, commit: 9, up: 12 }, { commit: 9, up: 12, peers: 4 }),
+    makePoll({ isLeader: true, commit: 9, up: 12 }, { commit: 9, up: 12, peers: 4 }),
     [],
   )
   assert.equal(other.verdicts.sameTable, 'failed')
-  const after = checkInvariants(other, poll({ isLeader: true, commit: 9, up: 13 }, { commit: 9, up: 13 }), [])
+  const after = checkInvariants(
+    other,
+    makePoll({ isLeader: true, commit: 9, up: 13 }, { commit: 9, up: 13 }),
+    [],
+  )
   assert.equal(after.verdicts.sameTable, 'failed')
 })
 
 test('shows a stopped replica as stopped, even if it is the only one', () => {
-  const all = poll({ isLeader: true }, { state: 'STATE_STOPPED' })
+  const all = makePoll({ isLeader: true }, { state: 'STATE_STOPPED' })
   assert.deepEqual(
     all.map(({ role }) => role),
     ['leader', 'stopped'],
   )
-  const single = instancesOf(new Map([['r0', { name: 'r0', state: 'STATE_STOPPED' }]]))
+  const single = instancesFromStatuses(new Map([['r0', { name: 'r0', state: 'STATE_STOPPED' }]]))
   assert.deepEqual(
     single.map(({ name, role }) => [name, role]),
     [['r0', 'stopped']],

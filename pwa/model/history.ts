@@ -5,7 +5,7 @@ import type { Instance } from './cluster.ts'
 import type { ClusterEvent, LeaderTerm } from './elections.ts'
 
 /** One replica's values at one poll. */
-export type Point = {
+export type PlotPoint = {
   /** Announces per second. */
   readonly announces: number | null
   /** Mean response latency for new peers in milliseconds, or null if there were none. */
@@ -14,21 +14,25 @@ export type Point = {
   readonly lag: number | null
 }
 /** The points of one poll, by replica name. */
-export type Sample = { readonly atMs: number; readonly points: ReadonlyMap<string, Point> }
+export type Sample = { readonly atMs: number; readonly points: ReadonlyMap<string, PlotPoint> }
 type Poll = { readonly atMs: number; readonly instances: readonly Instance[] }
 
 /** Number of samples kept, at one per second. */
 const MAX_SAMPLES = 600
 
-export function withSample(samples: readonly Sample[], before: Poll | null, now: Poll): Sample[] {
+export function appendSample(samples: readonly Sample[], before: Poll | null, now: Poll): Sample[] {
   const points = now.instances.map((instance) => {
     const was = before?.instances.find(({ name }) => name === instance.name)
-    return [instance.name, pointOf(was, instance, (now.atMs - (before?.atMs ?? 0)) / 1000)] as const
+    return [instance.name, computePlotPoint(was, instance, (now.atMs - (before?.atMs ?? 0)) / 1000)] as const
   })
   return [...samples.slice(1 - MAX_SAMPLES), { atMs: now.atMs, points: new Map(points) }]
 }
 
-function pointOf(was: Instance | undefined, { status, role, lag }: Instance, seconds: number): Point {
+function computePlotPoint(
+  was: Instance | undefined,
+  { status, role, lag }: Instance,
+  seconds: number,
+): PlotPoint {
   const behind = role === 'leader' ? 0 : status === null || role === 'stopped' ? null : lag
   const [now, before] = [status?.load, was?.status?.load]
   const notRestarted =
@@ -46,10 +50,13 @@ function pointOf(was: Instance | undefined, { status, role, lag }: Instance, sec
 }
 
 /** A period of failure, or the instant at which a fault was injected. */
-export type Mark = { readonly fromMs: number; readonly toMs: number }
+export type MarkedPeriod = { readonly fromMs: number; readonly toMs: number }
 
 /** Returns marks for leaderless periods and for `InjectFault` and `Stop` calls. */
-export const marksOf = (terms: readonly LeaderTerm[], events: readonly ClusterEvent[]): Mark[] => [
+export const markedPeriodsOf = (
+  terms: readonly LeaderTerm[],
+  events: readonly ClusterEvent[],
+): MarkedPeriod[] => [
   ...terms
     .filter(({ gapMs }) => gapMs !== null)
     .map(({ from, gapMs }) => ({ fromMs: from - gapMs!, toMs: from })),

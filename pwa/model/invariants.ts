@@ -28,9 +28,9 @@ export function checkInvariants(
   terms: readonly (readonly LeaderTerm[])[],
 ): InvariantState {
   const now = {
-    oneLeader: oneLeader(instances, terms),
-    monotonicCommit: monotonicCommit(before, instances),
-    sameTable: sameTable(before, instances),
+    oneLeader: checkOneLeader(instances, terms),
+    monotonicCommit: checkMonotonicCommit(before, instances),
+    sameTable: checkSameTable(before, instances),
   }
   const next = INVARIANTS.map((name) => {
     const [previous, current] = [verdicts[name], now[name]]
@@ -39,7 +39,7 @@ export function checkInvariants(
   return { verdicts: Object.fromEntries(next) as InvariantState['verdicts'], instances }
 }
 
-function oneLeader(instances: readonly Instance[], terms: readonly (readonly LeaderTerm[])[]): Verdict {
+function checkOneLeader(instances: readonly Instance[], terms: readonly (readonly LeaderTerm[])[]): Verdict {
   const leaders = new Map<number, string>()
   const claims = [
     ...terms.flat().map(({ term, leader }) => [term, leader] as const),
@@ -54,11 +54,11 @@ function oneLeader(instances: readonly Instance[], terms: readonly (readonly Lea
   return leaders.size === 0 ? 'unknown' : 'passed'
 }
 
-const indexOf = ({ status }: Instance, name: 'commitIndex' | 'appliedIndex'): number =>
+const raftIndexOf = ({ status }: Instance, name: 'commitIndex' | 'appliedIndex'): number =>
   Number(status?.raft?.[name] ?? 0)
 
 /** Returns the same replica from the previous poll, unless it has restarted since. */
-const before = (all: readonly Instance[], one: Instance): Instance | undefined =>
+const previousInstance = (all: readonly Instance[], one: Instance): Instance | undefined =>
   all.find(
     ({ name, status }) =>
       name === one.name &&
@@ -66,13 +66,15 @@ const before = (all: readonly Instance[], one: Instance): Instance | undefined =
       (status.uptimeSeconds ?? 0) <= (one.status?.uptimeSeconds ?? -1),
   )
 
-function monotonicCommit(last: readonly Instance[], instances: readonly Instance[]): Verdict {
+function checkMonotonicCommit(last: readonly Instance[], instances: readonly Instance[]): Verdict {
   const pairs = instances
     .filter(({ status }) => status?.raft?.commitIndex !== undefined)
-    .map((instance) => [before(last, instance), instance] as const)
+    .map((instance) => [previousInstance(last, instance), instance] as const)
     .filter(([previous]) => previous !== undefined)
   if (pairs.length === 0) return 'unknown'
-  return pairs.every(([previous, one]) => indexOf(one, 'commitIndex') >= indexOf(previous!, 'commitIndex'))
+  return pairs.every(
+    ([previous, one]) => raftIndexOf(one, 'commitIndex') >= raftIndexOf(previous!, 'commitIndex'),
+  )
     ? 'passed'
     : 'failed'
 }
@@ -81,13 +83,13 @@ function monotonicCommit(last: readonly Instance[], instances: readonly Instance
  * Compares only replicas whose applied index has not changed since the last poll, because a table under
  * writes is counted mid-update.
  */
-function sameTable(last: readonly Instance[], instances: readonly Instance[]): Verdict {
+function checkSameTable(last: readonly Instance[], instances: readonly Instance[]): Verdict {
   const tables = new Map<number, string>()
   let compared = false
   for (const one of instances) {
-    const previous = before(last, one)
-    const applied = indexOf(one, 'appliedIndex')
-    if (previous === undefined || applied === 0 || applied !== indexOf(previous, 'appliedIndex')) continue
+    const previous = previousInstance(last, one)
+    const applied = raftIndexOf(one, 'appliedIndex')
+    if (previous === undefined || applied === 0 || applied !== raftIndexOf(previous, 'appliedIndex')) continue
     const { torrents = '0', peers = '0' } = one.status?.table ?? {}
     const table = `${torrents} ${peers}`
     if ((tables.get(applied) ?? table) !== table) return 'failed'

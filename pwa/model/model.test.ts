@@ -3,24 +3,30 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
-import { bytes, duration, percent } from './format.ts'
-import { columns } from './piece-columns.ts'
-import { fragmentOf, type Route, routeOf } from './route.ts'
-import { affectsOrder, counts, select } from './selection.ts'
-import { sourcesOf } from './source.ts'
+import { formatBytes, formatDuration, formatPercent } from './format.ts'
+import { groupPiecesIntoColumns } from './piece-columns.ts'
+import { parseRoute, type Route, routeToFragment } from './route.ts'
+import { affectsOrder, countByFilter, filterAndSortTorrents } from './selection.ts'
+import { parseTorrentLinks } from './source.ts'
 
 test('formats sizes and durations with sensible precision', () => {
   assert.deepEqual(
-    [0, 999, 1000, 12_345, 999_999, 1.5e9].map((n) => bytes(n, 'en')),
+    [0, 999, 1000, 12_345, 999_999, 1.5e9].map((n) => formatBytes(n, 'en')),
     [...['0 B', '999 B', '1.00 kB', '12.3 kB', '999 kB', '1.50 GB']],
   )
-  assert.equal(bytes(1.5e9, 'es'), '1,50 GB')
-  assert.deepEqual([0, 59, 60, 3700, 90_000].map(duration), ['0 s', '59 s', '1 min', '1 h 1 min', '1 d 1 h'])
+  assert.equal(formatBytes(1.5e9, 'es'), '1,50 GB')
+  assert.deepEqual([0, 59, 60, 3700, 90_000].map(formatDuration), [
+    '0 s',
+    '59 s',
+    '1 min',
+    '1 h 1 min',
+    '1 d 1 h',
+  ])
 })
 
 test('never shows 100 % for an incomplete torrent', () => {
   assert.deepEqual(
-    [0, 0.004, 0.5, 0.99999, 1].map((n) => percent(n, 'en')),
+    [0, 0.004, 0.5, 0.99999, 1].map((n) => formatPercent(n, 'en')),
     ['0 %', '0.4 %', '50 %', '99 %', '100 %'],
   )
 })
@@ -28,23 +34,23 @@ test('never shows 100 % for an incomplete torrent', () => {
 test('finds a torrent link inside shared text', () => {
   const hash = 'c12fe1c06bba254a9dc9f519b335aa7c1367a88a'
   const magnet = `magnet:?xt=urn:btih:${hash}`
-  assert.deepEqual(sourcesOf(`Look at this: ${magnet}\nGreat!`), [{ kind: 'magnet', magnet }])
-  assert.deepEqual(sourcesOf(` ${hash} `), [{ kind: 'magnet', magnet }])
-  assert.deepEqual(sourcesOf('see https://a.example/x.torrent'), [
+  assert.deepEqual(parseTorrentLinks(`Look at this: ${magnet}\nGreat!`), [{ kind: 'magnet', magnet }])
+  assert.deepEqual(parseTorrentLinks(` ${hash} `), [{ kind: 'magnet', magnet }])
+  assert.deepEqual(parseTorrentLinks('see https://a.example/x.torrent'), [
     {
       kind: 'url',
       url: 'https://a.example/x.torrent',
     },
   ])
   for (const text of ['', 'hello', 'https://', `${hash}0`, 'javascript:alert(1)'])
-    assert.deepEqual(sourcesOf(text), [])
+    assert.deepEqual(parseTorrentLinks(text), [])
 })
 
 test('finds every pasted link', () => {
   const hash = 'ab'.repeat(20)
   const magnet = `magnet:?xt=urn:btih:${hash}`
   const url = 'https://a.example/x.torrent'
-  const links = (text: string) => sourcesOf(text).map((source) => Object.values(source)[1])
+  const links = (text: string) => parseTorrentLinks(text).map((source) => Object.values(source)[1])
   assert.deepEqual(links(`${magnet}\r\n\n${url} ${magnet}&dn=a b&tr=c\n${hash}`), [
     magnet,
     url,
@@ -61,29 +67,39 @@ test('every route round-trips through its URL fragment', () => {
     { screen: 'add', prefill: 'magnet:?xt=urn:btih:a&dn=a/b %' },
     { screen: 'torrent', infoHash: 'ab'.repeat(20), tab: 'peers' },
   ]
-  for (const route of routes) assert.deepEqual(routeOf(fragmentOf(route)), route)
+  for (const route of routes) assert.deepEqual(parseRoute(routeToFragment(route)), route)
   for (const fragment of ['', '#', '#/torrent/../x', '#/what', '#/torrent/AB'])
-    assert.equal(routeOf(fragment).screen, 'transfers')
-  assert.deepEqual(routeOf('#/add/%E0%A4%A'), { screen: 'add', prefill: '' })
+    assert.equal(parseRoute(fragment).screen, 'transfers')
+  assert.deepEqual(parseRoute('#/add/%E0%A4%A'), { screen: 'add', prefill: '' })
 })
 
-const row = (infoHash: string, more: Partial<TorrentRow>): TorrentRow =>
+const makeTorrentRow = (infoHash: string, more: Partial<TorrentRow>): TorrentRow =>
   ({ infoHash, name: infoHash, state: 'seeding', problem: null, addedAt: 0, ...more }) as TorrentRow
 
 test('filters, searches and sorts rows, with a stable order for ties', () => {
   const rows = [
-    row('b', { name: 'Film 10', addedAt: 1 }),
-    row('a', { name: 'film 9', addedAt: 1, state: 'paused' }),
-    row('c', { name: 'Album', addedAt: 2, problem: 'the disk is full' }),
+    makeTorrentRow('b', { name: 'Film 10', addedAt: 1 }),
+    makeTorrentRow('a', { name: 'film 9', addedAt: 1, state: 'paused' }),
+    makeTorrentRow('c', { name: 'Album', addedAt: 2, problem: 'the disk is full' }),
   ]
-  assert.deepEqual(select(rows, { filter: 'all', order: 'added', search: '', label: null }), ['c', 'a', 'b'])
-  assert.deepEqual(select(rows, { filter: 'all', order: 'name', search: 'FILM', label: null }), ['a', 'b'])
-  assert.deepEqual(select(rows, { filter: 'troubled', order: 'name', search: '', label: null }), ['c'])
-  assert.deepEqual(counts(rows), { all: 3, downloading: 0, seeding: 2, paused: 1, troubled: 1 })
+  assert.deepEqual(filterAndSortTorrents(rows, { filter: 'all', order: 'added', search: '', label: null }), [
+    'c',
+    'a',
+    'b',
+  ])
+  assert.deepEqual(
+    filterAndSortTorrents(rows, { filter: 'all', order: 'name', search: 'FILM', label: null }),
+    ['a', 'b'],
+  )
+  assert.deepEqual(
+    filterAndSortTorrents(rows, { filter: 'troubled', order: 'name', search: '', label: null }),
+    ['c'],
+  )
+  assert.deepEqual(countByFilter(rows), { all: 3, downloading: 0, seeding: 2, paused: 1, troubled: 1 })
 })
 
 test('re-sorts the list only if a change can affect the order', () => {
-  const before = row('a', { progress: 0.5, downBytesPerSecond: 1, upBytesPerSecond: 0 })
+  const before = makeTorrentRow('a', { progress: 0.5, downBytesPerSecond: 1, upBytesPerSecond: 0 })
   const faster = { ...before, downBytesPerSecond: 9 }
   assert.equal(affectsOrder(before, faster, 'name'), false)
   assert.equal(affectsOrder(before, faster, 'rate'), true)
@@ -94,12 +110,12 @@ test('re-sorts the list only if a change can affect the order', () => {
 test('maps pieces to fewer or more columns', () => {
   const have = btoa(String.fromCharCode(0b11000000))
   const map = { count: 4, lengthBytes: 1, have, partial: [2], peers: btoa(String.fromCharCode(9, 9, 3, 1)) }
-  assert.deepEqual(columns(map, 2), [
+  assert.deepEqual(groupPiecesIntoColumns(map, 2), [
     { have: 1, hasPartial: false, peers: 0 },
     { have: 0, hasPartial: true, peers: 1 },
   ])
   assert.deepEqual(
-    columns(map, 8).map((column) => column.have),
+    groupPiecesIntoColumns(map, 8).map((column) => column.have),
     [1, 1, 1, 1, 0, 0, 0, 0],
   )
 })

@@ -2,7 +2,7 @@
 // ignored.
 
 import type { AgentNotification } from '@skep/wire/agent/notification.ts'
-import { fragmentOf } from './route.ts'
+import { routeToFragment } from './route.ts'
 
 export type DisplayedNotification = {
   readonly title: string
@@ -23,7 +23,7 @@ export type NotificationMessages = {
 }
 
 /** Returns what to display, or null for an unknown kind. */
-export function textOf(
+export function formatNotification(
   notification: AgentNotification,
   messages: NotificationMessages,
 ): DisplayedNotification | null {
@@ -37,8 +37,8 @@ export function textOf(
     tag: 'infoHash' in notification ? notification.infoHash : notification.kind,
     address:
       'infoHash' in notification
-        ? fragmentOf({ screen: 'torrent', infoHash: notification.infoHash, tab: 'files' })
-        : fragmentOf({ screen: 'settings' }),
+        ? routeToFragment({ screen: 'torrent', infoHash: notification.infoHash, tab: 'files' })
+        : routeToFragment({ screen: 'settings' }),
   }
 }
 

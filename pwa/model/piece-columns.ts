@@ -11,9 +11,9 @@ export type Column = {
   readonly peers: number
 }
 
-export function columns({ count, have, partial, peers }: PieceMap, width: number): Column[] {
-  const bits = bytesOf(have)
-  const seen = peers === null ? null : bytesOf(peers)
+export function groupPiecesIntoColumns({ count, have, partial, peers }: PieceMap, width: number): Column[] {
+  const bits = decodeBase64(have)
+  const seen = peers === null ? null : decodeBase64(peers)
   const partialPieces = new Set(partial)
   const has = (piece: number): boolean => ((bits[piece >> 3] ?? 0) & (128 >> (piece & 7))) !== 0
   return Array.from({ length: width }, (_, x) => {
@@ -35,4 +35,4 @@ export function columns({ count, have, partial, peers }: PieceMap, width: number
   })
 }
 
-const bytesOf = (base64: string): Uint8Array => Uint8Array.from(atob(base64), (c) => c.charCodeAt(0))
+const decodeBase64 = (base64: string): Uint8Array => Uint8Array.from(atob(base64), (c) => c.charCodeAt(0))

@@ -12,12 +12,12 @@ export type Route =
   | { readonly screen: 'add'; readonly prefill: string }
   | { readonly screen: 'torrent'; readonly infoHash: string; readonly tab: Tab }
 
-export function routeOf(fragment: string): Route {
+export function parseRoute(fragment: string): Route {
   const [, screen = '', param = '', part = ''] = fragment.replace(/^#/, '').split('/')
   if (screen === 'cluster')
-    return { screen, part: param === 'swarms' ? param : 'replicas', selected: decoded(part) }
+    return { screen, part: param === 'swarms' ? param : 'replicas', selected: decodeUriComponentSafely(part) }
   if (screen === 'settings' || screen === 'publish' || screen === 'agents') return { screen }
-  if (screen === 'add') return { screen, prefill: decoded(param) }
+  if (screen === 'add') return { screen, prefill: decodeUriComponentSafely(param) }
   if (screen === 'torrent' && /^[0-9a-f]{40}$/.test(param))
     return { screen, infoHash: param, tab: TABS.find((tab) => tab === part) ?? 'files' }
   return { screen: 'transfers' }
@@ -30,7 +30,7 @@ export function routeOf(fragment: string): Route {
 export const pairingCodeIn = (fragment: string): string | null =>
   /^#pair=([\w.-]+)$/.exec(fragment)?.[1] ?? null
 
-export function fragmentOf(route: Route): string {
+export function routeToFragment(route: Route): string {
   if (route.screen === 'torrent') return `#/torrent/${route.infoHash}/${route.tab}`
   if (route.screen === 'add') return `#/add/${encodeURIComponent(route.prefill)}`
   if (route.screen === 'cluster')
@@ -38,7 +38,7 @@ export function fragmentOf(route: Route): string {
   return `#/${route.screen}`
 }
 
-function decoded(text: string): string {
+function decodeUriComponentSafely(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {

@@ -10,7 +10,7 @@ export type LinkSource = Exclude<Source, { kind: 'torrent' }>
  * Returns every magnet link, infohash and URL, in order. Text shared from a phone often has a sentence around
  * the link.
  */
-export function sourcesOf(text: string): LinkSource[] {
+export function parseTorrentLinks(text: string): LinkSource[] {
   const hasMagnet = /magnet:\?/i.test(text)
   return text.split(/[\r\n]+/).flatMap((line) => {
     const isList = isLink(line.trim().split(/\s/)[0]!)

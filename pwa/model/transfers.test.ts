@@ -6,12 +6,12 @@ import type { AgentRow, TorrentRow } from '@skep/wire/agent/control.ts'
 import { Transfers } from './transfers.ts'
 
 const agent = { name: 'home', upLimit: null } as AgentRow
-const torrent = (infoHash: string, progress = 0): TorrentRow =>
+const makeTorrentRow = (infoHash: string, progress = 0): TorrentRow =>
   ({ infoHash, progress, name: infoHash }) as TorrentRow
 
 test('a patch changes only the fields and torrents that it names', () => {
   const transfers = new Transfers()
-  transfers.apply({ kind: 'state', number: 7, agent, torrents: [torrent('a'), torrent('b')] })
+  transfers.apply({ kind: 'state', number: 7, agent, torrents: [makeTorrentRow('a'), makeTorrentRow('b')] })
   const changes = transfers.apply({
     kind: 'patch',
     number: 8,
@@ -20,13 +20,13 @@ test('a patch changes only the fields and torrents that it names', () => {
     removed: ['b', 'never there'],
   })
   assert.deepEqual(changes, { changed: ['a'], removed: ['b'] })
-  assert.deepEqual([...transfers.torrents.values()], [torrent('a', 0.5)])
+  assert.deepEqual([...transfers.torrents.values()], [makeTorrentRow('a', 0.5)])
   assert.deepEqual(transfers.agent, { name: 'home', upLimit: 1024 })
 })
 
 test('after a sequence gap, ignores patches until the next snapshot', () => {
   const transfers = new Transfers()
-  transfers.apply({ kind: 'state', number: 7, agent, torrents: [torrent('a')] })
+  transfers.apply({ kind: 'state', number: 7, agent, torrents: [makeTorrentRow('a')] })
   assert.equal(transfers.apply({ kind: 'patch', number: 9, removed: ['a'] }), null)
   assert.equal(transfers.apply({ kind: 'patch', number: 10 }), null)
   assert.equal(transfers.torrents.size, 1)
@@ -39,6 +39,6 @@ test('after a sequence gap, ignores patches until the next snapshot', () => {
 
 test('shows a cached state but never applies patches to it', () => {
   const transfers = new Transfers()
-  assert.deepEqual(transfers.loadCached(agent, [torrent('a')]).changed, ['a'])
+  assert.deepEqual(transfers.loadCached(agent, [makeTorrentRow('a')]).changed, ['a'])
   for (const number of [-1, 0, 1]) assert.equal(transfers.apply({ kind: 'patch', number }), null)
 })

@@ -13,13 +13,13 @@ export type TransferChanges = {
 export class Transfers {
   agent: AgentRow | null = null
   readonly torrents = new Map<string, TorrentRow>()
-  private number = -1
+  private lastSequenceNumber = -1
 
   /** Applies a snapshot or patch. Returns null, without applying it, if a patch is out of sequence. */
   apply(message: State | Patch): TransferChanges | null {
-    if (message.kind === 'state') return this.replace(message)
-    if (this.agent === null || message.number !== this.number + 1) return null
-    this.number = message.number
+    if (message.kind === 'state') return this.replaceState(message)
+    if (this.agent === null || message.number !== this.lastSequenceNumber + 1) return null
+    this.lastSequenceNumber = message.number
     if (message.agent !== undefined) this.agent = { ...this.agent, ...message.agent }
     const changed: string[] = []
     for (const row of message.torrents ?? []) {
@@ -34,12 +34,12 @@ export class Transfers {
    * Loads the cached state of an earlier session. It accepts no patches and is replaced by the next snapshot.
    */
   loadCached(agent: AgentRow, torrents: readonly TorrentRow[]): TransferChanges {
-    return this.replace({ kind: 'state', number: Number.NaN, agent, torrents })
+    return this.replaceState({ kind: 'state', number: Number.NaN, agent, torrents })
   }
 
-  private replace({ number, agent, torrents }: State): TransferChanges {
+  private replaceState({ number, agent, torrents }: State): TransferChanges {
     const stale = new Set(this.torrents.keys())
-    this.number = number
+    this.lastSequenceNumber = number
     this.agent = agent
     for (const row of torrents) {
       this.torrents.set(row.infoHash, row)

@@ -1,13 +1,13 @@
 // The WebSocket connection to an agent. It reconnects with backoff and detects connections that go silent
 // without closing, as happens on mobile networks. Pending commands are kept by the outbox (outbox.ts).
 
-import type { CommandInput, FromAgent } from '@skep/wire/agent/control.ts'
-import { CLOSE, CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import type { CommandInput, MessageFromAgent } from '@skep/wire/agent/control.ts'
+import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 
 export type LinkState = 'connecting' | 'open' | 'closed' | 'refused'
 
 export type LinkHandlers = {
-  readonly onMessage: (message: FromAgent) => void
+  readonly onMessage: (message: MessageFromAgent) => void
   readonly onStateChange: (state: LinkState) => void
 }
 
@@ -27,7 +27,7 @@ export type Socket = {
 export function connectToOwnAgent(token: string): Socket {
   const url = new URL(CONTROL_PATH, location.href)
   url.protocol = location.protocol === 'https:' ? 'wss:' : 'ws:'
-  return new WebSocket(url, [PROTOCOL, tokenProtocol(token)]) as Socket
+  return new WebSocket(url, [PROTOCOL, tokenSubprotocol(token)]) as Socket
 }
 
 /** Initial reconnect delay in milliseconds. It doubles after each failure. */
@@ -44,9 +44,9 @@ export class AgentLink {
   private socket: Socket | null = null
   private timer = 0
   private retryMs = MIN_RETRY_MS
-  private pinged = false
+  private isPingPending = false
   private lastProgress: number | undefined
-  private ended = false
+  private isEnded = false
 
   constructor(dial: () => Socket, handlers: LinkHandlers) {
     this.dial = dial
@@ -64,11 +64,11 @@ export class AgentLink {
   }
 
   end(): void {
-    this.ended = true
+    this.isEnded = true
     clearTimeout(this.timer)
     removeEventListener('online', this.checkNow)
     document.removeEventListener('visibilitychange', this.checkNow)
-    this.drop()
+    this.dropSocket()
   }
 
   private open(): void {
@@ -79,7 +79,7 @@ export class AgentLink {
     socket.onmessage = ({ data }) => {
       if (socket !== this.socket) return
       this.resetIdleTimer()
-      const message = JSON.parse(data as string) as FromAgent
+      const message = JSON.parse(data as string) as MessageFromAgent
       if (message.kind === 'welcome') {
         this.retryMs = MIN_RETRY_MS
         this.handlers.onStateChange('open')
@@ -99,32 +99,32 @@ export class AgentLink {
 
   /** Restarts the idle timer. */
   private resetIdleTimer(): void {
-    this.pinged = false
+    this.isPingPending = false
     clearTimeout(this.timer)
     this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
   }
 
-  private progress(): number | undefined {
+  private transferCounter(): number | undefined {
     return this.socket?.recordsReceived ?? this.socket?.bufferedAmount
   }
 
   private onIdle(): void {
     // A large .torrent file can take minutes, and a reconnect would start it over.
-    if (this.pinged && this.progress() !== this.lastProgress) {
+    if (this.isPingPending && this.transferCounter() !== this.lastProgress) {
       this.resetIdleTimer()
       return
     }
-    if (!this.pinged && this.send({ id: PING_ID, command: 'settings' })) {
-      this.pinged = true
-      this.lastProgress = this.progress()
+    if (!this.isPingPending && this.send({ id: PING_ID, command: 'settings' })) {
+      this.isPingPending = true
+      this.lastProgress = this.transferCounter()
       this.timer = window.setTimeout(() => this.onIdle(), IDLE_TIMEOUT_MS)
       return
     }
-    this.drop()
-    if (!this.ended) this.open()
+    this.dropSocket()
+    if (!this.isEnded) this.open()
   }
 
-  private drop(): void {
+  private dropSocket(): void {
     const { socket } = this
     this.socket = null
     socket?.close()
@@ -132,11 +132,11 @@ export class AgentLink {
 
   /** Reconnects or pings immediately when the network returns or the tab becomes visible. */
   private readonly checkNow = (): void => {
-    if (document.visibilityState === 'hidden' || this.ended) return
+    if (document.visibilityState === 'hidden' || this.isEnded) return
     this.retryMs = MIN_RETRY_MS
     if (this.socket === null) {
       clearTimeout(this.timer)
       this.open()
-    } else if (this.socket.readyState === WebSocket.OPEN && !this.pinged) this.onIdle()
+    } else if (this.socket.readyState === WebSocket.OPEN && !this.isPingPending) this.onIdle()
   }
 }

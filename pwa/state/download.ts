@@ -2,7 +2,7 @@
 // are kept as Blobs, which browsers store outside the JavaScript heap.
 
 import type { FileChunk } from '@skep/wire/agent/control.ts'
-import { bytes as sizeOf } from '../model/format.ts'
+import { formatBytes as sizeOf } from '../model/format.ts'
 import { lazyMessages } from './lazy-messages.ts'
 import { CommandRejectedError, send } from './outbox.ts'
 import { language } from './preferences.ts'
@@ -39,14 +39,14 @@ export async function downloadFile({
   const { sizeBytes, type } = first
   if (sizeBytes > MAX_FILE_BYTES)
     throw new CommandRejectedError(lazyMessages.value.tooLarge(sizeOf(MAX_FILE_BYTES, language.value)))
-  const parts = [blobOf(first)]
+  const parts = [chunkToBlob(first)]
   const step = parts[0]!.size
   let receivedBytes = step
   let next = 1
   const fetchSome = async (): Promise<void> => {
     while (next * step < sizeBytes && !signal.aborted) {
       const at = next++
-      const part = blobOf(await readChunk(at * step))
+      const part = chunkToBlob(await readChunk(at * step))
       parts[at] = part
       receivedBytes += part.size
       onProgress(receivedBytes / sizeBytes)
@@ -56,5 +56,5 @@ export async function downloadFile({
   return signal.aborted ? null : new Blob(parts, { type })
 }
 
-const blobOf = ({ bytes }: FileChunk): Blob =>
+const chunkToBlob = ({ bytes }: FileChunk): Blob =>
   new Blob([Uint8Array.from(atob(bytes), (character) => character.charCodeAt(0))])

@@ -1,25 +1,25 @@
 // Opens the add screen for links and .torrent files that are dropped anywhere or pasted outside a form field.
 
-import { sourcesOf } from '../model/source.ts'
+import { parseTorrentLinks } from '../model/source.ts'
 import { openAddScreen } from './launch.ts'
 
-const FIELDS = 'input, textarea, select'
+const FORM_FIELD_SELECTOR = 'input, textarea, select'
 
 export function handleDropAndPaste(): void {
   // Otherwise the browser would navigate to the dropped file.
   addEventListener('dragover', (event) => event.preventDefault())
   addEventListener('drop', (event) => {
     event.preventDefault()
-    take(event.dataTransfer)
+    addFromDataTransfer(event.dataTransfer)
   })
   addEventListener('paste', (event) => {
-    if ((event.target as Element).closest?.(FIELDS)) return
-    take(event.clipboardData)
+    if ((event.target as Element).closest?.(FORM_FIELD_SELECTOR)) return
+    addFromDataTransfer(event.clipboardData)
   })
 }
 
-function take(data: DataTransfer | null): void {
+function addFromDataTransfer(data: DataTransfer | null): void {
   const text = data?.getData('text') ?? ''
   if (data && data.files.length > 0) openAddScreen('', [...data.files])
-  else if (sourcesOf(text).length > 0) openAddScreen(text, [])
+  else if (parseTorrentLinks(text).length > 0) openAddScreen(text, [])
 }

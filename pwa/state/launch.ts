@@ -2,15 +2,15 @@
 // pwa/worker/sw.ts until the app runs). Nothing is added automatically: the user confirms on the add screen.
 
 import { signal } from '@preact/signals'
-import { fragmentOf } from '../model/route.ts'
+import { routeToFragment } from '../model/route.ts'
 import { SHARE_TARGET_CACHE } from '../worker/shared.ts'
 import { pairFromFragment } from './store.ts'
 
-type Launch = { readonly targetURL?: string; readonly files: readonly { getFile(): Promise<File> }[] }
+type LaunchParams = { readonly targetURL?: string; readonly files: readonly { getFile(): Promise<File> }[] }
 declare global {
   interface Window {
     /** The Launch Handler API. The first launch is delivered through it too. */
-    readonly launchQueue?: { setConsumer(consumer: (launch: Launch) => void): void }
+    readonly launchQueue?: { setConsumer(consumer: (launch: LaunchParams) => void): void }
   }
 }
 
@@ -37,7 +37,7 @@ async function handleLaunch(address: string, files: readonly File[]): Promise<vo
   let text = params?.get('add') ?? ''
   let all = files
   if (params?.has('shared')) {
-    const shared = await sharedFiles()
+    const shared = await readSharedFiles()
     all = [...files, ...shared.files]
     text ||= shared.text
   }
@@ -48,11 +48,11 @@ async function handleLaunch(address: string, files: readonly File[]): Promise<vo
 export function openAddScreen(text: string, files: readonly File[]): void {
   pendingFiles.value = files
   const { pathname } = location
-  history.replaceState(null, '', `${pathname}${fragmentOf({ screen: 'add', prefill: text })}`)
+  history.replaceState(null, '', `${pathname}${routeToFragment({ screen: 'add', prefill: text })}`)
   dispatchEvent(new HashChangeEvent('hashchange'))
 }
 
-async function sharedFiles(): Promise<{ text: string; files: File[] }> {
+async function readSharedFiles(): Promise<{ text: string; files: File[] }> {
   const cache = await caches.open(SHARE_TARGET_CACHE)
   const found = { text: '', files: [] as File[] }
   for (const request of await cache.keys()) {

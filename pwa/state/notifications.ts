@@ -4,7 +4,7 @@
 import { signal } from '@preact/signals'
 import type { PushKey } from '@skep/wire/agent/control.ts'
 import { type AgentNotification, notificationFor } from '@skep/wire/agent/notification.ts'
-import { textOf } from '../model/notification-text.ts'
+import { formatNotification } from '../model/notification-text.ts'
 import { read, write } from '../storage/indexed-db.ts'
 import type { OpenRouteMessage } from '../worker/shared.ts'
 import { lazyMessages } from './lazy-messages.ts'
@@ -23,7 +23,7 @@ type InstallPromptEvent = Event & { prompt(): Promise<unknown> }
 export const installPrompt = signal<InstallPromptEvent | null>(null)
 
 /** Installs the event listeners. Call it at startup, because these events fire only once. */
-export function listen(): void {
+export function installNotificationListeners(): void {
   addEventListener('beforeinstallprompt', (event) => {
     installPrompt.value = event as InstallPromptEvent
   })
@@ -38,7 +38,7 @@ export function listen(): void {
 }
 
 /** Restores this device's notification setting at startup. */
-export async function resume(): Promise<void> {
+export async function restoreNotificationMode(): Promise<void> {
   const chosen = ((await read('preferences', 'notices')) as NotificationMode | undefined) ?? 'off'
   if (chosen !== 'off' && Notification.permission === 'granted') await enableNotifications()
 }
@@ -59,7 +59,7 @@ async function enableNotifications(): Promise<void> {
   await setMode(subscription === null ? 'page' : 'push')
 }
 
-export async function end(): Promise<void> {
+export async function disableNotifications(): Promise<void> {
   const { pushManager } = await navigator.serviceWorker.ready
   const subscription = (await pushManager?.getSubscription()) ?? null
   await setMode('off')
@@ -69,8 +69,8 @@ export async function end(): Promise<void> {
 }
 
 /** Sends a test notification. Rejects with the reason if it cannot be sent. */
-export async function test(): Promise<void> {
-  if (notificationMode.value === 'page') return await show({ kind: 'test' })
+export async function sendTestNotification(): Promise<void> {
+  if (notificationMode.value === 'page') return await showNotification({ kind: 'test' })
   const { pushManager } = await navigator.serviceWorker.ready
   const subscription = await pushManager.getSubscription()
   await send({ command: 'push-test', endpoint: subscription?.endpoint ?? '-' })
@@ -83,14 +83,14 @@ async function setMode(chosen: NotificationMode): Promise<void> {
       ? null
       : (before, after) => {
           const notification = notificationFor(before, after)
-          if (notification !== null) void show(notification)
+          if (notification !== null) void showNotification(notification)
         }
   await write('preferences', 'notices', chosen)
 }
 
 /** Shows a toast if the tab is visible, otherwise a system notification. */
-async function show(notification: AgentNotification): Promise<void> {
-  const text = textOf(notification, lazyMessages.value.notificationTexts)
+async function showNotification(notification: AgentNotification): Promise<void> {
+  const text = formatNotification(notification, lazyMessages.value.notificationTexts)
   if (text === null) return
   const { title, body, tag, address } = text
   if (document.visibilityState === 'visible') return showToast({ text: `${title}: ${body}` })

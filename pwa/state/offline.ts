@@ -1,24 +1,24 @@
 // Registers the service worker for offline use. A new version is activated only while no tab is visible and
 // none has unfinished input.
 
-import { register } from '../worker/register.ts'
-import { SKIP_WAITING } from '../worker/shared.ts'
-import { listen, resume } from './notifications.ts'
+import { registerServiceWorker } from '../worker/register.ts'
+import { SKIP_WAITING_MESSAGE } from '../worker/shared.ts'
+import { installNotificationListeners, restoreNotificationMode } from './notifications.ts'
 import { linkState } from './store.ts'
 
 /** Name of the Web Lock that every tab in use holds in shared mode. */
-const IN_USE = 'in use'
-const UNFINISHED = 'dialog[open], .picked'
-const TYPED = 'textarea, input[type=search], input:not([type], [readonly])'
+const IN_USE_LOCK_NAME = 'in use'
+const UNFINISHED_SELECTOR = 'dialog[open], .bulk-actions'
+const TEXT_INPUT_SELECTOR = 'textarea, input[type=search], input:not([type], [readonly])'
 
-let held: { release(): void; readonly done: Promise<unknown> } | null = null
+let heldLock: { release(): void; readonly done: Promise<unknown> } | null = null
 
 export async function enableOffline(): Promise<void> {
-  listen()
+  installNotificationListeners()
   if (!('serviceWorker' in navigator)) return
-  const registration = await register().catch(() => null)
+  const registration = await registerServiceWorker().catch(() => null)
   if (registration === null) return
-  void resume()
+  void restoreNotificationMode()
   navigator.serviceWorker.addEventListener('controllerchange', () => location.reload())
   const check = (): void => void activateUpdateIfIdle(registration)
   document.addEventListener('visibilitychange', check)
@@ -34,27 +34,27 @@ export async function enableOffline(): Promise<void> {
 
 async function activateUpdateIfIdle(registration: ServiceWorkerRegistration): Promise<void> {
   if (isInUse()) {
-    held ??= hold()
+    heldLock ??= acquireInUseLock()
     return
   }
-  const before = held
-  held = null
+  const before = heldLock
+  heldLock = null
   before?.release()
   await before?.done
-  await navigator.locks.request(IN_USE, { ifAvailable: true }, (lock) => {
-    if (lock !== null && !isInUse()) registration.waiting?.postMessage(SKIP_WAITING)
+  await navigator.locks.request(IN_USE_LOCK_NAME, { ifAvailable: true }, (lock) => {
+    if (lock !== null && !isInUse()) registration.waiting?.postMessage(SKIP_WAITING_MESSAGE)
   })
 }
 
-function hold(): NonNullable<typeof held> {
+function acquireInUseLock(): NonNullable<typeof heldLock> {
   let release = (): void => {}
   const until = new Promise<void>((resolve) => {
     release = resolve
   })
-  return { release, done: navigator.locks.request(IN_USE, { mode: 'shared' }, () => until) }
+  return { release, done: navigator.locks.request(IN_USE_LOCK_NAME, { mode: 'shared' }, () => until) }
 }
 
 const isInUse = (): boolean =>
   document.visibilityState === 'visible' ||
-  document.querySelector(UNFINISHED) !== null ||
-  [...document.querySelectorAll<HTMLInputElement>(TYPED)].some(({ value }) => value !== '')
+  document.querySelector(UNFINISHED_SELECTOR) !== null ||
+  [...document.querySelectorAll<HTMLInputElement>(TEXT_INPUT_SELECTOR)].some(({ value }) => value !== '')

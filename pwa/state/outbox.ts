@@ -4,13 +4,13 @@
 
 import { signal } from '@preact/signals'
 import type { Command, CommandInput, ErrorCode, Reply, Results } from '@skep/wire/agent/control.ts'
-import { all, type OutboxEntry, read, remove, write } from '../storage/indexed-db.ts'
+import { type OutboxEntry, read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { messages } from './preferences.ts'
-import { showKept, showToast } from './toast.ts'
+import { showKeptFiles, showToast } from './toast.ts'
 
-type Without<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
+type DistributiveOmit<T, K extends PropertyKey> = T extends unknown ? Omit<T, K> : never
 /** A command as the views submit it, without ID or key. */
-export type CommandRequest = Without<CommandInput, 'id' | 'key'>
+export type CommandRequest = DistributiveOmit<CommandInput, 'id' | 'key'>
 type Result = Results[keyof Results] | null
 
 /** The agent rejected a command. */
@@ -27,7 +27,7 @@ export const showCommandError = ({ message }: Error): void =>
 
 type PendingCommand = { readonly waiting: OutboxEntry; settle(reply: Reply): void }
 
-const QUERIES: readonly Command['command'][] = [
+const QUERY_COMMANDS: readonly Command['command'][] = [
   'browse',
   'devices',
   'export',
@@ -39,13 +39,13 @@ const QUERIES: readonly Command['command'][] = [
   'read',
   'show',
 ]
-const open = new Map<number, PendingCommand>()
+const pendingCommandsById = new Map<number, PendingCommand>()
 /** Infohashes of the torrents that have a command pending. */
-export const pending = signal<ReadonlySet<string>>(new Set())
+export const pendingInfoHashes = signal<ReadonlySet<string>>(new Set())
 /** Progress of the current long-running command, from 0 to 1, or null if there is none. */
-export const progress = signal<number | null>(null)
-let agent = ''
-let lastId = 0
+export const commandProgress = signal<number | null>(null)
+let currentAgentId = ''
+let lastCommandId = 0
 let transmit: (command: CommandInput) => boolean = () => false
 
 /**
@@ -53,17 +53,19 @@ let transmit: (command: CommandInput) => boolean = () => false
  * disconnected.
  */
 export async function openOutbox(ofAgent: string, sender: typeof transmit): Promise<void> {
-  agent = ofAgent
+  currentAgentId = ofAgent
   transmit = sender
-  open.clear()
-  const stored = (await all('outbox')).filter((each) => each.agent === ofAgent).sort((a, b) => a.at - b.at)
+  pendingCommandsById.clear()
+  const stored = (await readAll('outbox'))
+    .filter((each) => each.agent === ofAgent)
+    .sort((a, b) => a.at - b.at)
   for (const waiting of stored) {
-    const id = ++lastId
+    const id = ++lastCommandId
     const command = { ...waiting.command, id }
     const settle = (reply: Reply): void => {
       if ('error' in reply) showCommandError(toError(reply.error))
     }
-    open.set(id, { waiting: { ...waiting, command }, settle })
+    pendingCommandsById.set(id, { waiting: { ...waiting, command }, settle })
     // Another tab may have undone it.
     sendWhenDue(id, async () => (await read('outbox', command.key!)) !== undefined)
   }
@@ -75,16 +77,16 @@ export async function openOutbox(ofAgent: string, sender: typeof transmit): Prom
  * the command. `afterMs` delays sending, so that the command can be undone.
  */
 export function send(request: CommandRequest, afterMs = 0): Promise<Result> {
-  const id = ++lastId
-  const isQuery = QUERIES.includes(request.command)
-  const key = newKey()
+  const id = ++lastCommandId
+  const isQuery = QUERY_COMMANDS.includes(request.command)
+  const key = newIdempotencyKey()
   const command = { ...request, id, ...(isQuery ? {} : { key }) } as CommandInput
-  const waiting = { agent, at: Date.now() + afterMs, command }
+  const waiting = { agent: currentAgentId, at: Date.now() + afterMs, command }
   if (!isQuery) void write('outbox', key, waiting)
   return new Promise((resolve, reject) => {
     const settle = (reply: Reply): void =>
       'error' in reply ? reject(toError(reply.error)) : resolve(reply.result)
-    open.set(id, { waiting, settle })
+    pendingCommandsById.set(id, { waiting, settle })
     updatePending()
     if (afterMs > 0) sendWhenDue(id, async () => true)
     else transmit(command)
@@ -93,21 +95,21 @@ export function send(request: CommandRequest, afterMs = 0): Promise<Result> {
 
 /** Undoes the last command if it has not been sent yet. */
 export function undoLastCommand(): void {
-  const last = open.get(lastId)
+  const last = pendingCommandsById.get(lastCommandId)
   if (last === undefined || last.waiting.at <= Date.now()) return
-  open.delete(lastId)
+  pendingCommandsById.delete(lastCommandId)
   void remove('outbox', last.waiting.command.key!)
   updatePending()
 }
 
 function sendWhenDue(id: number, isStillWanted: () => Promise<boolean>): void {
-  const { at, command } = open.get(id)!.waiting
+  const { at, command } = pendingCommandsById.get(id)!.waiting
   const ms = at - Date.now()
   if (ms > 0)
     setTimeout(async () => {
       if (await isStillWanted()) {
-        if (open.has(id)) transmit(command)
-      } else if (open.delete(id)) updatePending()
+        if (pendingCommandsById.has(id)) transmit(command)
+      } else if (pendingCommandsById.delete(id)) updatePending()
     }, ms)
 }
 
@@ -122,21 +124,22 @@ const toError = ({
   new CommandRejectedError(code === 'unknown' ? messages.value.torrentNotFound : message)
 
 /** Resends the pending commands in order after a reconnect. */
-export function resend(): void {
+export function resendPendingCommands(): void {
   const now = Date.now()
-  for (const { waiting } of open.values()) if (waiting.at <= now && !transmit(waiting.command)) return
+  for (const { waiting } of pendingCommandsById.values())
+    if (waiting.at <= now && !transmit(waiting.command)) return
 }
 
 export function handleReply(reply: Reply): void {
-  const one = open.get(reply.id)
+  const one = pendingCommandsById.get(reply.id)
   if (one === undefined) return
-  open.delete(reply.id)
+  pendingCommandsById.delete(reply.id)
   const { key } = one.waiting.command
   if (key !== undefined) void remove('outbox', key)
-  progress.value = null
+  commandProgress.value = null
   updatePending()
   // The screen that sent the command may be closed by now, or the page reloaded.
-  if ('result' in reply && reply.result !== null && 'keptCount' in reply.result) showKept(reply.result)
+  if ('result' in reply && reply.result !== null && 'keptCount' in reply.result) showKeptFiles(reply.result)
   one.settle(reply)
 }
 
@@ -144,18 +147,18 @@ export function handleReply(reply: Reply): void {
  * Generates an idempotency key. `crypto.randomUUID` needs a secure context, which an agent on plain HTTP
  * lacks.
  */
-const newKey = (): string =>
+const newIdempotencyKey = (): string =>
   Array.from(crypto.getRandomValues(new Uint8Array(16)), (byte) => byte.toString(16).padStart(2, '0')).join(
     '',
   )
 
 function updatePending(): void {
   const found = new Set<string>()
-  for (const { waiting } of open.values()) {
+  for (const { waiting } of pendingCommandsById.values()) {
     const { command } = waiting
-    if (QUERIES.includes(command.command)) continue
+    if (QUERY_COMMANDS.includes(command.command)) continue
     if ('torrents' in command) for (const infoHash of command.torrents ?? []) found.add(infoHash)
     if ('torrent' in command && command.torrent !== null) found.add(command.torrent)
   }
-  pending.value = found
+  pendingInfoHashes.value = found
 }

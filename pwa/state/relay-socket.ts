@@ -9,13 +9,13 @@ import {
   PAIRING_CHANNEL,
   RELAY_CLOSE,
   SESSION_PROLOGUE,
-  TARGET,
+  TARGET_KIND,
   WEB_UI_PROTOCOL,
 } from '@skep/wire/agent/agent-relay.ts'
-import { MAX_CONTROL_MESSAGE_BYTES, RELAY_PATH, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import { MAX_CONTROL_MESSAGE_BYTES, RELAY_PATH, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import type { PairingReply } from '@skep/wire/agent/pairing.ts'
-import { SESSION_BYTES, share } from '@skep/wire/crypto/cpace.ts'
-import { type Ciphers, ciphersOf, noiseInitiate } from '@skep/wire/crypto/noise.ts'
+import { SESSION_ID_BYTES, startExchange } from '@skep/wire/crypto/cpace.ts'
+import { type Ciphers, deriveCiphers, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { CLOSE_ABNORMAL, EncryptedChannel } from '@skep/wire/crypto/secure-channel.ts'
 import type { Socket } from './connection.ts'
 
@@ -31,21 +31,21 @@ type ClientHandshake = { readonly message: Uint8Array; finish(response: Uint8Arr
 function keyHandshake(key: Uint8Array): ClientHandshake {
   const { message, finish } = noiseInitiate(key, SESSION_PROLOGUE)
   return {
-    message: Uint8Array.of(TARGET.key, ...key, ...message),
+    message: Uint8Array.of(TARGET_KIND.key, ...key, ...message),
     finish: (response) => finish(response)?.ciphers ?? null,
   }
 }
 
 function codeHandshake(code: string): ClientHandshake {
-  const session = crypto.getRandomValues(new Uint8Array(SESSION_BYTES))
+  const session = crypto.getRandomValues(new Uint8Array(SESSION_ID_BYTES))
   const channel = new TextEncoder().encode(PAIRING_CHANNEL)
-  const shared = share({ password: code, channel, session, isInitiator: true })
+  const shared = startExchange({ password: code, channel, session, isInitiator: true })
   const nameplate = new TextEncoder().encode(code.slice(0, NAMEPLATE_LENGTH))
   return {
-    message: Uint8Array.of(TARGET.nameplate, ...nameplate, ...session, ...shared.share),
+    message: Uint8Array.of(TARGET_KIND.nameplate, ...nameplate, ...session, ...shared.share),
     finish: (response) => {
       const secret = shared.finish(response)
-      return secret === null ? null : ciphersOf(secret, channel, true)
+      return secret === null ? null : deriveCiphers(secret, channel, true)
     },
   }
 }
@@ -68,7 +68,7 @@ class RelayedSocket implements Socket {
     url.protocol = location.protocol === 'https:' ? 'wss:' : 'ws:'
     const webSocket = new WebSocket(
       url,
-      ownToken === null ? WEB_UI_PROTOCOL : [WEB_UI_PROTOCOL, tokenProtocol(ownToken)],
+      ownToken === null ? WEB_UI_PROTOCOL : [WEB_UI_PROTOCOL, tokenSubprotocol(ownToken)],
     )
     this.webSocket = webSocket
     webSocket.binaryType = 'arraybuffer'
@@ -81,15 +81,15 @@ class RelayedSocket implements Socket {
       clearTimeout(this.handshakeTimer)
       const ciphers = finish(bytes)
       if (ciphers === null) return webSocket.close()
-      this.open(ciphers)
+      this.openChannel(ciphers)
       this.send(first)
     }
     // This close code comes from the untrusted relay, so only a pairing rejection is passed on.
     webSocket.onclose = ({ code, reason }) =>
-      this.ended(code === RELAY_CLOSE.code ? code : CLOSE_ABNORMAL, reason)
+      this.handleClose(code === RELAY_CLOSE.code ? code : CLOSE_ABNORMAL, reason)
   }
 
-  private open(ciphers: Ciphers): void {
+  private openChannel(ciphers: Ciphers): void {
     this.readyState = WebSocket.OPEN
     this.channel = new EncryptedChannel({
       ciphers,
@@ -98,11 +98,11 @@ class RelayedSocket implements Socket {
         if (this.webSocket.readyState === WebSocket.OPEN) this.webSocket.send(Uint8Array.from(record))
       },
       onMessage: (data) => this.onmessage?.({ data }),
-      onClose: (code, reason) => this.ended(code, reason),
+      onClose: (code, reason) => this.handleClose(code, reason),
     })
   }
 
-  private ended(code: number, reason: string): void {
+  private handleClose(code: number, reason: string): void {
     if (this.readyState === WebSocket.CLOSED) return
     this.readyState = WebSocket.CLOSED
     clearTimeout(this.handshakeTimer)
@@ -115,12 +115,12 @@ class RelayedSocket implements Socket {
   }
 
   close(): void {
-    this.ended(CLOSE_ABNORMAL, '')
+    this.handleClose(CLOSE_ABNORMAL, '')
   }
 }
 
 /** Connects to an agent by its public key, in the format of `encodeKey`. */
-export const dial = (key: string, token: string, ownToken: string | null): Socket =>
+export const connectViaRelay = (key: string, token: string, ownToken: string | null): Socket =>
   new RelayedSocket(keyHandshake(decodeKey(key)!), token, ownToken)
 
 export type RelayedReply = PairingReply & { readonly key?: string; readonly agent?: string }

@@ -1,15 +1,21 @@
 // The web UI's state as signals: the agent's torrents, the user's view selection and the connection state.
 
 import { batch, computed, type Signal, signal } from '@preact/signals'
-import type { AgentRow, Details, FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { AgentRow, Details, MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { AGENTS_PATH } from '@skep/wire/agent/control-socket.ts'
-import { pairingCodeIn, type Route, routeOf } from '../model/route.ts'
-import { affectsOrder, counts, labelsOf, type Selection, select } from '../model/selection.ts'
+import { pairingCodeIn, parseRoute, type Route } from '../model/route.ts'
+import {
+  affectsOrder,
+  countByFilter,
+  filterAndSortTorrents,
+  labelsOf,
+  type Selection,
+} from '../model/selection.ts'
 import { type TransferChanges, Transfers } from '../model/transfers.ts'
-import { all, type PairedAgent, read, remove, write } from '../storage/indexed-db.ts'
+import { type PairedAgent, read, readAll, remove, write } from '../storage/indexed-db.ts'
 import { viewState } from '../storage/view-state.ts'
 import { AgentLink, connectToOwnAgent, type LinkState, type Socket } from './connection.ts'
-import { handleReply, openOutbox, progress, resend } from './outbox.ts'
+import { commandProgress, handleReply, openOutbox, resendPendingCommands } from './outbox.ts'
 import type { PairingResult } from './pairing.ts'
 import { dataSaverEnabled } from './preferences.ts'
 
@@ -18,8 +24,8 @@ const CACHE_INTERVAL_MS = 5000
 /** Added to that interval per torrent, because large states are slow to write. */
 const CACHE_INTERVAL_PER_TORRENT_MS = 10
 
-export const route = signal<Route>(routeOf(location.hash))
-export const paired = signal<PairedAgent | null>(null)
+export const route = signal<Route>(parseRoute(location.hash))
+export const currentPairedAgent = signal<PairedAgent | null>(null)
 export const linkState = signal<LinkState>('connecting')
 export type PairingFailure = Extract<PairingResult, { refused: string }>['refused']
 /** The reason why this browser was rejected, or null. */
@@ -37,7 +43,7 @@ export const selection = signal<Selection>({
 selection.subscribe((chosen) => {
   viewState.selection = chosen
 })
-export const details = signal<Details | null>(null)
+export const torrentDetails = signal<Details | null>(null)
 
 /** Hook for torrent changes, set when the web UI raises notifications itself (notifications.ts). */
 export const torrentChangeHook: { listener: ((before: TorrentRow, after: TorrentRow) => void) | null } = {
@@ -45,60 +51,60 @@ export const torrentChangeHook: { listener: ((before: TorrentRow, after: Torrent
 }
 
 const transfers = new Transfers()
-const rows = new Map<string, Signal<TorrentRow>>()
+const rowSignals = new Map<string, Signal<TorrentRow>>()
 /** Incremented when the order or membership of the list may have changed. */
-const version = signal(0)
+const torrentListVersion = signal(0)
 
 export const allLabels = computed(() => {
-  version.value
+  torrentListVersion.value
   return labelsOf(transfers.torrents.values())
 })
 export const visibleTorrents = computed(() => {
-  version.value
+  torrentListVersion.value
   const chosen = selection.value
   // Ignore a label filter that no torrent matches any more.
   const label = allLabels.value.find((candidate) => candidate === chosen.label) ?? null
-  return select(transfers.torrents.values(), { ...chosen, label })
+  return filterAndSortTorrents(transfers.torrents.values(), { ...chosen, label })
 })
 
 export const filterCounts = computed(() => {
-  version.value
-  return counts(transfers.torrents.values())
+  torrentListVersion.value
+  return countByFilter(transfers.torrents.values())
 })
 
 /** Returns a torrent's own signal, which updates without re-rendering the list. */
-export const rowOf = (infoHash: string): Signal<TorrentRow> | undefined => rows.get(infoHash)
+export const rowOf = (infoHash: string): Signal<TorrentRow> | undefined => rowSignals.get(infoHash)
 
 /** True if a tracker serves the web UI, in which case agents are reached only through its relay. */
 export const isServedByTracker = location.pathname === AGENTS_PATH
 /** Returns the paired agents that can be used from this origin. */
-export const agents = async (): Promise<PairedAgent[]> =>
+export const listPairedAgents = async (): Promise<PairedAgent[]> =>
   // On a tracker's origin, the cluster UI stores its own token in the same place.
-  (await all('agents')).filter(({ key }) => !isServedByTracker || key !== undefined)
+  (await readAll('agents')).filter(({ key }) => !isServedByTracker || key !== undefined)
 
 /** Returns an agent's display name, falling back to the host name or a key prefix. */
-export const nameOf = ({ name, key }: PairedAgent): string =>
+export const agentDisplayName = ({ name, key }: PairedAgent): string =>
   name || (key === undefined ? location.hostname : key.slice(0, 6))
 /** True if more than one agent is paired. */
 export const hasSeveralAgents = signal(false)
 
-let link: AgentLink | null = null
-let cachedAt = 0
+let agentLink: AgentLink | null = null
+let lastCachedAtMs = 0
 
 /** Starts the app: handles a token or pairing code in the URL, or else connects to the last used agent. */
-export async function start(): Promise<void> {
+export async function startStore(): Promise<void> {
   addEventListener('hashchange', () => {
-    if (!pairFromFragment(location.hash)) route.value = routeOf(location.hash)
+    if (!pairFromFragment(location.hash)) route.value = parseRoute(location.hash)
   })
   if (pairFromFragment(location.hash)) return
   const token = /^#token=([\w-]+)$/.exec(location.hash)?.[1]
   if (token !== undefined) {
     history.replaceState(null, '', '#/transfers')
-    route.value = routeOf('')
+    route.value = parseRoute('')
     await pair({ id: 'own', name: '', token })
     return
   }
-  const known = await agents()
+  const known = await listPairedAgents()
   hasSeveralAgents.value = known.length > 1
   const last = await read('preferences', 'agent')
   const pairedAgent = known.find(({ id }) => id === last) ?? known[0]
@@ -116,7 +122,7 @@ export async function switchAgent(id: string, address = '#/transfers'): Promise<
 }
 
 /** The last code tried. Some browsers deliver a launch URL twice. */
-export const triedCode = signal('')
+export const lastTriedPairingCode = signal('')
 
 /**
  * Starts pairing if the fragment has a code, and otherwise returns false. The outcome appears in `linkState`
@@ -126,15 +132,15 @@ export function pairFromFragment(fragment: string): boolean {
   const code = pairingCodeIn(fragment)
   if (code === null) return false
   history.replaceState(null, '', '#/transfers')
-  route.value = routeOf('')
-  if (code !== triedCode.value) void pairWithCode(code)
+  route.value = parseRoute('')
+  if (code !== lastTriedPairingCode.value) void pairWithCode(code)
   return true
 }
 
 /** Pairs with a code. Resolves to the reason for failure, or null on success. */
 export async function pairWithCode(code: string): Promise<PairingFailure | null> {
-  triedCode.value = code
-  const known = await agents()
+  lastTriedPairingCode.value = code
+  const known = await listPairedAgents()
   const { redeemPairingCode: trade } = await import('./pairing.ts')
   const result = await trade(code, known, isServedByTracker)
   if ('token' in result) {
@@ -144,36 +150,38 @@ export async function pairWithCode(code: string): Promise<PairingFailure | null>
   if (linkState.value !== 'open') rejectionReason.value = result.refused
   // The user may have reopened an old pairing URL and be paired already.
   if (known.length === 0) linkState.value = 'refused'
-  else if (paired.value === null) await connect(known[0]!)
+  else if (currentPairedAgent.value === null) await connect(known[0]!)
   return result.refused
 }
 
 export async function pair(pairedAgent: PairedAgent): Promise<void> {
   await write('agents', pairedAgent.id, pairedAgent)
-  if (paired.value !== null && paired.value.id !== pairedAgent.id) return await switchAgent(pairedAgent.id)
+  if (currentPairedAgent.value !== null && currentPairedAgent.value.id !== pairedAgent.id)
+    return await switchAgent(pairedAgent.id)
   await write('preferences', 'agent', pairedAgent.id)
   await connect(pairedAgent)
 }
 
 async function connect(pairedAgent: PairedAgent): Promise<void> {
-  link?.end()
+  agentLink?.end()
   const last = await read('states', pairedAgent.id)
   if (last !== undefined && agent.value === null)
     batch(() => {
       applyChanges(transfers.loadCached(last.agent, last.torrents))
       staleSince.value = last.at
     })
-  await openOutbox(pairedAgent.id, (command) => link?.send(command) ?? false)
+  await openOutbox(pairedAgent.id, (command) => agentLink?.send(command) ?? false)
   // Screens may send commands from here on.
-  paired.value = pairedAgent
-  link = new AgentLink(await dialer(pairedAgent), { onMessage, onStateChange })
+  currentPairedAgent.value = pairedAgent
+  agentLink = new AgentLink(await createSocketFactory(pairedAgent), { onMessage, onStateChange })
 }
 
 /** Returns a function that opens a socket to the agent. */
-export async function dialer({ key, token }: PairedAgent): Promise<() => Socket> {
+export async function createSocketFactory({ key, token }: PairedAgent): Promise<() => Socket> {
   if (key === undefined) return () => connectToOwnAgent(token)
   const { dial } = await import('./relay-socket.ts')
-  const ownToken = (await agents()).find((pairedAgent) => pairedAgent.key === undefined)?.token ?? null
+  const ownToken =
+    (await listPairedAgents()).find((pairedAgent) => pairedAgent.key === undefined)?.token ?? null
   return () => dial(key, token, ownToken)
 }
 
@@ -183,22 +191,22 @@ function onStateChange(state: LinkState): void {
   // Delete the cached state, so that a lost phone shows nothing after it is revoked.
   rejectionReason.value ??= 'revoked'
   agent.value = null
-  void remove('states', paired.value!.id)
+  void remove('states', currentPairedAgent.value!.id)
 }
 
 /** Returns the `dataSaver` field only when needed, because older agents do not know it. */
-const dataSaver = (): { dataSaver?: true } => (dataSaverEnabled.value ? { dataSaver: true } : {})
+const dataSaverField = (): { dataSaver?: true } => (dataSaverEnabled.value ? { dataSaver: true } : {})
 
 function subscribe(): void {
-  link?.send({ id: 0, command: 'subscribe', ...dataSaver() })
+  agentLink?.send({ id: 0, command: 'subscribe', ...dataSaverField() })
 }
 
-function onMessage(message: FromAgent): void {
+function onMessage(message: MessageFromAgent): void {
   switch (message.kind) {
     case 'welcome':
       rejectionReason.value = null
       subscribe()
-      resend()
+      resendPendingCommands()
       watchCurrentTorrent()
       return
     case 'state':
@@ -213,12 +221,12 @@ function onMessage(message: FromAgent): void {
       return
     }
     case 'details': {
-      const before = details.value?.infoHash === message.infoHash ? details.value : null
-      details.value = { ...before, ...message, ...filesOf(before, message) }
+      const before = torrentDetails.value?.infoHash === message.infoHash ? torrentDetails.value : null
+      torrentDetails.value = { ...before, ...message, ...mergeFileRows(before, message) }
       return
     }
     case 'progress':
-      progress.value = message.progress
+      commandProgress.value = message.progress
       return
     case 'reply':
       handleReply(message)
@@ -226,7 +234,7 @@ function onMessage(message: FromAgent): void {
 }
 
 /** Merges file rows. An update contains only the changed ones. */
-function filesOf(before: Details | null, { files }: Details): Pick<Details, 'files'> {
+function mergeFileRows(before: Details | null, { files }: Details): Pick<Details, 'files'> {
   if (files === undefined || before?.files === undefined) return files === undefined ? {} : { files }
   const merged = [...before.files]
   for (const row of files) merged[row.file] = row
@@ -237,27 +245,27 @@ function applyChanges({ changed: onStateChange, removed }: TransferChanges): voi
   agent.value = transfers.agent
   const { order } = selection.peek()
   let moved = removed.length > 0
-  for (const infoHash of removed) rows.delete(infoHash)
+  for (const infoHash of removed) rowSignals.delete(infoHash)
   for (const infoHash of onStateChange) {
     const row = transfers.torrents.get(infoHash)!
-    const known = rows.get(infoHash)
+    const known = rowSignals.get(infoHash)
     moved ||= known === undefined || affectsOrder(known.peek(), row, order)
-    if (known === undefined) rows.set(infoHash, signal(row))
+    if (known === undefined) rowSignals.set(infoHash, signal(row))
     else {
       torrentChangeHook.listener?.(known.peek(), row)
       known.value = row
     }
   }
-  if (moved) version.value++
+  if (moved) torrentListVersion.value++
   cacheState()
 }
 
 function cacheState(): void {
   const now = Date.now()
-  const pause = CACHE_INTERVAL_MS + rows.size * CACHE_INTERVAL_PER_TORRENT_MS
-  if (now - cachedAt < pause || paired.value === null || transfers.agent === null) return
-  cachedAt = now
-  void write('states', paired.value.id, {
+  const pause = CACHE_INTERVAL_MS + rowSignals.size * CACHE_INTERVAL_PER_TORRENT_MS
+  if (now - lastCachedAtMs < pause || currentPairedAgent.value === null || transfers.agent === null) return
+  lastCachedAtMs = now
+  void write('states', currentPairedAgent.value.id, {
     agent: transfers.agent,
     torrents: [...transfers.torrents.values()],
     at: now,
@@ -268,8 +276,8 @@ function cacheState(): void {
 function watchCurrentTorrent(): void {
   const at = route.value
   const torrent = at.screen === 'torrent' ? at.infoHash : null
-  if (torrent !== details.value?.infoHash) details.value = null
-  link?.send({ id: 0, command: 'watch', torrent, ...dataSaver() })
+  if (torrent !== torrentDetails.value?.infoHash) torrentDetails.value = null
+  agentLink?.send({ id: 0, command: 'watch', torrent, ...dataSaverField() })
 }
 route.subscribe(watchCurrentTorrent)
 dataSaverEnabled.subscribe(() => {

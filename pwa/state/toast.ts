@@ -6,23 +6,23 @@ import type { KeptFiles } from '@skep/wire/agent/control.ts'
 export type Toast = { readonly text: string; readonly undo?: () => void }
 
 /** Time for which a toast is shown and can be undone, in milliseconds. */
-export const TOAST_MS = 10_000
+export const TOAST_DURATION_MS = 10_000
 
 export const toast = signal<Toast | null>(null)
-let timer = 0
+let dismissTimer = 0
 
 export function showToast(next: Toast): void {
-  clearTimeout(timer)
+  clearTimeout(dismissTimer)
   toast.value = next
-  timer = window.setTimeout(() => {
+  dismissTimer = window.setTimeout(() => {
     toast.value = null
-  }, TOAST_MS)
+  }, TOAST_DURATION_MS)
 }
 
 /** Files that commands have left in place. They are shown until the user closes the list. */
 export const keptFiles = signal<KeptFiles | null>(null)
 
-export function showKept({ kept, keptCount }: KeptFiles): void {
+export function showKeptFiles({ kept, keptCount }: KeptFiles): void {
   const previous = keptFiles.value ?? { kept: [], keptCount: 0 }
   if (keptCount > 0)
     keptFiles.value = { kept: [...previous.kept, ...kept], keptCount: previous.keptCount + keptCount }

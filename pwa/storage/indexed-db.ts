@@ -34,11 +34,11 @@ interface Schema extends DBSchema {
   preferences: { key: string; value: unknown }
 }
 
-const VERSION = 1
+const SCHEMA_VERSION = 1
 let database: Promise<IDBPDatabase<Schema> | null> | undefined
 
-function opened(): Promise<IDBPDatabase<Schema> | null> {
-  database ??= openDB<Schema>('skep', VERSION, {
+function openDatabase(): Promise<IDBPDatabase<Schema> | null> {
+  database ??= openDB<Schema>('skep', SCHEMA_VERSION, {
     // Do not await anything else here, or the upgrade transaction ends before the stores exist.
     upgrade(db) {
       for (const store of ['agents', 'states', 'outbox', 'preferences'] as const) db.createObjectStore(store)
@@ -51,11 +51,11 @@ function opened(): Promise<IDBPDatabase<Schema> | null> {
 type Store = 'agents' | 'states' | 'outbox' | 'preferences'
 
 export async function read<S extends Store>(store: S, key: string): Promise<Schema[S]['value'] | undefined> {
-  return await (await opened())?.get(store, key).catch(() => undefined)
+  return await (await openDatabase())?.get(store, key).catch(() => undefined)
 }
 
-export async function all<S extends Store>(store: S): Promise<Schema[S]['value'][]> {
-  return (await (await opened())?.getAll(store).catch(() => [])) ?? []
+export async function readAll<S extends Store>(store: S): Promise<Schema[S]['value'][]> {
+  return (await (await openDatabase())?.getAll(store).catch(() => [])) ?? []
 }
 
 export async function write<S extends Store>(
@@ -63,9 +63,9 @@ export async function write<S extends Store>(
   key: string,
   value: Schema[S]['value'],
 ): Promise<void> {
-  await (await opened())?.put(store, value, key).catch(() => {})
+  await (await openDatabase())?.put(store, value, key).catch(() => {})
 }
 
 export async function remove(store: Store, key: string): Promise<void> {
-  await (await opened())?.delete(store, key).catch(() => {})
+  await (await openDatabase())?.delete(store, key).catch(() => {})
 }

@@ -2,13 +2,13 @@
 
 import type { Selection } from '../model/selection.ts'
 
-const KEY = 'left'
+const STORAGE_KEY = 'left'
 
-export const viewState: { top: number; selection?: Selection } = { top: 0, ...read() }
+export const viewState: { top: number; selection?: Selection } = { top: 0, ...readSavedViewState() }
 
-function read(): object | null {
+function readSavedViewState(): object | null {
   try {
-    return JSON.parse(sessionStorage.getItem(KEY)!)
+    return JSON.parse(sessionStorage.getItem(STORAGE_KEY)!)
   } catch {
     return null
   }
@@ -16,7 +16,7 @@ function read(): object | null {
 
 addEventListener('pagehide', () => {
   try {
-    sessionStorage.setItem(KEY, JSON.stringify(viewState))
+    sessionStorage.setItem(STORAGE_KEY, JSON.stringify(viewState))
   } catch {
     // Without session storage, the list starts at the top.
   }

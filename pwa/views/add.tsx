@@ -1,13 +1,13 @@
 // The screen for adding torrents from links, files or another app's share. Nothing starts until the user
 // confirms.
 
-import type { Added } from '@skep/wire/agent/control.ts'
+import type { AddResult } from '@skep/wire/agent/control.ts'
 import { linkLabel } from '@skep/wire/bittorrent/source-list.ts'
 import { useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
-import { fragmentOf } from '../model/route.ts'
-import { type LinkSource, type Source, sourcesOf } from '../model/source.ts'
+import { routeToFragment } from '../model/route.ts'
+import { type LinkSource, parseTorrentLinks, type Source } from '../model/source.ts'
 import { pendingFiles as files } from '../state/launch.ts'
 import { send } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
@@ -22,11 +22,11 @@ export function Add({ prefill }: { prefill: string }) {
   const [text, setText] = useState(prefill)
   const [problem, setProblem] = useState('')
   const [choose, setChoose] = useState(false)
-  const add = async (inputs: readonly Input[]): Promise<void> => {
+  const add = async (inputs: readonly TorrentInput[]): Promise<void> => {
     setProblem('')
-    const { added, failed } = await addAll(inputs, choose ? 'metadata' : 'now')
+    const { added, failed } = await addTorrents(inputs, choose ? 'metadata' : 'now')
     if (failed.length === 0) {
-      location.hash = screenOf(added)
+      location.hash = fragmentForAddedTorrents(added)
       return
     }
     // The links that failed stay in the field, to be corrected.
@@ -42,7 +42,7 @@ export function Add({ prefill }: { prefill: string }) {
   const submit = (event: Event): void => {
     event.preventDefault()
     if (waiting.length > 0) return void addFiles(waiting)
-    const sources = sourcesOf(text)
+    const sources = parseTorrentLinks(text)
     if (sources.length === 0) setProblem(t.magnetOrUrl)
     else void add(sources)
   }
@@ -81,18 +81,18 @@ export function Add({ prefill }: { prefill: string }) {
   )
 }
 
-type Input = LinkSource | File
+type TorrentInput = LinkSource | File
 
 const linkOf = (source: LinkSource): string => (source.kind === 'url' ? source.url : source.magnet)
 
 /** Adds every input, also after a failure. Never rejects. */
-async function addAll(inputs: readonly Input[], start: 'now' | 'metadata') {
-  const added: Added[] = []
-  const failed: { input: Input; reason: string }[] = []
+async function addTorrents(inputs: readonly TorrentInput[], start: 'now' | 'metadata') {
+  const added: AddResult[] = []
+  const failed: { input: TorrentInput; reason: string }[] = []
   for (const input of inputs)
     try {
-      const source = input instanceof File ? await torrentOf(input) : input
-      added.push((await send({ command: 'add', source, start })) as Added)
+      const source = input instanceof File ? await readTorrentSource(input) : input
+      added.push((await send({ command: 'add', source, start })) as AddResult)
     } catch (error) {
       failed.push({ input, reason: (error as Error).message })
     }
@@ -100,10 +100,10 @@ async function addAll(inputs: readonly Input[], start: 'now' | 'metadata') {
 }
 
 /** Returns the URL fragment of the screen that shows the added torrents. */
-function screenOf([first, second]: readonly Added[]): string {
+function fragmentForAddedTorrents([first, second]: readonly AddResult[]): string {
   return first === undefined || second !== undefined
-    ? fragmentOf({ screen: 'transfers' })
-    : fragmentOf({ screen: 'torrent', infoHash: first.infoHash, tab: 'files' })
+    ? routeToFragment({ screen: 'transfers' })
+    : routeToFragment({ screen: 'torrent', infoHash: first.infoHash, tab: 'files' })
 }
 
 function FilePicker({ onFiles }: { onFiles: (files: Iterable<File>) => unknown }) {
@@ -120,7 +120,7 @@ function FilePicker({ onFiles }: { onFiles: (files: Iterable<File>) => unknown }
   )
 }
 
-async function torrentOf(file: File): Promise<Source> {
+async function readTorrentSource(file: File): Promise<Source> {
   // The agent would close the connection, and the outbox would send the command again forever.
   if (file.size > MAX_TORRENT_MIB * 2 ** 20) throw new Error(messages.value.torrentTooLarge(MAX_TORRENT_MIB))
   const bytes = new Uint8Array(await file.arrayBuffer())

@@ -9,10 +9,10 @@ import { pairingCodeIn } from '../model/route.ts'
 import { messages } from '../state/preferences.ts'
 import {
   agent,
-  agents,
+  agentDisplayName,
+  currentPairedAgent,
   isServedByTracker,
-  nameOf,
-  paired,
+  listPairedAgents,
   pairWithCode,
   switchAgent,
 } from '../state/store.ts'
@@ -24,7 +24,7 @@ export function Agents() {
   const [origins, setOrigins] = useState<readonly string[]>([])
   const [entered, setEntered] = useState('')
   const [problem, setProblem] = useState('')
-  const refresh = (): void => void agents().then(setKnown)
+  const refresh = (): void => void listPairedAgents().then(setKnown)
   useEffect(refresh, [])
   useEffect(() => void savedOrigins().then(setOrigins), [])
   const saveOrigins = async (next: readonly string[]): Promise<void> => {
@@ -34,8 +34,8 @@ export function Agents() {
   const add = async (event: Event): Promise<void> => {
     event.preventDefault()
     const text = entered.trim()
-    const url = addressIn(text)
-    const relayCode = relayCodeIn(text, url)
+    const url = parseAgentUrl(text)
+    const relayCode = parseRelayCode(text, url)
     // An agent behind a relay can be paired from here if this origin leads to a cluster.
     if (relayCode !== null && (isServedByTracker || agent.value?.cluster)) {
       const refused = await pairWithCode(relayCode)
@@ -91,8 +91,8 @@ export function Agents() {
 /** An agent that is paired on this origin. */
 function PairedAgentRow({ pairedAgent, onRemoved }: { pairedAgent: PairedAgent; onRemoved: () => void }) {
   const t = messages.value
-  const name = nameOf(pairedAgent)
-  const isShown = pairedAgent.id === paired.value?.id
+  const name = agentDisplayName(pairedAgent)
+  const isShown = pairedAgent.id === currentPairedAgent.value?.id
   return (
     <li>
       <span>
@@ -141,7 +141,7 @@ const OtherOriginRow = ({ origin, onRemove }: { origin: string; onRemove: () => 
  * Parses `nas`, `192.168.1.5:5550` or the URL that `skep agent pair` prints. Returns null if the text is
  * invalid.
  */
-function addressIn(text: string): URL | null {
+function parseAgentUrl(text: string): URL | null {
   const hasScheme = /^https?:\/\//i.test(text)
   const url = URL.parse(hasScheme ? text : `http://${text}`)
   if (url !== null && !hasScheme && url.port === '') url.port = String(CONTROL_PORT)
@@ -151,7 +151,7 @@ function addressIn(text: string): URL | null {
 const savedOrigins = async (): Promise<string[]> => ((await read('preferences', 'agents')) as string[]) ?? []
 
 /** Returns the pairing code of an agent behind a relay, from typed text or its URL, or null. */
-function relayCodeIn(text: string, url: URL | null): string | null {
+function parseRelayCode(text: string, url: URL | null): string | null {
   if (isServedByTracker && readPairingCode(text) !== null) return text
   const code = url === null ? null : pairingCodeIn(url.hash)
   return code?.includes('.') ? code : null

@@ -2,24 +2,24 @@
 // outbox here, so the buttons of a disconnected agent are disabled.
 
 import { signal } from '@preact/signals'
-import type { FromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { MessageFromAgent, TorrentRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { Icon } from '../components/icon.tsx'
-import { List } from '../components/list.tsx'
+import { VirtualList } from '../components/list.tsx'
 import { selectAcrossAgents } from '../model/all-agents.ts'
-import { bytes, percent, rate } from '../model/format.ts'
+import { formatBytes, formatPercent, formatRate } from '../model/format.ts'
 import { hasProblem } from '../model/selection.ts'
 import { Transfers } from '../model/transfers.ts'
 import { AgentLink, type LinkState } from '../state/connection.ts'
 import { language, messages } from '../state/preferences.ts'
-import { agents, dialer, nameOf, switchAgent } from '../state/store.ts'
+import { agentDisplayName, createSocketFactory, listPairedAgents, switchAgent } from '../state/store.ts'
 import { showToast } from '../state/toast.ts'
 import { type PairedAgent, read } from '../storage/indexed-db.ts'
 import '../styles/screens.css'
 
-const ROW_REM = 5.25
+const ROW_HEIGHT_REM = 5.25
 /** ID for mutating commands, which distinguishes their replies from those to subscriptions. */
-const FIRST_ID = 1
+const FIRST_COMMAND_ID = 1
 
 type AgentConnection = {
   readonly paired: PairedAgent
@@ -29,24 +29,24 @@ type AgentConnection = {
 }
 
 /** Incremented on every update, to trigger a render. */
-const version = signal(0)
+const renderVersion = signal(0)
 
 async function connectAgent(paired: PairedAgent): Promise<AgentConnection> {
   const known: AgentConnection = { paired, transfers: new Transfers(), state: 'connecting', link: null }
   const last = await read('states', paired.id)
   if (last !== undefined) known.transfers.loadCached(last.agent, last.torrents)
-  const onMessage = (message: FromAgent): void => {
+  const onMessage = (message: MessageFromAgent): void => {
     if (message.kind === 'welcome') known.link?.send({ id: 0, command: 'subscribe' })
     else if (message.kind === 'state' || message.kind === 'patch') {
       if (known.transfers.apply(message) === null) known.link?.send({ id: 0, command: 'subscribe' })
-      version.value++
+      renderVersion.value++
     } else if (message.kind === 'reply' && 'error' in message) showToast({ text: message.error.message })
   }
   const onStateChange = (state: LinkState): void => {
     known.state = state
-    version.value++
+    renderVersion.value++
   }
-  known.link = new AgentLink(await dialer(paired), { onMessage, onStateChange })
+  known.link = new AgentLink(await createSocketFactory(paired), { onMessage, onStateChange })
   return known
 }
 
@@ -57,7 +57,7 @@ export function AllAgents() {
   const [search, setSearch] = useState('')
   useEffect(() => {
     let isUnmounted = false
-    const opening = agents().then((paired) => Promise.all(paired.map(connectAgent)))
+    const opening = listPairedAgents().then((paired) => Promise.all(paired.map(connectAgent)))
     void opening.then((opened) => isUnmounted || setAll(opened))
     return () => {
       isUnmounted = true
@@ -66,7 +66,7 @@ export function AllAgents() {
       })
     }
   }, [])
-  version.value
+  renderVersion.value
   const visible = all.filter(({ paired }) => only === '' || paired.id === only)
   const rows = selectAcrossAgents(
     new Map(visible.map(({ paired, transfers }) => [paired.id, transfers.torrents])),
@@ -95,7 +95,7 @@ export function AllAgents() {
               aria-pressed={only === paired.id}
               onClick={() => setOnly(only === paired.id ? '' : paired.id)}
             >
-              <bdi>{nameOf(paired)}</bdi>{' '}
+              <bdi>{agentDisplayName(paired)}</bdi>{' '}
               <small>
                 {state === 'open'
                   ? transfers.torrents.size
@@ -110,9 +110,9 @@ export function AllAgents() {
       {rows.length === 0 ? (
         <p class="placeholder">{search === '' ? t.emptyTitle : t.noResults}</p>
       ) : (
-        <List
+        <VirtualList
           keys={[...byKey.keys()]}
-          rem={ROW_REM}
+          rem={ROW_HEIGHT_REM}
           label={t.allAgents}
           row={(key) => {
             const { agent, row } = byKey.get(key)!
@@ -133,10 +133,10 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
   const details = [
     row.problem ?? t.state[row.state],
     row.progress < 1
-      ? t.partOfTotal(percent(row.progress, locale), bytes(row.sizeBytes, locale))
-      : bytes(row.sizeBytes, locale),
-    row.downBytesPerSecond > 0 ? `↓ ${rate(row.downBytesPerSecond, locale)}` : '',
-    row.upBytesPerSecond > 0 ? `↑ ${rate(row.upBytesPerSecond, locale)}` : '',
+      ? t.partOfTotal(formatPercent(row.progress, locale), formatBytes(row.sizeBytes, locale))
+      : formatBytes(row.sizeBytes, locale),
+    row.downBytesPerSecond > 0 ? `↓ ${formatRate(row.downBytesPerSecond, locale)}` : '',
+    row.upBytesPerSecond > 0 ? `↑ ${formatRate(row.upBytesPerSecond, locale)}` : '',
   ]
   return (
     <div class={`transfer ${row.state}`} data-error={hasProblem(row)}>
@@ -144,9 +144,13 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
         type="button"
         class="icon-button"
         disabled={state !== 'open'}
-        aria-label={`${isStopped ? t.resume : t.pause}: ${name}, ${nameOf(paired)}`}
+        aria-label={`${isStopped ? t.resume : t.pause}: ${name}, ${agentDisplayName(paired)}`}
         onClick={() =>
-          link?.send({ id: FIRST_ID, command: isStopped ? 'resume' : 'pause', torrents: [row.infoHash] })
+          link?.send({
+            id: FIRST_COMMAND_ID,
+            command: isStopped ? 'resume' : 'pause',
+            torrents: [row.infoHash],
+          })
         }
       >
         <Icon name={isStopped ? 'resume' : row.state === 'seeding' ? 'up' : 'pause'} />
@@ -161,7 +165,7 @@ function Row({ connection, row }: { connection: AgentConnection; row: TorrentRow
         <bdi class="name">{name}</bdi>
         <progress value={row.progress} max={1} aria-label={t.orders.progress} />
         <span class="details">
-          <bdi class="agent-name">{nameOf(paired)}</bdi>
+          <bdi class="agent-name">{agentDisplayName(paired)}</bdi>
           {details
             .filter((fact) => fact !== '')
             .map((fact) => (

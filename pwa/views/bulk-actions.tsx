@@ -3,7 +3,7 @@
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { ActionButton } from '../components/command-button.tsx'
 import { Labels } from '../components/forms/labels.tsx'
-import { Rate } from '../components/forms/rate.tsx'
+import { RateLimitSelect } from '../components/forms/rate.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Remove } from '../components/remove.tsx'
 import { send, showCommandError } from '../state/outbox.ts'
@@ -47,8 +47,16 @@ export function BulkActions() {
       {rows.length === 0 ? null : (
         <>
           <Labels torrents={torrents} labels={[...new Set(rows.flatMap(({ labels }) => labels))]} />
-          <Rate name={t.down} value={common(rows, 'downLimit')} onChange={(down) => limit({ down })} />
-          <Rate name={t.up} value={common(rows, 'upLimit')} onChange={(up) => limit({ up })} />
+          <RateLimitSelect
+            name={t.down}
+            value={commonRateLimit(rows, 'downLimit')}
+            onChange={(down) => limit({ down })}
+          />
+          <RateLimitSelect
+            name={t.up}
+            value={commonRateLimit(rows, 'upLimit')}
+            onChange={(up) => limit({ up })}
+          />
         </>
       )}
     </section>
@@ -56,7 +64,10 @@ export function BulkActions() {
 }
 
 /** Returns the limit that all rows share, or undefined if they differ. */
-function common(rows: readonly TorrentRow[], limit: 'downLimit' | 'upLimit'): number | null | undefined {
+function commonRateLimit(
+  rows: readonly TorrentRow[],
+  limit: 'downLimit' | 'upLimit',
+): number | null | undefined {
   const first = rows[0]![limit]
   return rows.every((row) => row[limit] === first) ? first : undefined
 }

@@ -7,7 +7,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { QrCode } from '../components/qr-code.tsx'
 import { send, showCommandError } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
-import { isServedByTracker, paired } from '../state/store.ts'
+import { currentPairedAgent, isServedByTracker } from '../state/store.ts'
 
 export function Devices() {
   const t = messages.value
@@ -28,7 +28,7 @@ export function Devices() {
               {device.current ? ` (${t.thisDevice})` : ''}
               <small>{device.connected ? t.connected : t.lastSeen(formatDate(device.seenAt))}</small>
             </span>
-            <Revoke name={device.name} onDone={refresh} />
+            <RevokeDeviceButton name={device.name} onDone={refresh} />
           </li>
         ))}
       </ul>
@@ -40,7 +40,7 @@ export function Devices() {
 const formatDate = (at: number): string =>
   new Date(at).toLocaleString(language.value, { dateStyle: 'medium', timeStyle: 'short' })
 
-function Revoke({ name, onDone }: { name: string; onDone: () => void }) {
+function RevokeDeviceButton({ name, onDone }: { name: string; onDone: () => void }) {
   const t = messages.value
   const dialog = useRef<HTMLDialogElement>(null)
   const revoke = (): void =>
@@ -81,7 +81,7 @@ function pairingUrlOf(offer: PairingOffer): typeof NO_PAIRING_URL {
   const origin = originFor(offer)
   const isDirectlyReachable = !(local && origin === offer.origins[0])
   // A client connected through the relay cannot tell whether the agent is directly reachable.
-  if (relay === null || (isDirectlyReachable && paired.value?.key === undefined))
+  if (relay === null || (isDirectlyReachable && currentPairedAgent.value?.key === undefined))
     return { origin, address: pairingUrl(origin, code), isThere: isDirectlyReachable }
   const cluster = isServedByTracker ? location.origin : relay.origin
   return {

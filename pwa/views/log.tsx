@@ -2,18 +2,18 @@
 
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { language } from '../state/preferences.ts'
-import { details } from '../state/store.ts'
+import { torrentDetails } from '../state/store.ts'
 
 const DAY_MS = 86_400_000
 
 export function Log() {
-  const lines = details.value?.log ?? []
+  const lines = torrentDetails.value?.log ?? []
   if (lines.length === 0) return <p class="placeholder">{lazyMessages.value.noEvents}</p>
   return (
     <ol class="log" reversed>
       {lines.toReversed().map(({ at, kind, detail }) => (
         <li key={`${at} ${kind} ${detail}`}>
-          <time dateTime={new Date(at).toISOString()}>{timeOf(at)}</time>
+          <time dateTime={new Date(at).toISOString()}>{formatLogTime(at)}</time>
           <span>
             {lazyMessages.value.eventKinds[kind]} <bdi>{detail}</bdi>
           </span>
@@ -23,7 +23,7 @@ export function Log() {
   )
 }
 
-const timeOf = (at: number): string =>
+const formatLogTime = (at: number): string =>
   new Date(at).toLocaleString(
     language.value,
     Date.now() - at < DAY_MS ? { timeStyle: 'medium' } : { dateStyle: 'short', timeStyle: 'short' },

@@ -3,9 +3,15 @@
 import { useEffect, useState } from 'preact/hooks'
 import { Switch } from '../components/switch.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
-import { end, installPrompt, notificationMode, requestPermission, test } from '../state/notifications.ts'
+import {
+  disableNotifications,
+  installPrompt,
+  notificationMode,
+  requestPermission,
+  sendTestNotification,
+} from '../state/notifications.ts'
 
-const isInstalled = matchMedia('not (display-mode: browser)')
+const installedAppQuery = matchMedia('not (display-mode: browser)')
 
 export function Notifications() {
   const t = lazyMessages.value
@@ -14,16 +20,16 @@ export function Notifications() {
       <legend>{t.notifications}</legend>
       {!('serviceWorker' in navigator) || !('Notification' in window) ? (
         <p>{t.needsTls}</p>
-      ) : isInstalled.matches ? (
-        <Choice />
+      ) : installedAppQuery.matches ? (
+        <NotificationControls />
       ) : (
-        <Install />
+        <InstallAppPrompt />
       )}
     </fieldset>
   )
 }
 
-function Install() {
+function InstallAppPrompt() {
   const t = lazyMessages.value
   const offered = installPrompt.value
   return (
@@ -38,7 +44,7 @@ function Install() {
   )
 }
 
-function Choice() {
+function NotificationControls() {
   const t = lazyMessages.value
   const [message, setMessage] = useState('')
   /** The requested state of the switch while the change is in progress, otherwise null. */
@@ -50,7 +56,7 @@ function Choice() {
     setRequested(on)
     try {
       if (on) setBlocked(!(await requestPermission()))
-      else await end()
+      else await disableNotifications()
     } catch (error) {
       setMessage((error as Error).message)
     }
@@ -81,7 +87,7 @@ function Choice() {
           type="button"
           disabled={requested !== null}
           onClick={() =>
-            void test().then(
+            void sendTestNotification().then(
               () => setMessage(t.testSent),
               (error: Error) => setMessage(error.message),
             )

@@ -1,9 +1,9 @@
 // A torrent's options tab: labels, rate limits, sequential download and folder.
 
 import { useState } from 'preact/hooks'
-import { Browse } from '../components/browse.tsx'
+import { FolderBrowser } from '../components/browse.tsx'
 import { Labels } from '../components/forms/labels.tsx'
-import { Rate } from '../components/forms/rate.tsx'
+import { RateLimitSelect } from '../components/forms/rate.tsx'
 import { Switch } from '../components/switch.tsx'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send } from '../state/outbox.ts'
@@ -24,12 +24,12 @@ export function Options({ infoHash }: { infoHash: string }) {
     <div class="options">
       {row.slowed ? <p class="note">{lazyMessages.value.slowed}</p> : null}
       <Labels torrents={torrents} labels={row.labels} />
-      <Rate
+      <RateLimitSelect
         name={t.down}
         value={row.downLimit}
         onChange={(down) => act(send({ command: 'limit', torrents, down }))}
       />
-      <Rate
+      <RateLimitSelect
         name={t.up}
         value={row.upLimit}
         onChange={(up) => act(send({ command: 'limit', torrents, up }))}
@@ -51,7 +51,7 @@ export function Options({ infoHash }: { infoHash: string }) {
         {problem}
       </p>
       {moving ? (
-        <Browse
+        <FolderBrowser
           description={t.move}
           name={t.moveHere}
           files={false}

@@ -3,20 +3,22 @@
 import { readPairingCode } from '@skep/wire/agent/pairing.ts'
 import { useState } from 'preact/hooks'
 import { messages } from '../state/preferences.ts'
-import { pair, pairWithCode, rejectionReason, triedCode } from '../state/store.ts'
+import { lastTriedPairingCode, pair, pairWithCode, rejectionReason } from '../state/store.ts'
 import '../styles/screens.css'
 
 /** Matches an access token, which is longer than any pairing code. */
-const TOKEN = /^[\w-]{32,}$/
+const TOKEN_PATTERN = /^[\w-]{32,}$/
 
 export function Pairing() {
   const t = messages.value
-  const [entered, setEntered] = useState(rejectionReason.value === 'unreachable' ? triedCode.value : '')
+  const [entered, setEntered] = useState(
+    rejectionReason.value === 'unreachable' ? lastTriedPairingCode.value : '',
+  )
   const submit = (event: Event): void => {
     event.preventDefault()
     const text = entered.trim()
     rejectionReason.value = null
-    if (TOKEN.test(text)) void pair({ id: 'own', name: '', token: text })
+    if (TOKEN_PATTERN.test(text)) void pair({ id: 'own', name: '', token: text })
     else if (readPairingCode(text) === null) rejectionReason.value = 'wrong'
     else void pairWithCode(text)
   }

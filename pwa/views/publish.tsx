@@ -1,14 +1,14 @@
 // The screen for creating a torrent from a file or folder on the agent's machine, which is then seeded in
 // place.
 
-import type { Published } from '@skep/wire/agent/control.ts'
+import type { PublishResult } from '@skep/wire/agent/control.ts'
 import { useState } from 'preact/hooks'
-import { Browse } from '../components/browse.tsx'
+import { FolderBrowser } from '../components/browse.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Switch } from '../components/switch.tsx'
-import { percent } from '../model/format.ts'
-import { fragmentOf } from '../model/route.ts'
-import { progress, send } from '../state/outbox.ts'
+import { formatPercent } from '../model/format.ts'
+import { routeToFragment } from '../model/route.ts'
+import { commandProgress, send } from '../state/outbox.ts'
 import { messages } from '../state/preferences.ts'
 import { agent } from '../state/store.ts'
 import '../styles/screens.css'
@@ -30,9 +30,9 @@ export function Publish() {
         {problem}
       </p>
       {chosen === null ? (
-        <Browse
+        <FolderBrowser
           description={t.publishText}
-          name={t.onChange}
+          name={t.choose}
           files={true}
           onChange={choose}
           onError={setError}
@@ -44,19 +44,19 @@ export function Publish() {
   )
 }
 
-type Chosen = {
+type CreateFormProps = {
   readonly path: string
   readonly onError: (problem: string) => void
   readonly onBack: () => void
 }
 
 /** Piece sizes in bytes. Null selects one automatically. */
-const PIECES = [null, ...[18, 20, 22, 24].map((power) => 2 ** power)]
-const VERSIONS = ['v1', 'hybrid', 'v2'] as const
-type Version = (typeof VERSIONS)[number]
-const linesOf = (text: string): string[] => text.split(/\s+/).filter((line) => line !== '')
+const PIECE_SIZE_CHOICES = [null, ...[18, 20, 22, 24].map((power) => 2 ** power)]
+const TORRENT_VERSIONS = ['v1', 'hybrid', 'v2'] as const
+type Version = (typeof TORRENT_VERSIONS)[number]
+const splitOnWhitespace = (text: string): string[] => text.split(/\s+/).filter((line) => line !== '')
 
-function CreateForm({ path, onError: setError, onBack }: Chosen) {
+function CreateForm({ path, onError: setError, onBack }: CreateFormProps) {
   const t = messages.value
   const [isPrivate, setPrivate] = useState(false)
   const [isCreating, setCreating] = useState(false)
@@ -75,9 +75,9 @@ function CreateForm({ path, onError: setError, onBack }: Chosen) {
         version,
         ...(pieceLengthBytes === null ? {} : { pieceLengthBytes }),
         // Omit unchanged trackers, so that the agent uses its own full configuration, including passkeys.
-        ...(trackers === defaultTrackers ? {} : { trackers: linesOf(trackers) }),
-      })) as Published
-      location.hash = fragmentOf({ screen: 'torrent', infoHash: published.infoHash, tab: 'files' })
+        ...(trackers === defaultTrackers ? {} : { trackers: splitOnWhitespace(trackers) }),
+      })) as PublishResult
+      location.hash = routeToFragment({ screen: 'torrent', infoHash: published.infoHash, tab: 'files' })
     } catch (error) {
       setCreating(false)
       setError((error as Error).message)
@@ -100,11 +100,11 @@ function CreateForm({ path, onError: setError, onBack }: Chosen) {
         />
       </label>
       <PieceSize value={pieceLengthBytes} onChange={setPieceLength} />
-      <Format value={version} onChange={setVersion} />
+      <TorrentVersionSelect value={version} onChange={setVersion} />
       {isCreating ? (
         <p role="status">
-          <progress value={progress.value ?? 0} aria-label={t.hashing} /> {t.hashing}{' '}
-          {percent(progress.value ?? 0)}
+          <progress value={commandProgress.value ?? 0} aria-label={t.hashing} /> {t.hashing}{' '}
+          {formatPercent(commandProgress.value ?? 0)}
         </p>
       ) : (
         <div class="actions">
@@ -120,14 +120,14 @@ function CreateForm({ path, onError: setError, onBack }: Chosen) {
   )
 }
 
-function Format({ value, onChange }: { value: Version; onChange: (version: Version) => void }) {
+function TorrentVersionSelect({ value, onChange }: { value: Version; onChange: (version: Version) => void }) {
   const lazy = lazyMessages.value
   return (
     <>
       <label class="field">
         {lazy.format}
         <select value={value} onChange={({ currentTarget }) => onChange(currentTarget.value as Version)}>
-          {VERSIONS.map((version) => (
+          {TORRENT_VERSIONS.map((version) => (
             <option key={version} value={version}>
               {lazy.formats[version]}
             </option>
@@ -150,7 +150,7 @@ function PieceSize({ value, onChange }: { value: number | null; onChange: (bytes
           onChange(currentTarget.value === 'null' ? null : Number(currentTarget.value))
         }
       >
-        {PIECES.map((piece) => (
+        {PIECE_SIZE_CHOICES.map((piece) => (
           <option key={piece} value={String(piece)}>
             {piece === null
               ? t.automatic

@@ -2,12 +2,12 @@
 
 import type { Settings as AgentSettings } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { Rate } from '../components/forms/rate.tsx'
+import { RateLimitSelect } from '../components/forms/rate.tsx'
 import { Schedule } from '../components/forms/schedule.tsx'
 import { SlowSeeding } from '../components/forms/slow-seeding.tsx'
 import { Lazy } from '../components/lazy.tsx'
 import { Switch } from '../components/switch.tsx'
-import { bytes } from '../model/format.ts'
+import { formatBytes } from '../model/format.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import {
   dataSaverEnabled,
@@ -56,19 +56,19 @@ export function Settings() {
       {!settings ? null : (
         <fieldset>
           <legend>{t.limits}</legend>
-          <Rate name={t.down} value={settings.down} onChange={(down) => set({ down })} />
-          <Rate name={t.up} value={settings.up} onChange={(up) => set({ up })} />
+          <RateLimitSelect name={t.down} value={settings.down} onChange={(down) => set({ down })} />
+          <RateLimitSelect name={t.up} value={settings.up} onChange={(up) => set({ up })} />
           <h2>{t.alternativeLimits}</h2>
           <p class="hint">
             {(settings.alternative.down ?? settings.alternative.up) === null && lazy.chooseLimit}{' '}
             {lazy.lowerLimit}
           </p>
-          <Rate
+          <RateLimitSelect
             name={t.down}
             value={settings.alternative.down}
             onChange={(down) => set({ alternative: { ...settings.alternative, down } })}
           />
-          <Rate
+          <RateLimitSelect
             name={t.up}
             value={settings.alternative.up}
             onChange={(up) => set({ alternative: { ...settings.alternative, up } })}
@@ -112,7 +112,7 @@ function About() {
       {row.freeBytes === null ? null : (
         <>
           <dt>{t.freeSpace}</dt>
-          <dd>{bytes(row.freeBytes, language.value)}</dd>
+          <dd>{formatBytes(row.freeBytes, language.value)}</dd>
         </>
       )}
     </dl>

@@ -1,7 +1,7 @@
 // The torrent screen: pieces, files, peers, trackers and actions.
 
 import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
-import { isOnlySeed, ratioOf } from '@skep/wire/agent/seeding.ts'
+import { isOnlySeed, shareRatioOf } from '@skep/wire/agent/seeding.ts'
 import { ActionButton } from '../components/command-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
@@ -9,13 +9,13 @@ import { Pieces } from '../components/pieces.tsx'
 import { isPlayable, Play } from '../components/play.tsx'
 import { Remove } from '../components/remove.tsx'
 import { Share } from '../components/share.tsx'
-import { bytes, duration, percent, rate } from '../model/format.ts'
-import { fragmentOf, routeOf, TABS, type Tab } from '../model/route.ts'
-import { isUnknown } from '../model/selection.ts'
+import { formatBytes, formatDuration, formatPercent, formatRate } from '../model/format.ts'
+import { parseRoute, routeToFragment, TABS, type Tab } from '../model/route.ts'
+import { isSizeUnknown } from '../model/selection.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { send, showCommandError } from '../state/outbox.ts'
 import { language, messages } from '../state/preferences.ts'
-import { details, rowOf, visibleTorrents } from '../state/store.ts'
+import { rowOf, torrentDetails, visibleTorrents } from '../state/store.ts'
 import '../styles/screens.css'
 
 const loadTrackers = async () => (await import('./trackers.tsx')).Trackers
@@ -29,13 +29,13 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
   const locale = language.value
   if (row === undefined) return <p class="placeholder">{t.noResults}</p>
   const isStopped = row.state === 'paused' || row.state === 'failed'
-  const currentDetails = details.value?.infoHash === infoHash ? details.value : null
+  const currentDetails = torrentDetails.value?.infoHash === infoHash ? torrentDetails.value : null
   return (
     <article class="torrent" aria-labelledby="title">
       <div class="title-bar">
         <a
           class="icon-button back"
-          href={fragmentOf({ screen: 'transfers' })}
+          href={routeToFragment({ screen: 'transfers' })}
           aria-label={t.back}
           onClick={goBack}
         >
@@ -48,16 +48,16 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
       <p class="details">
         <span>{t.state[row.state]}</span>
         <span>
-          {isUnknown(row)
+          {isSizeUnknown(row)
             ? t.sizeUnknown
-            : t.partOfTotal(percent(row.progress, locale), bytes(row.sizeBytes, locale))}
+            : t.partOfTotal(formatPercent(row.progress, locale), formatBytes(row.sizeBytes, locale))}
         </span>
         <Rates rates={row} />
         <span>
           {t.orders.ratio}{' '}
-          {ratioOf(row).toLocaleString(locale, { minimumFractionDigits: 2, maximumFractionDigits: 2 })}
+          {shareRatioOf(row).toLocaleString(locale, { minimumFractionDigits: 2, maximumFractionDigits: 2 })}
         </span>
-        {row.secondsLeft === null ? null : <span>{t.timeLeft(duration(row.secondsLeft))}</span>}
+        {row.secondsLeft === null ? null : <span>{t.timeLeft(formatDuration(row.secondsLeft))}</span>}
       </p>
       {row.problem === null ? null : (
         <p class="problem">
@@ -78,7 +78,7 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
           torrents={[infoHash]}
           name={row.name || infoHash}
           onDone={() => {
-            location.hash = fragmentOf({ screen: 'transfers' })
+            location.hash = routeToFragment({ screen: 'transfers' })
           }}
         />
       </div>
@@ -86,21 +86,21 @@ export function Torrent({ infoHash, tab }: { infoHash: string; tab: Tab }) {
         {TABS.map((option) => (
           <a
             key={option}
-            href={fragmentOf({ screen: 'torrent', infoHash, tab: option })}
+            href={routeToFragment({ screen: 'torrent', infoHash, tab: option })}
             aria-current={option === tab ? 'page' : undefined}
-            onClick={replace}
+            onClick={navigateWithoutHistory}
           >
             {t.tabs[option]}
           </a>
         ))}
       </nav>
-      <Part infoHash={infoHash} tab={tab} isStopped={isStopped} />
+      <TabContent infoHash={infoHash} tab={tab} isStopped={isStopped} />
     </article>
   )
 }
 
 /** Switches tabs without a history entry, so that Back leaves the torrent. */
-function replace(event: MouseEvent & { readonly currentTarget: HTMLAnchorElement }): void {
+function navigateWithoutHistory(event: MouseEvent & { readonly currentTarget: HTMLAnchorElement }): void {
   if (event.ctrlKey || event.metaKey || event.shiftKey) return
   event.preventDefault()
   location.replace(event.currentTarget.href)
@@ -110,7 +110,7 @@ function replace(event: MouseEvent & { readonly currentTarget: HTMLAnchorElement
 function goBack(event: MouseEvent): void {
   const { navigation } = window
   const before = navigation?.entries()[(navigation.currentEntry?.index ?? 0) - 1]?.url
-  if (!before || routeOf(new URL(before).hash).screen !== 'transfers') return
+  if (!before || parseRoute(new URL(before).hash).screen !== 'transfers') return
   event.preventDefault()
   history.back()
 }
@@ -120,12 +120,12 @@ type Speeds = { readonly downBytesPerSecond: number; readonly upBytesPerSecond: 
 /** Shows the transfer rates that are not zero. */
 const Rates = ({ rates: { downBytesPerSecond: down, upBytesPerSecond: up } }: { rates: Speeds }) => (
   <>
-    {down === 0 ? null : <span>↓ {rate(down, language.value)}</span>}
-    {up === 0 ? null : <span>↑ {rate(up, language.value)}</span>}
+    {down === 0 ? null : <span>↓ {formatRate(down, language.value)}</span>}
+    {up === 0 ? null : <span>↑ {formatRate(up, language.value)}</span>}
   </>
 )
 
-function Part({ infoHash, tab, isStopped }: { infoHash: string; tab: Tab; isStopped: boolean }) {
+function TabContent({ infoHash, tab, isStopped }: { infoHash: string; tab: Tab; isStopped: boolean }) {
   switch (tab) {
     case 'files':
       return <Files infoHash={infoHash} isStopped={isStopped} />
@@ -140,14 +140,15 @@ function Part({ infoHash, tab, isStopped }: { infoHash: string; tab: Tab; isStop
   }
 }
 
-const PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
+const FILE_PRIORITIES: readonly FilePriority[] = ['skip', 'low', 'normal', 'high']
 const PEER_PRIORITIES: readonly PeerPriority[] = ['ban', 'normal', 'boost', 'pin']
 
 /** The files tab. Files of a stopped torrent cannot be played or saved. */
 function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }) {
   const t = messages.value
-  const files = details.value?.files ?? []
-  if (files.length === 0 && isUnknown(rowOf(infoHash)!.value)) return <p class="placeholder">{t.noFiles}</p>
+  const files = torrentDetails.value?.files ?? []
+  if (files.length === 0 && isSizeUnknown(rowOf(infoHash)!.value))
+    return <p class="placeholder">{t.noFiles}</p>
   return (
     <ul class="rows">
       {files.map(({ file, path, savedAs, sizeBytes, progress, priority }) => (
@@ -157,7 +158,9 @@ function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }
             <Play infoHash={infoHash} file={file} path={path} />
           ) : null}
           <span class="details">
-            <span>{t.partOfTotal(percent(progress, language.value), bytes(sizeBytes, language.value))}</span>
+            <span>
+              {t.partOfTotal(formatPercent(progress, language.value), formatBytes(sizeBytes, language.value))}
+            </span>
             {savedAs !== undefined && (
               <span class="saved-as">
                 {lazyMessages.value.savedAs} <bdi>{savedAs}</bdi>
@@ -175,7 +178,7 @@ function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }
               }).catch(showCommandError)
             }
           >
-            {PRIORITIES.map((priority) => (
+            {FILE_PRIORITIES.map((priority) => (
               <option key={priority} value={priority}>
                 {t.priority[priority]}
               </option>
@@ -190,7 +193,7 @@ function Files({ infoHash, isStopped }: { infoHash: string; isStopped: boolean }
 function Peers({ infoHash }: { infoHash: string }) {
   const t = messages.value
   const locale = language.value
-  const peers = details.value?.peers ?? []
+  const peers = torrentDetails.value?.peers ?? []
   if (peers.length === 0) return <p class="placeholder">{t.noPeers}</p>
   return (
     <ul class="rows">
@@ -199,7 +202,7 @@ function Peers({ infoHash }: { infoHash: string }) {
           <bdi class="name">{each.name ?? each.peer}</bdi>
           <span class="details">
             <span>{each.client}</span>
-            <span>{percent(each.progress, locale)}</span>
+            <span>{formatPercent(each.progress, locale)}</span>
             <Rates rates={each} />
             {each.unchokeReason ? <span>{t.unchokeReasons[each.unchokeReason]}</span> : null}
             {each.encrypted ? <span>{t.encrypted}</span> : null}

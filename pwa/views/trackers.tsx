@@ -2,15 +2,15 @@
 
 import type { TrackerRow, WebSeedRow } from '@skep/wire/agent/control.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { duration } from '../model/format.ts'
+import { formatDuration } from '../model/format.ts'
 import { lazyMessages } from '../state/lazy-messages.ts'
 import { messages } from '../state/preferences.ts'
-import { agent, details } from '../state/store.ts'
+import { agent, torrentDetails } from '../state/store.ts'
 
 export function Trackers() {
-  const trackers = details.value?.trackers ?? []
-  const webSeeds = details.value?.webSeeds ?? []
-  const nameOf = useMembers()
+  const trackers = torrentDetails.value?.trackers ?? []
+  const webSeeds = torrentDetails.value?.webSeeds ?? []
+  const nameOf = useMemberNames()
   if (trackers.length + webSeeds.length === 0) return <p class="placeholder">{messages.value.noTrackers}</p>
   return (
     <ul class="rows">
@@ -18,7 +18,7 @@ export function Trackers() {
         <li key={tracker.url}>
           <bdi class="name">{tracker.url}</bdi>
           <span class={tracker.problem === null ? 'details' : 'details problem'}>
-            <Details row={tracker} nameOf={nameOf} />
+            <TrackerDetails row={tracker} nameOf={nameOf} />
           </span>
         </li>
       ))}
@@ -50,14 +50,14 @@ function WebSeed({ row }: { row: WebSeedRow }) {
   )
 }
 
-type NameOf = (endpoint: string) => string
+type MemberNameResolver = (endpoint: string) => string
 
 /**
  * Returns a function that maps an endpoint to a member name of the agent's own cluster. Other endpoints are
  * returned unchanged.
  */
-function useMembers(): NameOf {
-  const [nameOf, setNameOf] = useState<NameOf>(() => (endpoint: string) => endpoint)
+function useMemberNames(): MemberNameResolver {
+  const [nameOf, setNameOf] = useState<MemberNameResolver>(() => (endpoint: string) => endpoint)
   const hasCluster = agent.value?.cluster === true
   useEffect(() => {
     if (hasCluster)
@@ -69,7 +69,7 @@ function useMembers(): NameOf {
   return nameOf
 }
 
-function Details({ row, nameOf }: { row: TrackerRow; nameOf: NameOf }) {
+function TrackerDetails({ row, nameOf }: { row: TrackerRow; nameOf: MemberNameResolver }) {
   const { state, problem, seeders, leechers, lastEndpoint, nextAt } = row
   const t = lazyMessages.value
   return (
@@ -82,7 +82,7 @@ function Details({ row, nameOf }: { row: TrackerRow; nameOf: NameOf }) {
       {state === 'announcing' ? (
         <span>{t.announcing}</span>
       ) : nextAt === null ? null : (
-        <span>{t.nextAnnounce(duration(Math.max(0, (nextAt - Date.now()) / 1000)))}</span>
+        <span>{t.nextAnnounce(formatDuration(Math.max(0, (nextAt - Date.now()) / 1000)))}</span>
       )}
     </>
   )

@@ -2,15 +2,15 @@
 
 import { Icon } from '../components/icon.tsx'
 import { Lazy } from '../components/lazy.tsx'
-import { List } from '../components/list.tsx'
+import { VirtualList } from '../components/list.tsx'
 import { TransferRow } from '../components/transfer-row.tsx'
-import { FILTERS, ORDERS, type Order } from '../model/selection.ts'
+import { FILTERS, type Order, SORT_ORDERS } from '../model/selection.ts'
 import { messages } from '../state/preferences.ts'
 import { selectedTorrents } from '../state/selected.ts'
 import { agent, allLabels, filterCounts, selection, visibleTorrents } from '../state/store.ts'
 
 /** Must match `--row-height` in the styles. */
-const ROW_REM = 5.25
+const ROW_HEIGHT_REM = 5.25
 const loadBulkActions = async () => (await import('./bulk-actions.tsx')).BulkActions
 
 /** `isSplitView` is true when a torrent is shown next to the list and provides the main heading. */
@@ -23,13 +23,18 @@ export function Transfers({ isSplitView = false }: { isSplitView?: boolean }) {
       {isSplitView ? null : <h1 class="visually-hidden">{t.transfers}</h1>}
       {empty ? null : <Toolbar />}
       {agent.value === null ? (
-        <Skeleton />
+        <LoadingSkeleton />
       ) : empty ? (
-        <Empty />
+        <EmptyListMessage />
       ) : keys.length === 0 ? (
         <p class="placeholder">{t.noResults}</p>
       ) : (
-        <List keys={keys} rem={ROW_REM} label={t.transfers} row={(key) => <TransferRow infoHash={key} />} />
+        <VirtualList
+          keys={keys}
+          rem={ROW_HEIGHT_REM}
+          label={t.transfers}
+          row={(key) => <TransferRow infoHash={key} />}
+        />
       )}
       {selectedTorrents.value === null ? null : <Lazy load={loadBulkActions} />}
     </section>
@@ -62,7 +67,7 @@ function Toolbar() {
           selection.value = { ...selection.value, order: currentTarget.value as Order }
         }}
       >
-        {ORDERS.map((order) => (
+        {SORT_ORDERS.map((order) => (
           <option key={order} value={order}>
             {t.orders[order]}
           </option>
@@ -80,13 +85,13 @@ function Toolbar() {
       >
         <Icon name="select" />
       </button>
-      <Chips />
+      <FilterChips />
     </div>
   )
 }
 
 /** Filter buttons for states and labels. */
-function Chips() {
+function FilterChips() {
   const t = messages.value
   const { filter, label } = selection.value
   return (
@@ -123,7 +128,7 @@ function Chips() {
 }
 
 /** Placeholder rows shown until the first state arrives. */
-const Skeleton = () => (
+const LoadingSkeleton = () => (
   <div class="skeleton" aria-busy="true">
     {[62, 48, 71, 39, 55].map((width) => (
       <div key={width}>
@@ -134,7 +139,7 @@ const Skeleton = () => (
   </div>
 )
 
-function Empty() {
+function EmptyListMessage() {
   const t = messages.value
   return (
     <div class="empty">

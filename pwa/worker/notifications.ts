@@ -4,25 +4,29 @@
 import type { AgentNotification } from '@skep/wire/agent/notification.ts'
 import { lazyEn } from '../locales/lazy-en.ts'
 import { lazyEs } from '../locales/lazy-es.ts'
-import { type DisplayedNotification, type NotificationMessages, textOf } from '../model/notification-text.ts'
+import {
+  type DisplayedNotification,
+  formatNotification,
+  type NotificationMessages,
+} from '../model/notification-text.ts'
 import { read } from '../storage/indexed-db.ts'
 import type { OpenRouteMessage } from './shared.ts'
 
 declare const self: ServiceWorkerGlobalScope
 
 export function handlePushEvents(): void {
-  self.addEventListener('push', (event) => event.waitUntil(show(event.data)))
+  self.addEventListener('push', (event) => event.waitUntil(showPushNotification(event.data)))
   self.addEventListener('notificationclick', (event) => {
     event.notification.close()
-    event.waitUntil(open(event.notification.data as string))
+    event.waitUntil(openAppAt(event.notification.data as string))
   })
 }
 
-async function show(data: PushMessageData | null): Promise<void> {
+async function showPushNotification(data: PushMessageData | null): Promise<void> {
   const chosen = (await read('preferences', 'language')) ?? navigator.language.slice(0, 2)
   const messages = chosen === 'es' ? lazyEs.notificationTexts : lazyEn.notificationTexts
   const { title, body, tag, address } =
-    parseNotification(data, messages) ?? textOf({ kind: 'test' }, messages)!
+    parseNotification(data, messages) ?? formatNotification({ kind: 'test' }, messages)!
   const options = {
     body,
     tag,
@@ -39,14 +43,14 @@ function parseNotification(
   messages: NotificationMessages,
 ): DisplayedNotification | null {
   try {
-    return textOf(data?.json() as AgentNotification, messages)
+    return formatNotification(data?.json() as AgentNotification, messages)
   } catch {
     return null
   }
 }
 
 /** Opens the route in an existing tab without reloading it, or else in a new tab. */
-async function open(address: string): Promise<void> {
+async function openAppAt(address: string): Promise<void> {
   const pages = await self.clients.matchAll({ type: 'window', includeUncontrolled: true })
   const page = pages.find(({ url }) => new URL(url).pathname === '/')
   if (page === undefined) return void (await self.clients.openWindow(`/${address}`))

@@ -9,13 +9,13 @@ declare const trustedTypes:
     }
   | undefined
 
-const WORKER = '/sw.js'
+const SERVICE_WORKER_URL = '/sw.js'
 
-export function register(): Promise<ServiceWorkerRegistration> {
-  const rules = { createScriptURL: () => WORKER }
+export function registerServiceWorker(): Promise<ServiceWorkerRegistration> {
+  const rules = { createScriptURL: () => SERVICE_WORKER_URL }
   const url =
     typeof trustedTypes === 'undefined'
-      ? WORKER
-      : trustedTypes.createPolicy('sw', rules).createScriptURL(WORKER)
+      ? SERVICE_WORKER_URL
+      : trustedTypes.createPolicy('sw', rules).createScriptURL(SERVICE_WORKER_URL)
   return navigator.serviceWorker.register(url, { scope: '/' })
 }

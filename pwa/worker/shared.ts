@@ -6,6 +6,6 @@
  */
 export const SHARE_TARGET_CACHE = 'shared'
 /** Message that tells a waiting service worker to activate. */
-export const SKIP_WAITING = 'take over'
+export const SKIP_WAITING_MESSAGE = 'take over'
 /** Message sent when a notification is clicked, with the URL fragment to open. */
 export type OpenRouteMessage = { readonly open: string }

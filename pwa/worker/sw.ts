@@ -4,7 +4,7 @@
 import { cleanupOutdatedCaches, createHandlerBoundToURL, precacheAndRoute } from 'workbox-precaching'
 import { NavigationRoute, registerRoute } from 'workbox-routing'
 import { handlePushEvents } from './notifications.ts'
-import { SHARE_TARGET_CACHE, SKIP_WAITING } from './shared.ts'
+import { SHARE_TARGET_CACHE, SKIP_WAITING_MESSAGE } from './shared.ts'
 
 declare const self: ServiceWorkerGlobalScope & {
   readonly __WB_MANIFEST: { url: string; revision: string | null }[]
@@ -21,15 +21,15 @@ cleanupOutdatedCaches()
 registerRoute(new NavigationRoute(createHandlerBoundToURL('/index.html'), { allowlist: [APP_PATH] }))
 registerRoute(
   ({ url }) => url.pathname === '/share',
-  ({ request }) => shared(request),
+  ({ request }) => handleShareTarget(request),
   'POST',
 )
 self.addEventListener('message', ({ data }) => {
-  if (data === SKIP_WAITING) void self.skipWaiting()
+  if (data === SKIP_WAITING_MESSAGE) void self.skipWaiting()
 })
 
 /** Web Share Target handler: stores the shared content in a cache and redirects to the app. */
-async function shared(request: Request): Promise<Response> {
+async function handleShareTarget(request: Request): Promise<Response> {
   const form = await request.formData()
   const cache = await caches.open(SHARE_TARGET_CACHE)
   const text = ['title', 'text', 'url'].map((name) => form.get(name)).filter(Boolean)

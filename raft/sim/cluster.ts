@@ -23,7 +23,7 @@ const EMPTY_CONF_STATE: ConfState = {
   learnersNext: [],
   autoLeave: false,
 }
-const SETTLE_LIMIT_ROUNDS = 1000
+const MAX_SETTLE_ROUNDS = 1000
 
 type Disk = {
   hardState: HardState | null
@@ -59,16 +59,16 @@ export const makeCluster = async (seed: number, options: CoreOptions = {}): Prom
   let time = 0
   const rng = new Random(seed)
   const core = await loadCore({
-    random: () => rng.unit(),
+    random: () => rng.nextFraction(),
     now: () => (time += 0.001),
     reserveBytes: 0,
     ...options,
   })
-  const cluster: World = { core, nodes: new Map(), network: [], isolated: new Set(), limits: {} }
+  const cluster: ClusterState = { core, nodes: new Map(), network: [], isolated: new Set(), limits: {} }
   return { core, run: (c) => runCommand(cluster, c) }
 }
 
-type World = {
+type ClusterState = {
   readonly core: Core
   readonly nodes: Map<number, Node>
   network: SentMessage[]
@@ -76,17 +76,17 @@ type World = {
   limits: Partial<GroupOptions>
 }
 
-const text = (data: Uint8Array): string => JSON.stringify(new TextDecoder().decode(data))
-const outcome = (r: Result): string => (r.ok ? 'ok' : `${r.code}: ${r.message}`)
+const quoteBytesAsText = (data: Uint8Array): string => JSON.stringify(new TextDecoder().decode(data))
+const formatResult = (r: Result): string => (r.ok ? 'ok' : `${r.code}: ${r.message}`)
 
-const node = (w: World, id: number): Node => {
+const getNode = (w: ClusterState, id: number): Node => {
   const n = w.nodes.get(id)
   if (n === undefined) throw new Error(`unknown node ${id}`)
   return n
 }
 
 /** Starts a node from its disk. Entries after the snapshot are applied again. */
-const boot = (w: World, n: Node, kept = Number.POSITIVE_INFINITY): void => {
+const startNode = (w: ClusterState, n: Node, kept = Number.POSITIVE_INFINITY): void => {
   const { disk } = n
   n.applied = disk.snapshot?.index ?? 0
   n.confState = disk.snapshot?.confState ?? EMPTY_CONF_STATE
@@ -133,17 +133,17 @@ const describeReady = (n: Node, r: Ready): string[] => {
   for (const e of r.entries) lines.push(`append ${describeEntry(e)}`)
   for (const m of r.messages) lines.push(`send ${describeMessage(m.data)}${m.early ? ' early' : ''}`)
   for (const e of r.committed) lines.push(`apply ${describeEntry(e)}`)
-  for (const s of r.readStates) lines.push(`read ${text(s.context)} at ${s.index}`)
+  for (const s of r.readStates) lines.push(`read ${quoteBytesAsText(s.context)} at ${s.index}`)
   const sync = r.mustSync ? ' (sync)' : ''
   return [`ready ${n.id}${sync}${lines.length === 0 ? ' nothing' : ''}`, ...lines.map((line) => `  ${line}`)]
 }
 
 const describeEntry = (e: Entry): string => {
   const at = `${e.index}/${e.term}`
-  if (e.type === 0) return `${at} ${e.data.length > 64 ? `${e.data.length} bytes` : text(e.data)}`
+  if (e.type === 0) return `${at} ${e.data.length > 64 ? `${e.data.length} bytes` : quoteBytesAsText(e.data)}`
   const change = confChangeOf(e)!
   const steps = change.steps.map((s) => `${s.type} ${s.id}`).join(', ')
-  return `${at} ${steps === '' ? 'leave joint' : steps} ${change.transition} ${text(change.context)}`
+  return `${at} ${steps === '' ? 'leave joint' : steps} ${change.transition} ${quoteBytesAsText(change.context)}`
 }
 
 const describeMessage = (data: Uint8Array): string => {
@@ -153,7 +153,7 @@ const describeMessage = (data: Uint8Array): string => {
   if (m.entries > 0) parts.push(`entries=${m.entries}`)
   if (m.reject) parts.push(`reject hint=${m.rejectHint}`)
   if (m.snapshot !== null)
-    parts.push(`snapshot ${m.snapshot.index}/${m.snapshot.term} ${text(m.snapshot.data)}`)
+    parts.push(`snapshot ${m.snapshot.index}/${m.snapshot.term} ${quoteBytesAsText(m.snapshot.data)}`)
   return parts.join(' ')
 }
 
@@ -166,7 +166,7 @@ const describeConf = (cs: ConfState): string => {
   return parts.join(' ')
 }
 
-const persist = (n: Node, r: Ready): void => {
+const persistReady = (n: Node, r: Ready): void => {
   const { disk } = n
   if (r.hardState !== null) disk.hardState = r.hardState
   if (r.snapshot !== null) {
@@ -183,11 +183,11 @@ const persist = (n: Node, r: Ready): void => {
 }
 
 /** Processes one Ready: persist, send, apply, advance. Returns false if there was none. */
-const processReady = (w: World, n: Node, lines: string[]): boolean => {
+const processReady = (w: ClusterState, n: Node, lines: string[]): boolean => {
   const r = w.core.ready(n.handle)
   if (r === null) return false
   lines.push(...describeReady(n, r))
-  persist(n, r)
+  persistReady(n, r)
   for (const m of r.messages) w.network.push({ from: n.id, to: m.to, type: m.type, data: m.data.slice() })
   const committed = r.committed.map((e) => ({ ...e, data: e.data.slice() }))
   for (const e of committed) {
@@ -202,35 +202,38 @@ const processReady = (w: World, n: Node, lines: string[]): boolean => {
 }
 
 /** Delivers the queued messages. Drops those from or to partitioned nodes, and those to unknown nodes. */
-const deliver = (w: World, lines: string[], only: (m: SentMessage) => boolean = () => true): void => {
+const deliverMessages = (
+  w: ClusterState,
+  lines: string[],
+  only: (m: SentMessage) => boolean = () => true,
+): void => {
   const waiting = w.network
   w.network = waiting.filter((m) => !only(m))
   for (const m of waiting.filter(only)) {
     const lost = w.isolated.has(m.from) || w.isolated.has(m.to) || !w.nodes.has(m.to)
     if (!lost) {
-      const r = w.core.step(node(w, m.to).handle, m.data)
-      if (!r.ok) lines.push(`${m.from}->${m.to} ${MESSAGE_TYPES[m.type]} refused: ${outcome(r)}`)
+      const r = w.core.step(getNode(w, m.to).handle, m.data)
+      if (!r.ok) lines.push(`${m.from}->${m.to} ${MESSAGE_TYPES[m.type]} refused: ${formatResult(r)}`)
     }
-    if (m.type === MSG_SNAP) w.core.reportSnapshot(node(w, m.from).handle, m.to, !lost)
+    if (m.type === MSG_SNAP) w.core.reportSnapshot(getNode(w, m.from).handle, m.to, !lost)
   }
 }
 
-const settle = (w: World, only: number[]): string[] => {
+const runUntilIdle = (w: ClusterState, only: number[]): string[] => {
   const lines: string[] = []
   for (let round = 0; ; round++) {
-    if (round === SETTLE_LIMIT_ROUNDS)
-      throw new Error(`the cluster did not become idle within ${round} rounds`)
+    if (round === MAX_SETTLE_ROUNDS) throw new Error(`the cluster did not become idle within ${round} rounds`)
     let busy = false
     for (const n of w.nodes.values()) {
       if (only.length === 0 || only.includes(n.id)) while (processReady(w, n, lines)) busy = true
     }
     busy ||= w.network.length > 0
-    deliver(w, lines)
+    deliverMessages(w, lines)
     if (!busy) return lines
   }
 }
 
-const statusLine = (w: World, n: Node): string => {
+const formatNodeStatus = (w: ClusterState, n: Node): string => {
   const s = w.core.status(n.handle)
   const parts = [
     `${n.id} ${s.role} term=${s.term} vote=${s.vote} leader=${s.leader} commit=${s.commit} applied=${s.applied}`,
@@ -242,27 +245,31 @@ const statusLine = (w: World, n: Node): string => {
   return `${parts.join(' ')} ${JSON.stringify(n.appliedText)}`
 }
 
-const parseSteps = (words: readonly string[]): ConfChangeStep[] => {
+const parseConfChangeSteps = (words: readonly string[]): ConfChangeStep[] => {
   const types = { v: 'add-voter', l: 'add-learner', r: 'remove' } as const
   return words.map((word) => ({ type: types[word[0] as 'v' | 'l' | 'r'], id: Number(word.slice(1)) }))
 }
 
 /** Commands whose first argument is a node ID. */
-const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
-  campaign: (w, n) => outcome(w.core.campaign(n.handle)),
+const nodeCommands: Record<string, (w: ClusterState, n: Node, c: Case) => string> = {
+  campaign: (w, n) => formatResult(w.core.campaign(n.handle)),
   tick: (w, n, c) => {
     for (let i = integerOption(c, 'n', 1); i > 0; i--) w.core.tick(n.handle)
     return ''
   },
   propose: (w, n, c) => {
     const size = integerOption(c, 'size', 0)
-    return outcome(w.core.propose(n.handle, new TextEncoder().encode(c.args[1] ?? 'x'.repeat(size))))
+    return formatResult(w.core.propose(n.handle, new TextEncoder().encode(c.args[1] ?? 'x'.repeat(size))))
   },
   conf: (w, n, c) => {
     const transition = c.options.get('transition') as 'auto' | undefined
     const context = new TextEncoder().encode(c.options.get('context') ?? '')
-    const change = { steps: parseSteps(c.args.slice(1)), transition: transition ?? 'auto', context } as const
-    return outcome(w.core.proposeConfChange(n.handle, change))
+    const change = {
+      steps: parseConfChangeSteps(c.args.slice(1)),
+      transition: transition ?? 'auto',
+      context,
+    } as const
+    return formatResult(w.core.proposeConfChange(n.handle, change))
   },
   ready: (w, n) => {
     const lines: string[] = []
@@ -270,7 +277,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
   },
   deliver: (w, n) => {
     const lines: string[] = []
-    deliver(w, lines, (m) => m.to === n.id)
+    deliverMessages(w, lines, (m) => m.to === n.id)
     return lines.join('\n')
   },
   progress: (w, n) =>
@@ -293,7 +300,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
       n.disk.compacted ??= first && { index: first.index, term: first.term }
       n.disk.snapshot = { index: n.applied, term, confState: n.confState, data }
     }
-    return outcome(r)
+    return formatResult(r)
   },
   compact: (w, n, c) => {
     const index = integerOption(c, 'to')
@@ -303,7 +310,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
       n.disk.compacted = { index, term: gone.term }
       n.disk.entries = n.disk.entries.filter((e) => e.index > index)
     }
-    return outcome(r)
+    return formatResult(r)
   },
   transfer: (w, n, c) => {
     w.core.transferLeadership(n.handle, integerOption(c, 'to'))
@@ -319,15 +326,15 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
   },
   restart: (w, n, c) => {
     w.core.destroy(n.handle)
-    boot(w, n, integerOption(c, 'kept', Number.MAX_SAFE_INTEGER))
-    return statusLine(w, n)
+    startNode(w, n, integerOption(c, 'kept', Number.MAX_SAFE_INTEGER))
+    return formatNodeStatus(w, n)
   },
   // Restarts the node with an empty disk, without informing the other nodes.
   lose: (w, n) => {
     w.core.destroy(n.handle)
     n.disk = emptyNode(n.id, null, false).disk
-    boot(w, n)
-    return statusLine(w, n)
+    startNode(w, n)
+    return formatNodeStatus(w, n)
   },
   damage: (_w, n, c) => {
     const from = integerOption(c, 'from')
@@ -337,7 +344,7 @@ const nodeCommands: Record<string, (w: World, n: Node, c: Case) => string> = {
   reads: (_w, n) => String(n.reads),
 }
 
-const worldCommands: Record<string, (w: World, c: Case) => string> = {
+const clusterCommands: Record<string, (w: ClusterState, c: Case) => string> = {
   cluster: (w, c) => {
     const confState = {
       ...EMPTY_CONF_STATE,
@@ -356,7 +363,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
         c.args.includes('readback'),
       )
       w.nodes.set(id, n)
-      boot(w, n)
+      startNode(w, n)
     }
     return 'ok'
   },
@@ -365,7 +372,7 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
     for (const word of c.args) {
       const n = emptyNode(Number(word), null, false)
       w.nodes.set(n.id, n)
-      boot(w, n)
+      startNode(w, n)
     }
     return 'ok'
   },
@@ -378,14 +385,14 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
     return ''
   },
   settle: (w, c) => {
-    const lines = settle(w, integersOption(c, 'only'))
+    const lines = runUntilIdle(w, integersOption(c, 'only'))
     return c.args.includes('quietly') ? '' : lines.join('\n')
   },
   tick_all: (w, c) => {
     const lines: string[] = []
     for (let i = integerOption(c, 'n', 1); i > 0; i--) {
       for (const n of w.nodes.values()) w.core.tick(n.handle)
-      lines.push(...settle(w, []))
+      lines.push(...runUntilIdle(w, []))
     }
     return c.args.includes('quietly') ? '' : lines.join('\n')
   },
@@ -394,21 +401,21 @@ const worldCommands: Record<string, (w: World, c: Case) => string> = {
     w.network = []
     return lines.join('\n')
   },
-  status: (w) => [...w.nodes.values()].map((n) => statusLine(w, n)).join('\n'),
+  status: (w) => [...w.nodes.values()].map((n) => formatNodeStatus(w, n)).join('\n'),
   elect: (w, c) => {
-    w.core.campaign(node(w, Number(c.args[0])).handle)
-    settle(w, [])
-    return statusLine(w, node(w, Number(c.args[0])))
+    w.core.campaign(getNode(w, Number(c.args[0])).handle)
+    runUntilIdle(w, [])
+    return formatNodeStatus(w, getNode(w, Number(c.args[0])))
   },
 }
 
-const runCommand = (w: World, c: Case): string => {
+const runCommand = (w: ClusterState, c: Case): string => {
   try {
-    const clusterCommand = worldCommands[c.command]
+    const clusterCommand = clusterCommands[c.command]
     if (clusterCommand !== undefined) return clusterCommand(w, c)
     const command = nodeCommands[c.command]
     if (command === undefined) throw new Error(`${c.location}: unknown command ${c.command}`)
-    return command(w, node(w, Number(c.args[0])), c)
+    return command(w, getNode(w, Number(c.args[0])), c)
   } catch (e) {
     if (e instanceof RaftPanic) return `panic: ${e.message}`
     if (e instanceof Error && e.name === 'RaftError') return `error: ${e.message}`

@@ -3,49 +3,49 @@
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { CommandInput, FromAgent, Listed, Results } from '@skep/wire/agent/control.ts'
-import { CONTROL_PATH, PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import type { CommandInput, ListResult, MessageFromAgent, Results } from '@skep/wire/agent/control.ts'
+import { CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { until } from './wait.ts'
 
-const OPEN_MS = 60_000
-const RETRY_MS = 50
+const OPEN_TIMEOUT_MS = 60_000
+const RETRY_DELAY_MS = 50
 
-type Unnumbered<C> = C extends { id: number } ? Omit<C, 'id'> : never
-type CommandWithoutId = Unnumbered<CommandInput>
+type OmitId<C> = C extends { id: number } ? Omit<C, 'id'> : never
+type CommandWithoutId = OmitId<CommandInput>
 type Result<C extends CommandWithoutId> = C['command'] extends keyof Results ? Results[C['command']] : null
 
 export class AgentClient {
   readonly #socket: WebSocket
-  readonly #waiting = new Map<number, { done(result: unknown): void; fail(error: Error): void }>()
-  #last = 0
+  readonly #pendingRequests = new Map<number, { done(result: unknown): void; fail(error: Error): void }>()
+  #lastRequestId = 0
 
   private constructor(socket: WebSocket) {
     this.#socket = socket
     socket.addEventListener('message', ({ data }) => {
-      const message = JSON.parse(String(data)) as FromAgent
+      const message = JSON.parse(String(data)) as MessageFromAgent
       if (message.kind !== 'reply') return
-      const one = this.#waiting.get(message.id)
-      this.#waiting.delete(message.id)
+      const one = this.#pendingRequests.get(message.id)
+      this.#pendingRequests.delete(message.id)
       if ('error' in message) one?.fail(new Error(`${message.error.code}: ${message.error.message}`))
       else one?.done(message.result)
     })
     socket.addEventListener('close', ({ code }) => {
-      for (const { fail } of this.#waiting.values())
+      for (const { fail } of this.#pendingRequests.values())
         fail(new Error(`the agent closed the connection: ${code}`))
-      this.#waiting.clear()
+      this.#pendingRequests.clear()
     })
   }
 
   /** Connects to an agent, retrying while it starts up. */
   static open(host: string, port: number, dataDir: string): Promise<AgentClient> {
     const connect = () => AgentClient.connect(host, port, dataDir).catch(() => undefined)
-    return until(`connecting to the agent at ${host}:${port}`, OPEN_MS, connect, RETRY_MS)
+    return until(`connecting to the agent at ${host}:${port}`, OPEN_TIMEOUT_MS, connect, RETRY_DELAY_MS)
   }
 
   /** Connects to an agent. Rejects if it does not accept the connection. */
   static async connect(host: string, port: number, dataDir: string): Promise<AgentClient> {
     const token = readFileSync(join(dataDir, 'control-token'), 'utf8').trim()
-    const socket = new WebSocket(`ws://${host}:${port}${CONTROL_PATH}`, [PROTOCOL, tokenProtocol(token)])
+    const socket = new WebSocket(`ws://${host}:${port}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)])
     await new Promise<void>((done, fail) => {
       socket.addEventListener('open', () => done())
       socket.addEventListener('error', () => fail(new Error('no connection')))
@@ -56,10 +56,10 @@ export class AgentClient {
   /** Sends a command and returns its result. Rejects with the agent's error, or if the connection closes. */
   async request<C extends CommandWithoutId>(command: C): Promise<Result<C>> {
     if (this.#socket.readyState !== WebSocket.OPEN) throw new Error('the agent has closed the connection')
-    const id = ++this.#last
+    const id = ++this.#lastRequestId
     this.#socket.send(JSON.stringify({ ...command, id }))
     return new Promise((done, fail) =>
-      this.#waiting.set(id, { done: (result) => done(result as Result<C>), fail }),
+      this.#pendingRequests.set(id, { done: (result) => done(result as Result<C>), fail }),
     )
   }
 
@@ -78,7 +78,7 @@ export class AgentClient {
     return (await this.request({ command: 'add', source: { kind: 'magnet', magnet: source } })).infoHash
   }
 
-  list(): Promise<Listed> {
+  list(): Promise<ListResult> {
     return this.request({ command: 'list' })
   }
 

@@ -7,7 +7,7 @@ import { freePort } from './ports.ts'
 import { type Flags, type Program, startProgram, toFlags } from './processes.ts'
 import { type SkepOptions, skepCommand } from './skep.ts'
 
-const START_MS = 60_000
+const START_TIMEOUT_MS = 60_000
 
 export type AgentOptions = SkepOptions & {
   /** Directory for the log file `log`, and by default for `data` and `downloads`. */
@@ -44,7 +44,7 @@ export async function startAgent(options: AgentOptions): Promise<RunningAgent> {
   for (const path of [home, downloads]) mkdirSync(path, { recursive: true })
   const command = skepCommand(['agent', ...toFlags(flags), ...extraFlags], options)
   const program = startProgram(command, { log: join(home, 'log'), env })
-  const client = await program.until('the agent accepts a connection', START_MS, () =>
+  const client = await program.until('the agent accepts a connection', START_TIMEOUT_MS, () =>
     AgentClient.connect(flags['control-host'], controlPort, dataDir).catch(() => undefined),
   )
   return { program, client, dataDir, downloads, controlPort }

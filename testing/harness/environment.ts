@@ -16,5 +16,5 @@ export const bareEnvironment = (
 })
 
 /** Returns this process's environment without the SKEP_* variables, which would configure a child. */
-export const environment = (): NodeJS.ProcessEnv =>
+export const environmentWithoutSkepVariables = (): NodeJS.ProcessEnv =>
   Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('SKEP_')))

@@ -12,26 +12,26 @@ const MAX_SCRAPE_HASHES = 70
 const RESPONSE_TIMEOUT_MS = 3000
 /** Number of concurrent requests during a check. */
 const CONCURRENCY = 64
-const TRIES = 4
-const FIRST_PORT = 2000
+const MAX_ATTEMPTS = 4
+const FIRST_PEER_PORT = 2000
 
 export type Violation = { readonly torrent: number; readonly what: string }
 
 export class JoinRecorder {
   readonly torrents: number
   /** Ports of the acknowledged joins, by torrent. `asked` holds the ports of all attempted joins. */
-  readonly answered: Set<number>[]
-  readonly requested: Set<number>[]
+  readonly acknowledgedPorts: Set<number>[]
+  readonly attemptedPorts: Set<number>[]
   acknowledgedJoins = 0
   private readonly seed: number
-  private readonly source: string
+  private readonly sourceAddress: string
 
   constructor(torrents: number, seed: number, source: string) {
     this.torrents = torrents
     this.seed = seed
-    this.source = source
-    this.answered = Array.from({ length: torrents }, () => new Set())
-    this.requested = Array.from({ length: torrents }, () => new Set())
+    this.sourceAddress = source
+    this.acknowledgedPorts = Array.from({ length: torrents }, () => new Set())
+    this.attemptedPorts = Array.from({ length: torrents }, () => new Set())
   }
 
   infoHash(torrent: number): Uint8Array {
@@ -49,18 +49,18 @@ export class JoinRecorder {
     torrent: number,
     timeoutMs: number,
   ): Promise<UdpAnnounceResponse | string | undefined> {
-    const port = FIRST_PORT + this.requested[torrent]!.size
-    this.requested[torrent]!.add(port)
+    const port = FIRST_PEER_PORT + this.attemptedPorts[torrent]!.size
+    this.attemptedPorts[torrent]!.add(port)
     const response = await this.announce(client, torrent, port, EVENT_STARTED, 0, timeoutMs)
     if (typeof response === 'object') {
-      this.answered[torrent]!.add(port)
+      this.acknowledgedPorts[torrent]!.add(port)
       this.acknowledgedJoins++
     }
     return response
   }
 
   hasReachedMaxSwarmSize(torrent: number): boolean {
-    return this.requested[torrent]!.size >= MAX_SWARM_SIZE
+    return this.attemptedPorts[torrent]!.size >= MAX_SWARM_SIZE
   }
 
   /** Returns the response, the message of an error response, or undefined on timeout. */
@@ -85,7 +85,9 @@ export class JoinRecorder {
   /** Returns all violations. Counts are checked first, because announcing as a lost peer would re-add it. */
   async check(client: UdpClient): Promise<Violation[]> {
     const faults: Violation[] = []
-    const known = [...this.answered.keys()].filter((torrent) => this.answered[torrent]!.size > 0)
+    const known = [...this.acknowledgedPorts.keys()].filter(
+      (torrent) => this.acknowledgedPorts[torrent]!.size > 0,
+    )
     const groups: number[][] = []
     for (let i = 0; i < known.length; i += MAX_SCRAPE_HASHES)
       groups.push(known.slice(i, i + MAX_SCRAPE_HASHES))
@@ -107,7 +109,7 @@ export class JoinRecorder {
     for (const [i, torrent] of torrents.entries()) {
       const counts = response.counts[i]!
       const total = counts.seeders + counts.leechers
-      const [min, max] = [this.answered[torrent]!.size, this.requested[torrent]!.size]
+      const [min, max] = [this.acknowledgedPorts[torrent]!.size, this.attemptedPorts[torrent]!.size]
       if (total < min)
         faults.push({ torrent, what: `the scrape counts ${total} peers, but ${min} were acknowledged` })
       if (total > max)
@@ -121,7 +123,7 @@ export class JoinRecorder {
    * requester.
    */
   private async checkPeers(client: UdpClient, torrent: number): Promise<Violation[]> {
-    const answered = this.answered[torrent]!
+    const answered = this.acknowledgedPorts[torrent]!
     const ports = [...answered]
     const requesters = ports.length > 1 ? [ports.at(-1)!, ports[0]!] : [ports[0]!]
     const faults: Violation[] = []
@@ -146,7 +148,7 @@ export class JoinRecorder {
         if (port !== requester && !shown.has(port))
           faults.push({ torrent, what: `lost the peer at port ${port}` })
       for (const peer of response.peers)
-        if (peer.address !== this.source || !this.requested[torrent]!.has(peer.port))
+        if (peer.address !== this.sourceAddress || !this.attemptedPorts[torrent]!.has(peer.port))
           faults.push({
             torrent,
             what: `the tracker returned a peer that never announced: ${peer.address}:${peer.port}`,
@@ -159,7 +161,7 @@ export class JoinRecorder {
 }
 
 async function withRetries<T>(attempt: () => Promise<T | undefined>): Promise<T | undefined> {
-  for (let i = 0; i < TRIES; i++) {
+  for (let i = 0; i < MAX_ATTEMPTS; i++) {
     const response = await attempt()
     if (response !== undefined) return response
   }

@@ -7,12 +7,12 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 
 /** IPv4 address of the bridge, where the tracker listens. */
-export const HUB_4 = '10.87.0.1'
+export const HUB_IPV4_ADDRESS = '10.87.0.1'
 /** Some clients use IPv6 only from an address in 2000::/3. This prefix is in the retired 6bone range. */
-const PREFIX_6 = '3ffe:87::'
-export const HUB_6 = `${PREFIX_6}1`
+const IPV6_PREFIX = '3ffe:87::'
+export const HUB_IPV6_ADDRESS = `${IPV6_PREFIX}1`
 /** Lifetime of a host's holder process, so that a leaked host ends by itself. */
-const HOST_SECONDS = 3600
+const HOST_LIFETIME_SECONDS = 3600
 /** An unused MAC address. Packets sent to it are silently dropped. */
 const BLACKHOLE_MAC = '02:de:ad:00:00:01'
 
@@ -27,23 +27,26 @@ export type Host = {
 /** The local machine, with loopback addresses and no namespace. */
 export const loopback: Host = { name: 'loopback', address4: '127.0.0.1', address6: '::1', enter: [] }
 
-const holders: ChildProcess[] = []
+const namespaceHolderProcesses: ChildProcess[] = []
 process.on('exit', () => {
-  for (const holder of holders) holder.kill('SIGKILL')
+  for (const holder of namespaceHolderProcesses) holder.kill('SIGKILL')
 })
 
-export function ip(...args: string[]): void {
+export function runIpCommand(...args: string[]): void {
   const done = spawnSync('ip', args, { encoding: 'utf8' })
   if (done.status !== 0) throw new Error(`ip ${args.join(' ')}: ${done.stderr.trim()}`)
 }
 
 /** Creates a bridge in the current namespace, and one host on it per name. */
-export async function buildNetwork(names: readonly string[], seconds = HOST_SECONDS): Promise<Host[]> {
-  ip('link', 'set', 'lo', 'up')
-  ip('link', 'add', 'hub', 'type', 'bridge')
-  ip('link', 'set', 'hub', 'up')
-  ip('addr', 'add', `${HUB_4}/24`, 'dev', 'hub')
-  ip('addr', 'add', `${HUB_6}/64`, 'dev', 'hub', 'nodad')
+export async function buildNetwork(
+  names: readonly string[],
+  seconds = HOST_LIFETIME_SECONDS,
+): Promise<Host[]> {
+  runIpCommand('link', 'set', 'lo', 'up')
+  runIpCommand('link', 'add', 'hub', 'type', 'bridge')
+  runIpCommand('link', 'set', 'hub', 'up')
+  runIpCommand('addr', 'add', `${HUB_IPV4_ADDRESS}/24`, 'dev', 'hub')
+  runIpCommand('addr', 'add', `${HUB_IPV6_ADDRESS}/64`, 'dev', 'hub', 'nodad')
   return Promise.all(names.map((name, i) => addHost(name, i + 2, seconds)))
 }
 
@@ -51,43 +54,43 @@ async function addHost(name: string, number: number, seconds: number): Promise<H
   const holder = spawn('unshare', ['--net', 'sh', '-c', `echo ready; exec sleep ${seconds}`], {
     stdio: ['ignore', 'pipe', 'ignore'],
   })
-  holders.push(holder)
+  namespaceHolderProcesses.push(holder)
   await once(holder.stdout!, 'data')
   const enter = ['nsenter', `--net=/proc/${holder.pid}/ns/net`]
-  const host = { name, address4: `10.87.0.${number}`, address6: `${PREFIX_6}${number}`, enter }
-  plug(host)
+  const host = { name, address4: `10.87.0.${number}`, address6: `${IPV6_PREFIX}${number}`, enter }
+  connectHost(host)
   return host
 }
 
-const portOf = (host: Host): string => `port${host.address4.split('.')[3]}`
+const bridgePortName = (host: Host): string => `port${host.address4.split('.')[3]}`
 
 /** Deletes the host's interface, with its addresses and routes. */
-export const unplug = (host: Host): void => ip('link', 'del', portOf(host))
+export const disconnectHost = (host: Host): void => runIpCommand('link', 'del', bridgePortName(host))
 
 /** Creates the host's interface, addresses and default routes. */
-export function plug(host: Host): void {
+export function connectHost(host: Host): void {
   const { name, enter } = host
   const inside = (...args: string[]): void => {
     const done = spawnSync(enter[0]!, [...enter.slice(1), 'ip', ...args], { encoding: 'utf8' })
     if (done.status !== 0) throw new Error(`${name}: ip ${args.join(' ')}: ${done.stderr.trim()}`)
   }
   const pid = /\d+/.exec(enter[1]!)![0]
-  ip('link', 'add', portOf(host), 'type', 'veth', 'peer', 'name', 'eth0', 'netns', pid)
-  ip('link', 'set', portOf(host), 'master', 'hub', 'up')
+  runIpCommand('link', 'add', bridgePortName(host), 'type', 'veth', 'peer', 'name', 'eth0', 'netns', pid)
+  runIpCommand('link', 'set', bridgePortName(host), 'master', 'hub', 'up')
   inside('link', 'set', 'lo', 'up')
   inside('addr', 'add', `${host.address4}/24`, 'dev', 'eth0')
   inside('addr', 'add', `${host.address6}/64`, 'dev', 'eth0', 'nodad')
   inside('link', 'set', 'eth0', 'up')
   // Some clients consider the network down unless there is a default route.
-  inside('route', 'add', 'default', 'via', HUB_4)
-  inside('-6', 'route', 'add', 'default', 'via', HUB_6)
+  inside('route', 'add', 'default', 'via', HUB_IPV4_ADDRESS)
+  inside('-6', 'route', 'add', 'default', 'via', HUB_IPV6_ADDRESS)
 }
 
 /**
  * Returns `count` hosts, and `clients` source addresses for this process. They are on a new bridge if
  * `isolated` is true, and otherwise in 127.0.87.0/24 on loopback.
  */
-export async function testNetwork(
+export async function setUpTestNetwork(
   isolated: boolean,
   count: number,
   clients = 0,
@@ -103,7 +106,7 @@ export async function testNetwork(
 /** Adds `count` addresses to the bridge and returns them, for clients that need distinct source addresses. */
 function hubAddresses(count: number): string[] {
   const addresses = Array.from({ length: count }, (_, i) => `10.87.0.${200 + i}`)
-  for (const address of addresses) ip('addr', 'add', `${address}/24`, 'dev', 'hub')
+  for (const address of addresses) runIpCommand('addr', 'add', `${address}/24`, 'dev', 'hub')
   return addresses
 }
 

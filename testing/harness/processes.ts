@@ -5,11 +5,11 @@ import { type ChildProcess, spawn, spawnSync } from 'node:child_process'
 import { EventEmitter, once } from 'node:events'
 import { closeSync, existsSync, openSync, readFileSync } from 'node:fs'
 import { createInterface } from 'node:readline'
-import { environment } from './environment.ts'
+import { environmentWithoutSkepVariables } from './environment.ts'
 import { type Poll, until, withTimeout } from './wait.ts'
 
 /** Grace period between SIGTERM and SIGKILL. */
-const GRACE_MS = 10_000
+const STOP_GRACE_PERIOD_MS = 10_000
 
 export type ProgramOptions = {
   /** File to which standard output and standard error are appended. */
@@ -44,9 +44,9 @@ export type Program = {
 /** Thrown when a program ends while a test waits for it. */
 export class ProgramEnded extends Error {}
 
-const running = new Set<Program>()
+const runningPrograms = new Set<Program>()
 process.on('exit', () => {
-  for (const program of running) program.kill('SIGKILL')
+  for (const program of runningPrograms) program.kill('SIGKILL')
 })
 
 /** Makes termination signals exit with 130, so that the `exit` handlers run. */
@@ -59,7 +59,7 @@ const exitInterrupted = (): never => process.exit(130)
 
 /** Starts a program in the background. It is killed when this process exits. */
 export function startProgram([file, ...args]: readonly string[], options: ProgramOptions): Program {
-  const { log, cwd, env = environment(), detached = true } = options
+  const { log, cwd, env = environmentWithoutSkepVariables(), detached = true } = options
   exitOnSignals()
   const fd = openSync(log, 'a')
   const child = spawn(file!, args, { detached, cwd, env, stdio: ['ignore', fd, fd] })
@@ -74,7 +74,7 @@ export function startProgram([file, ...args]: readonly string[], options: Progra
     log,
     exited: exit.then((how: string) => {
       end = how
-      running.delete(program)
+      runningPrograms.delete(program)
       return `ended with ${how}: ${logTail(log, 3).replaceAll('\n', ' | ')}`
     }),
     ended: () => end,
@@ -99,12 +99,12 @@ export function startProgram([file, ...args]: readonly string[], options: Progra
     async stop() {
       if (end !== undefined) return
       program.kill('SIGTERM')
-      const force = setTimeout(() => program.kill('SIGKILL'), GRACE_MS)
+      const force = setTimeout(() => program.kill('SIGKILL'), STOP_GRACE_PERIOD_MS)
       await program.exited
       clearTimeout(force)
     },
   }
-  running.add(program)
+  runningPrograms.add(program)
   return program
 }
 
@@ -176,7 +176,10 @@ type CommandOptions = { readonly env?: NodeJS.ProcessEnv; readonly cwd?: string 
 export const spawnProgram = (
   [file, ...args]: readonly string[],
   options: CommandOptions = {},
-): WatchedProcess => watchProcess(spawn(file!, args, { env: options.env ?? environment(), cwd: options.cwd }))
+): WatchedProcess =>
+  watchProcess(
+    spawn(file!, args, { env: options.env ?? environmentWithoutSkepVariables(), cwd: options.cwd }),
+  )
 
 /** Runs a command to completion, or kills it after `timeoutMs` (default: two minutes). Never rejects. */
 export function runProgram(
@@ -196,7 +199,10 @@ export function runProgram(
  * Starts a helper program that responds to each line of input with one line of JSON. It must exit when its
  * input closes, which also happens if this process is killed.
  */
-export function startJsonProcess<Response>([file, ...args]: readonly string[], env = environment()) {
+export function startJsonProcess<Response>(
+  [file, ...args]: readonly string[],
+  env = environmentWithoutSkepVariables(),
+) {
   const child = spawn(file!, args, { env, stdio: ['pipe', 'pipe', 'inherit'] })
   child.stdin.on('error', () => {})
   const lines = createInterface({ input: child.stdout })[Symbol.asyncIterator]()

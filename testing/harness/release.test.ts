@@ -6,15 +6,18 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { commitOf } from './release.ts'
+import { resolveCommit } from './release.ts'
 
-const AUTHOR = ['-c', 'user.name=test', '-c', 'user.email=test@example.invalid']
+const GIT_AUTHOR_ARGS = ['-c', 'user.name=test', '-c', 'user.email=test@example.invalid']
 
 test('a shallow clone fetches a missing release tag, or the error gives the git command to run', (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-older-'))
   t.after(() => rmSync(folder, { recursive: true, force: true }))
   const git = (where: string, ...args: string[]): string =>
-    execFileSync('git', [...AUTHOR, '-C', where, ...args], { encoding: 'utf8', stdio: 'pipe' }).trim()
+    execFileSync('git', [...GIT_AUTHOR_ARGS, '-C', where, ...args], {
+      encoding: 'utf8',
+      stdio: 'pipe',
+    }).trim()
   const origin = join(folder, 'origin')
   execFileSync('git', ['init', '--quiet', origin])
   const commit = (text: string): string => {
@@ -26,13 +29,13 @@ test('a shallow clone fetches a missing release tag, or the error gives the git 
   const first = commit('first')
   git(origin, 'tag', 'v9.0.0')
   commit('second')
-  assert.equal(commitOf('v9.0.0', origin), first)
+  assert.equal(resolveCommit('v9.0.0', origin), first)
 
   const shallow = join(folder, 'shallow')
   git(folder, 'clone', '--quiet', '--depth', '1', `file://${origin}`, shallow)
   assert.throws(() => git(shallow, 'rev-parse', '--verify', 'v9.0.0^{commit}'))
-  assert.equal(commitOf('v9.0.0', shallow), first)
+  assert.equal(resolveCommit('v9.0.0', shallow), first)
 
   const missing = /v9\.9\.9 is not in this clone.*\n.*git fetch --depth 1 origin tag v9\.9\.9/
-  assert.throws(() => commitOf('v9.9.9', shallow), missing)
+  assert.throws(() => resolveCommit('v9.9.9', shallow), missing)
 })

@@ -5,11 +5,11 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ALIASES, deprecatedName } from '@skep/cli/options/aliases.ts'
-import { cached } from '../tools/cache.ts'
+import { getOrCreateCachedFolder } from '../tools/cache.ts'
 
 const ROOT = join(import.meta.dirname, '../..')
 /** Commits of the released versions, for clones without tags. */
-const RELEASED: Readonly<Record<string, string>> = {
+const RELEASE_COMMITS: Readonly<Record<string, string>> = {
   'v0.1.0': '40f876f3e8cc691ae08811d5ce4290bfad7e02ef',
   'v0.2.0': 'd5fe8356d922db07ab8dbf2b88f9519f2f7d70c4',
   'v0.3.0': '4ff9748431c38522417971ce64dbb5f728f64f6a',
@@ -26,13 +26,13 @@ export type Tree = {
   readonly version: string
 }
 
-export const THIS_TREE: Tree = { root: ROOT, node: process.execPath, version: versionOf(ROOT) }
+export const THIS_TREE: Tree = { root: ROOT, node: process.execPath, version: readPackageVersion(ROOT) }
 
 /** Replaces tracker flags with their deprecated names, which are the only ones that older releases know. */
 export const deprecatedFlags = (args: readonly string[]): string[] =>
   args.map((arg) => arg.replace(/(?<=^--)[\w-]+/, (flag) => deprecatedName(ALIASES.tracker.options, flag)))
 
-function versionOf(root: string): string {
+function readPackageVersion(root: string): string {
   return (JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as { version: string }).version
 }
 
@@ -40,10 +40,14 @@ function versionOf(root: string): string {
  * Returns the tree of version `from`, building it on first use. `clone` is the repository to take it from.
  * Rejects with instructions if the version cannot be found.
  */
-export async function olderTree(from: string, print: (line: string) => void, clone = ROOT): Promise<Tree> {
-  const commit = commitOf(from, clone)
+export async function prepareOlderTree(
+  from: string,
+  print: (line: string) => void,
+  clone = ROOT,
+): Promise<Tree> {
+  const commit = resolveCommit(from, clone)
   const startMs = performance.now()
-  const root = await cached(`tree-${commit}`, async (folder) => {
+  const root = await getOrCreateCachedFolder(`tree-${commit}`, async (folder) => {
     print(`building ${from} (${commit.slice(0, 12)}) for the tool cache`)
     const packed = run(['git', '-C', clone, 'archive', commit], { cwd: folder })
     run(['tar', '-x'], { cwd: folder, input: packed })
@@ -51,7 +55,7 @@ export async function olderTree(from: string, print: (line: string) => void, clo
     run(['git', 'init', '--quiet'], { cwd: folder })
     run(['npm', 'ci', '--no-fund', '--no-audit'], { cwd: folder })
   })
-  const tree = { root, node: join(root, 'node_modules/.bin/node'), version: versionOf(root) }
+  const tree = { root, node: join(root, 'node_modules/.bin/node'), version: readPackageVersion(root) }
   print(`${from} is ${tree.version} in ${root} (${((performance.now() - startMs) / 1000).toFixed(1)} s)`)
   return tree
 }
@@ -60,12 +64,12 @@ export async function olderTree(from: string, print: (line: string) => void, clo
  * Resolves a version to a commit: by tag or commit name, then from `RELEASED`, and then by fetching from the
  * origin, which a shallow clone needs.
  */
-export function commitOf(from: string, clone: string): string {
+export function resolveCommit(from: string, clone: string): string {
   const known = (name: string): string | undefined => {
     const result = git(clone, 'rev-parse', '--quiet', '--verify', `${name}^{commit}`)
     return result.status === 0 ? result.stdout.toString().trim() : undefined
   }
-  const released = RELEASED[from]
+  const released = RELEASE_COMMITS[from]
   const resolveLocally = (): string | undefined =>
     known(`refs/tags/${from}`) ?? known(from) ?? (released && known(released))
   const found = resolveLocally()

@@ -4,14 +4,20 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type Command, Flag, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
-import { missing } from '../prerequisites.ts'
-import { canNamespace, runInNamespaces } from './namespaces.ts'
+import {
+  type Command,
+  Flag,
+  InvalidArgumentError,
+  integerArgumentParser,
+  newCommand,
+} from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
+import { reportMissingPrerequisite } from '../prerequisites.ts'
+import { canCreateNamespaces, runInNamespaces } from './namespaces.ts'
 import { exitOnSignals } from './processes.ts'
 
 /** Exit code of a run that was interrupted by a signal. */
-const INTERRUPTED = 130
+const EXIT_CODE_INTERRUPTED = 130
 
 export const print = (line: string): void => void process.stdout.write(`${line}\n`)
 
@@ -25,11 +31,11 @@ export const suiteCommand = (name: string, description: string, folder = tmpdir(
 
 export const seedOption = (): Flag =>
   new Flag('--seed <n>', 'Seed for all random choices. Timing still varies between runs.')
-    .argParser(wholeNumber(0, 2 ** 32 - 1))
+    .argParser(integerArgumentParser(0, 2 ** 32 - 1))
     .default(Date.now() % 1_000_000, 'random')
 
 /** Returns an option parser for a decimal number in a range. */
-export const numberIn =
+export const numberRangeParser =
   (min: number, max: number) =>
   (text: string): number => {
     if (Number(text) >= min && Number(text) <= max) return Number(text)
@@ -37,7 +43,7 @@ export const numberIn =
   }
 
 /** Returns an option parser for a comma-separated list of some of `names`. */
-export const someOf =
+export const nameListParser =
   (names: readonly string[]) =>
   (text: string): string[] => {
     const unknown = text.split(',').find((name) => !names.includes(name))
@@ -46,7 +52,7 @@ export const someOf =
   }
 
 /** Returns an option parser for a text that occurs in at least one of `names`. */
-export const textIn =
+export const nameSubstringParser =
   (names: readonly string[]) =>
   (text: string): string => {
     if (names.some((name) => name.includes(text))) return text
@@ -120,7 +126,7 @@ export async function runSuite<Options>(
   definition: SuiteDefinition<Options>,
 ): Promise<never> {
   if (definition.namespaces === 'preferred') command.option('--loopback', 'Run on loopback even as root.')
-  const usage = parseOr(command, process.argv.slice(2))
+  const usage = parseArgsOrExitCode(command, process.argv.slice(2))
   if (usage !== null) process.exit(usage)
   exitOnSignals()
   const options = command.opts<Options & CommonOptions>()
@@ -128,16 +134,17 @@ export async function runSuite<Options>(
   if (options.inside !== undefined)
     process.exit(await runAndReport(name, definition, options, options.inside))
 
-  const isolate = definition.namespaces !== undefined && options.loopback !== true && canNamespace()
+  const isolate = definition.namespaces !== undefined && options.loopback !== true && canCreateNamespaces()
   if (definition.namespaces !== undefined && options.loopback !== true && !isolate) {
     const what = definition.namespaces === 'required' ? 'needs' : 'runs only its loopback part without'
-    missing('root', `the ${name} suite ${what} Linux network namespaces`)
+    reportMissingPrerequisite('root', `the ${name} suite ${what} Linux network namespaces`)
     if (definition.namespaces === 'required') process.exit(0)
   }
   await definition.prepare?.(options)
   const folder = mkdtempSync(join(options.folder, `skep-${name}-`))
   process.on('exit', (code) => {
-    if (options.keep === true || (code !== 0 && code !== INTERRUPTED)) print(`data and logs: ${folder}`)
+    if (options.keep === true || (code !== 0 && code !== EXIT_CODE_INTERRUPTED))
+      print(`data and logs: ${folder}`)
     else rmSync(folder, { recursive: true, force: true, maxRetries: 3 })
   })
   if (!isolate) process.exit(await runAndReport(name, definition, options, folder))

@@ -6,8 +6,8 @@ import { type Program, type ProgramOptions, startProgram, toFlags } from './proc
 import { deprecatedFlags, THIS_TREE } from './release.ts'
 import { type SkepOptions, skepCommand } from './skep.ts'
 
-const READY_MS = 60_000
-const REQUEST_MS = 10_000
+const READY_TIMEOUT_MS = 60_000
+const REQUEST_TIMEOUT_MS = 10_000
 
 /** Flags for a small tracker on loopback that picks its own free ports. */
 export const LOCAL_FLAGS = [
@@ -58,7 +58,7 @@ export const startTracker = (options: TrackerOptions): Tracker => ({
 /** Returns the body of a successful GET request, or undefined for any failure. */
 export async function httpGet(url: string): Promise<string | undefined> {
   try {
-    const response = await fetch(url, { signal: AbortSignal.timeout(REQUEST_MS) })
+    const response = await fetch(url, { signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS) })
     const text = await response.text()
     return response.ok ? text : undefined
   } catch {
@@ -67,8 +67,10 @@ export async function httpGet(url: string): Promise<string | undefined> {
 }
 
 /** Waits until /readyz succeeds. Rejects with `ProgramEnded` if the process exits first. */
-export async function trackerReady({ program, httpPort }: Tracker, host = '127.0.0.1'): Promise<void> {
-  await program.until('the tracker is ready', READY_MS, () => httpGet(`http://${host}:${httpPort}/readyz`))
+export async function waitForTrackerReady({ program, httpPort }: Tracker, host = '127.0.0.1'): Promise<void> {
+  await program.until('the tracker is ready', READY_TIMEOUT_MS, () =>
+    httpGet(`http://${host}:${httpPort}/readyz`),
+  )
 }
 
 /** The parts of /stats that tests and benchmarks use. */
@@ -112,7 +114,7 @@ export async function callControl<T>(
     method: 'POST',
     headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
     body: JSON.stringify(request),
-    signal: AbortSignal.timeout(REQUEST_MS),
+    signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
   })
   const text = await response.text()
   if (!response.ok) throw new Error(`${method} at ${endpoint}: ${text.slice(0, 300)}`)

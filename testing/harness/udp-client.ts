@@ -5,30 +5,30 @@ import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
 import { on, once } from 'node:events'
 import {
   type AnnounceRequest,
-  type Counts,
   decodeUdpResponse,
   EVENT_STARTED,
   encodeRequest,
+  type SwarmCounts,
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { withTimeout } from './wait.ts'
 
 /** Age at which the `try` methods renew the connection ID. BEP 15 lets a client use one for a minute. */
-const ID_RENEW_MS = 45_000
-const BUFFER_BYTES = 4 << 20
+const CONNECTION_ID_RENEW_MS = 45_000
+const SOCKET_BUFFER_BYTES = 4 << 20
 const SCRAPE_TIMEOUT_MS = 500
 
 export type AnnounceFields = Partial<Omit<AnnounceRequest, 'kind'>> & { readonly infoHash: Uint8Array }
 
 /** Returns a deterministic info_hash or peer_id for a number. */
-export const hash20 = (n: number): Uint8Array =>
+export const hashFromNumber = (n: number): Uint8Array =>
   new Uint8Array(20).map((_, i) => (i < 4 ? n >>> (8 * i) : n * 31 + i * 7))
 
 const DEFAULT_ANNOUNCE = {
   kind: 'announce',
   connectionId: 0n,
   transactionId: 0,
-  peerId: hash20(0),
+  peerId: hashFromNumber(0),
   downloaded: 0n,
   left: 1n,
   uploaded: 0n,
@@ -50,21 +50,21 @@ export class UdpClient {
   readonly family: 4 | 6
   connectionId = 0n
   /** Received datagrams that matched no pending request. */
-  readonly unmatched: Uint8Array[] = []
+  readonly unmatchedDatagrams: Uint8Array[] = []
   private readonly socket: Socket
   private readonly host: string
   private readonly port: number
-  private transaction = Math.floor(Math.random() * 2 ** 31)
-  private readonly waiting = new Map<number, (response: UdpResponse) => void>()
-  private connectedMs = Number.NEGATIVE_INFINITY
-  private renewing: Promise<unknown> | undefined
+  private transactionCounter = Math.floor(Math.random() * 2 ** 31)
+  private readonly pendingRequests = new Map<number, (response: UdpResponse) => void>()
+  private connectedAtMs = Number.NEGATIVE_INFINITY
+  private connectionIdRenewal: Promise<unknown> | undefined
 
   private constructor(host: string, port: number) {
     this.host = host
     this.port = port
     this.family = host.includes(':') ? 6 : 4
     // The socket stays unconnected, because a connected one reports ICMP errors while the tracker is down.
-    this.socket = createSocket({ type: `udp${this.family}`, recvBufferSize: BUFFER_BYTES })
+    this.socket = createSocket({ type: `udp${this.family}`, recvBufferSize: SOCKET_BUFFER_BYTES })
     this.socket.on('message', (data, from) => this.receive(data, from))
   }
 
@@ -81,10 +81,10 @@ export class UdpClient {
   private receive(data: Uint8Array, from: RemoteInfo): void {
     if (from.address !== this.host || from.port !== this.port) return
     const response = decodeUdpResponse(data, this.family)
-    if (response.kind === 'refused' || !this.waiting.has(response.transactionId))
-      return void this.unmatched.push(data)
-    this.waiting.get(response.transactionId)!(response)
-    this.waiting.delete(response.transactionId)
+    if (response.kind === 'refused' || !this.pendingRequests.has(response.transactionId))
+      return void this.unmatchedDatagrams.push(data)
+    this.pendingRequests.get(response.transactionId)!(response)
+    this.pendingRequests.delete(response.transactionId)
   }
 
   get localPort(): number {
@@ -96,17 +96,17 @@ export class UdpClient {
   }
 
   /** Resolves with the response to this transaction. */
-  expect(transactionId: number): Promise<UdpResponse> {
-    return new Promise((resolve) => this.waiting.set(transactionId, resolve))
+  waitForResponse(transactionId: number): Promise<UdpResponse> {
+    return new Promise((resolve) => this.pendingRequests.set(transactionId, resolve))
   }
 
   nextTransaction(): number {
-    this.transaction = (this.transaction + 1) >>> 0
-    return this.transaction
+    this.transactionCounter = (this.transactionCounter + 1) >>> 0
+    return this.transactionCounter
   }
 
   request(bytes: Uint8Array, transactionId: number): Promise<UdpResponse> {
-    const response = this.expect(transactionId)
+    const response = this.waitForResponse(transactionId)
     this.sendRaw(bytes)
     return response
   }
@@ -116,14 +116,14 @@ export class UdpClient {
     const response = await this.request(encodeRequest({ kind: 'connect', transactionId }), transactionId)
     if (response.kind !== 'connect') throw new Error(`connect got a response of type ${response.kind}`)
     this.connectionId = response.connectionId
-    this.connectedMs = performance.now()
+    this.connectedAtMs = performance.now()
     return this
   }
 
   /** Encodes an announce. Its IP address field is not 0, so that tests notice a tracker that trusts it. */
   announceBytes(fields: AnnounceFields, transactionId: number): Uint8Array {
     const { connectionId } = this
-    const peerId = fields.peerId ?? hash20(this.localPort)
+    const peerId = fields.peerId ?? hashFromNumber(this.localPort)
     return encodeRequest(announceRequest({ ip: 0x01020304, ...fields, peerId, connectionId, transactionId }))
   }
 
@@ -154,27 +154,29 @@ export class UdpClient {
     send: () => Promise<UdpResponse>,
     timeoutMs: number,
   ): Promise<UdpResponse | undefined> {
-    if (performance.now() - this.connectedMs > ID_RENEW_MS) {
-      this.renewing ??= orUndefined(this.connect(), timeoutMs).finally(() => (this.renewing = undefined))
-      await this.renewing
+    if (performance.now() - this.connectedAtMs > CONNECTION_ID_RENEW_MS) {
+      this.connectionIdRenewal ??= undefinedOnTimeout(this.connect(), timeoutMs).finally(
+        () => (this.connectionIdRenewal = undefined),
+      )
+      await this.connectionIdRenewal
     }
-    return Number.isFinite(this.connectedMs) ? orUndefined(send(), timeoutMs) : undefined
+    return Number.isFinite(this.connectedAtMs) ? undefinedOnTimeout(send(), timeoutMs) : undefined
   }
 
   /**
    * True if no earlier request gets a response. It sends a connect and waits for that response, relying on
    * datagrams of one socket staying in order.
    */
-  async silence(): Promise<boolean> {
-    const [strays, unanswered] = [this.unmatched.length, this.waiting.size]
+  async receivesNoResponse(): Promise<boolean> {
+    const [strays, unanswered] = [this.unmatchedDatagrams.length, this.pendingRequests.size]
     await this.connect()
-    return this.unmatched.length === strays && this.waiting.size === unanswered
+    return this.unmatchedDatagrams.length === strays && this.pendingRequests.size === unanswered
   }
 
   /**
    * Resolves once all datagrams received so far have been processed. The client must have a `from` address.
    */
-  async drained(): Promise<void> {
+  async waitUntilDrained(): Promise<void> {
     const { address, port } = this.socket.address()
     // A datagram to this socket itself is delivered after everything that is already queued.
     this.socket.send(new Uint8Array(0), port, address)
@@ -186,11 +188,15 @@ export class UdpClient {
   }
 }
 
-const orUndefined = <T>(promise: Promise<T>, timeoutMs: number): Promise<T | undefined> =>
+const undefinedOnTimeout = <T>(promise: Promise<T>, timeoutMs: number): Promise<T | undefined> =>
   withTimeout('UDP request', timeoutMs, promise).catch(() => undefined)
 
 /** Returns the counts of one swarm, or undefined if the tracker does not respond with them. */
-export async function scrape(host: string, port: number, infoHash: Uint8Array): Promise<Counts | undefined> {
+export async function scrape(
+  host: string,
+  port: number,
+  infoHash: Uint8Array,
+): Promise<SwarmCounts | undefined> {
   const client = await UdpClient.open(host, port)
   const response = await client.tryScrape([infoHash], SCRAPE_TIMEOUT_MS)
   client.close()

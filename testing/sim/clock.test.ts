@@ -20,7 +20,7 @@ test('runs events in time order, and ties in scheduling order', () => {
       })
     }
     for (let n = 0; n < 20; n++) schedule(n)
-    while (clock.step());
+    while (clock.runNextEvent());
     assert.deepEqual(
       ran,
       [...scheduled].sort((a, b) => a.at - b.at || a.n - b.n),
@@ -36,9 +36,9 @@ test('time advances only on request, and by exactly the given amount', () => {
   clock.after(30, () => ran.push(clock.now()))
   assert.equal(clock.now(), 0)
   clock.advance(20)
-  assert.deepEqual([clock.now(), clock.next()], [20, 30])
+  assert.deepEqual([clock.now(), clock.nextDueMs()], [20, 30])
   clock.advance(20)
-  assert.deepEqual([clock.now(), clock.next(), ...ran], [40, Number.POSITIVE_INFINITY, 10, 30])
+  assert.deepEqual([clock.now(), clock.nextDueMs(), ...ran], [40, Number.POSITIVE_INFINITY, 10, 30])
 })
 
 test('cancelled one-shot and repeating timers do not run', () => {
@@ -90,8 +90,8 @@ test('a paused clock runs overdue timers in order on resume, and clear drops all
   clock.after(90, () => ran.push(`c ${Math.round(context.now())}`))
   clock.stop()
   context.advance(50)
-  assert.deepEqual([ran, clock.standing], [[], true])
-  clock.goOn()
+  assert.deepEqual([ran, clock.isPaused], [[], true])
+  clock.resume()
   context.advance(1)
   assert.deepEqual(ran, ['a 50', 'b 50'])
   clock.clear()
@@ -108,7 +108,7 @@ test('a timer with a fractional delay never fires before the clock reads its due
     member.after(ms, () => {
       shown = member.now()
     })
-    assert.ok(context.step())
+    assert.ok(context.runNextEvent())
     assert.ok(shown >= until, `${shown} for ${until}`)
   }
 })

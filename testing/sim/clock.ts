@@ -18,26 +18,26 @@ export interface Ticker {
 }
 
 export class VirtualClock implements Ticker {
-  private time = 0
-  private order = 0
+  private nowMs = 0
+  private nextEventOrder = 0
   private readonly heap: Event[] = []
 
   /** Returns the milliseconds since the start of the simulation. */
   now(): number {
-    return this.time
+    return this.nowMs
   }
 
   after(ms: number, run: () => void): Timer {
-    return this.push(this.time + Math.max(0, ms), run)
+    return this.push(this.nowMs + Math.max(0, ms), run)
   }
 
   /** Schedules `run` every `ms`, starting after `ms`. Pass the result to `cancel` to stop it. */
   every(ms: number, run: () => void): Timer {
-    const event: Event = { at: this.time + ms, order: this.order++, run: null }
+    const event: Event = { at: this.nowMs + ms, order: this.nextEventOrder++, run: null }
     event.run = () => {
       run()
-      event.at = this.time + ms
-      event.order = this.order++
+      event.at = this.nowMs + ms
+      event.order = this.nextEventOrder++
       this.insert(event)
     }
     return this.insert(event)
@@ -48,30 +48,30 @@ export class VirtualClock implements Ticker {
   }
 
   /** Returns the due time of the next event, or Infinity if there is none. */
-  next(): number {
+  nextDueMs(): number {
     this.forgetCancelled()
     return this.heap[0]?.at ?? Number.POSITIVE_INFINITY
   }
 
   /** Advances to the next event and runs it. Returns false if there is none. */
-  step(): boolean {
+  runNextEvent(): boolean {
     this.forgetCancelled()
     const event = this.pop()
     if (event === undefined) return false
-    this.time = event.at
+    this.nowMs = event.at
     event.run!()
     return true
   }
 
   /** Advances the clock by `ms`, running every event that becomes due. */
   advance(ms: number): void {
-    const until = this.time + ms
-    while (this.next() <= until) this.step()
-    this.time = until
+    const until = this.nowMs + ms
+    while (this.nextDueMs() <= until) this.runNextEvent()
+    this.nowMs = until
   }
 
   private push(at: number, run: () => void): Event {
-    return this.insert({ at, order: this.order++, run })
+    return this.insert({ at, order: this.nextEventOrder++, run })
   }
 
   private forgetCancelled(): void {
@@ -83,7 +83,7 @@ export class VirtualClock implements Ticker {
     let i = heap.push(event) - 1
     while (i > 0) {
       const parent = (i - 1) >> 1
-      if (!before(event, heap[parent]!)) break
+      if (!isDueBefore(event, heap[parent]!)) break
       heap[i] = heap[parent]!
       i = parent
     }
@@ -98,8 +98,8 @@ export class VirtualClock implements Ticker {
     if (first === undefined || last === undefined || heap.length === 0) return first
     let i = 0
     for (let child = 1; child < heap.length; child = 2 * i + 1) {
-      if (child + 1 < heap.length && before(heap[child + 1]!, heap[child]!)) child++
-      if (!before(heap[child]!, last)) break
+      if (child + 1 < heap.length && isDueBefore(heap[child + 1]!, heap[child]!)) child++
+      if (!isDueBefore(heap[child]!, last)) break
       heap[i] = heap[child]!
       i = child
     }
@@ -108,23 +108,23 @@ export class VirtualClock implements Ticker {
   }
 }
 
-const before = (a: Event, b: Event): boolean => a.at < b.at || (a.at === b.at && a.order < b.order)
+const isDueBefore = (a: Event, b: Event): boolean => a.at < b.at || (a.at === b.at && a.order < b.order)
 
 /** Resolution of a member's clock, in steps per millisecond. */
-const STEPS = 1024
+const STEPS_PER_MS = 1024
 /**
  * A tiny delay added to a member's timers, so that rounding never fires one before its clock reads the due
  * time.
  */
-const LATE_MS = 1e-6
+const TIMER_EPSILON_MS = 1e-6
 
 type MemberTimer = { at: number; due: number; event: Timer | null; readonly run: () => void }
 
 /** A member's monotonic clock, with its own origin and rate. */
 export class MemberClock implements Ticker {
-  private readonly context: VirtualClock
-  private own: number
-  private anchor: number
+  private readonly baseClock: VirtualClock
+  private localTimeAtAnchorMs: number
+  private baseTimeAtAnchorMs: number
   private rate: number
   private stopped = false
   private readonly timers = new Set<MemberTimer>()
@@ -134,34 +134,34 @@ export class MemberClock implements Ticker {
    * millisecond.
    */
   constructor(context: VirtualClock, originMs: number, rate: number) {
-    this.context = context
-    this.own = originMs
+    this.baseClock = context
+    this.localTimeAtAnchorMs = originMs
     this.rate = rate
-    this.anchor = context.now()
+    this.baseTimeAtAnchorMs = context.now()
   }
 
   /** Returns the time rounded down to 1/1024 ms, so that sums of readings are exact in floating point. */
   now(): number {
-    return Math.floor(this.exact() * STEPS) / STEPS
+    return Math.floor(this.exactNowMs() * STEPS_PER_MS) / STEPS_PER_MS
   }
 
-  private exact(): number {
-    return this.own + (this.context.now() - this.anchor) * this.rate
+  private exactNowMs(): number {
+    return this.localTimeAtAnchorMs + (this.baseClock.now() - this.baseTimeAtAnchorMs) * this.rate
   }
 
   /** Rounds the due time up to a whole step, so that callers do not keep waiting for a remaining fraction. */
   after(ms: number, run: () => void): Timer {
-    const due = Math.ceil((this.now() + Math.max(0, ms)) * STEPS) / STEPS
+    const due = Math.ceil((this.now() + Math.max(0, ms)) * STEPS_PER_MS) / STEPS_PER_MS
     const timer: MemberTimer = { at: 0, due, event: null, run }
     this.timers.add(timer)
-    this.queue(timer)
+    this.scheduleTimer(timer)
     return timer
   }
 
   cancel(timer: Timer): void {
     const own = timer as MemberTimer
     this.timers.delete(own)
-    if (own.event !== null) this.context.cancel(own.event)
+    if (own.event !== null) this.baseClock.cancel(own.event)
   }
 
   /**
@@ -170,26 +170,26 @@ export class MemberClock implements Ticker {
    */
   jump(ms: number): void {
     if (ms < 0) throw new RangeError(`a monotonic clock cannot go back (${ms} ms)`)
-    this.change(ms, this.rate)
+    this.applyJumpAndRate(ms, this.rate)
   }
 
   setRate(rate: number): void {
-    this.change(0, rate)
+    this.applyJumpAndRate(0, rate)
   }
 
   /** Pauses the process, like SIGSTOP. The clock keeps advancing, but no timers run. */
   stop(): void {
     this.stopped = true
-    this.change(0, this.rate)
+    this.applyJumpAndRate(0, this.rate)
   }
 
   /** Resumes the process. Overdue timers run immediately, in order. */
-  goOn(): void {
+  resume(): void {
     this.stopped = false
-    this.change(0, this.rate)
+    this.applyJumpAndRate(0, this.rate)
   }
 
-  get standing(): boolean {
+  get isPaused(): boolean {
     return this.stopped
   }
 
@@ -198,22 +198,22 @@ export class MemberClock implements Ticker {
     for (const timer of this.timers) this.cancel(timer)
   }
 
-  private change(jumpMs: number, rate: number): void {
-    this.own = this.exact() + jumpMs
-    this.anchor = this.context.now()
+  private applyJumpAndRate(jumpMs: number, rate: number): void {
+    this.localTimeAtAnchorMs = this.exactNowMs() + jumpMs
+    this.baseTimeAtAnchorMs = this.baseClock.now()
     this.rate = rate
     const timers = [...this.timers].sort((a, b) => a.due - b.due)
     for (const timer of timers) {
-      if (timer.event !== null) this.context.cancel(timer.event)
-      this.queue(timer)
+      if (timer.event !== null) this.baseClock.cancel(timer.event)
+      this.scheduleTimer(timer)
     }
   }
 
-  private queue(timer: MemberTimer): void {
+  private scheduleTimer(timer: MemberTimer): void {
     timer.event = null
     timer.at = Number.POSITIVE_INFINITY
     if (this.stopped) return
-    timer.event = this.context.after((timer.due - this.exact()) / this.rate + LATE_MS, () => {
+    timer.event = this.baseClock.after((timer.due - this.exactNowMs()) / this.rate + TIMER_EPSILON_MS, () => {
       this.timers.delete(timer)
       timer.run()
     })

@@ -7,14 +7,15 @@ import { VirtualClock } from './clock.ts'
 import { type Crash, SECTOR_BYTES, VirtualDisk } from './disk.ts'
 import { Random } from './random.ts'
 
-const PACE = { syncMs: 5, syncJitterMs: 0 }
-const instantDisk = (seed: number): VirtualDisk => new VirtualDisk(null, new Random(seed), PACE)
-const block = (value: number, sectors = 1): Uint8Array => new Uint8Array(sectors * SECTOR_BYTES).fill(value)
-const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
+const SYNC_LATENCY = { syncMs: 5, syncJitterMs: 0 }
+const instantDisk = (seed: number): VirtualDisk => new VirtualDisk(null, new Random(seed), SYNC_LATENCY)
+const filledSectors = (value: number, sectors = 1): Uint8Array =>
+  new Uint8Array(sectors * SECTOR_BYTES).fill(value)
+const decodeText = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
 test('a sync takes simulated time and covers only earlier writes', async () => {
   const clock = new VirtualClock()
-  const disk = new VirtualDisk(clock, new Random(1), PACE)
+  const disk = new VirtualDisk(clock, new Random(1), SYNC_LATENCY)
   disk.append('a', Buffer.from('before '))
   let done = false
   const synced = disk.sync('a').then(() => (done = true))
@@ -24,17 +25,17 @@ test('a sync takes simulated time and covers only earlier writes', async () => {
   assert.equal(done, false)
   clock.advance(2)
   await synced
-  assert.equal(text(disk.read('a')), 'before after')
+  assert.equal(decodeText(disk.read('a')), 'before after')
   const lefts = new Set<string>()
   for (let seed = 0; seed < 20; seed++) {
     const time = new VirtualClock()
-    const other = new VirtualDisk(time, new Random(seed), PACE)
+    const other = new VirtualDisk(time, new Random(seed), SYNC_LATENCY)
     other.append('a', Buffer.from('before '))
     const covered = other.sync('a')
     other.append('a', Buffer.from('after'))
     time.advance(10)
     await covered
-    lefts.add(text(other.crash('power').read('a')))
+    lefts.add(decodeText(other.crash('power').read('a')))
   }
   assert.deepEqual([...lefts].sort(), ['before ', 'before after'])
 })
@@ -43,13 +44,13 @@ test('a process crash loses no unsynced writes', () => {
   const disk = instantDisk(1)
   disk.append('a', Buffer.from('x'))
   const next = disk.crash('process')
-  assert.equal(text(next.read('a')), 'x')
+  assert.equal(decodeText(next.read('a')), 'x')
   // The data is still unsynced, so a later power cut may lose it.
   const left = new Set(
     Array.from({ length: 20 }, (_, seed) => {
       const d = instantDisk(seed)
       d.append('a', Buffer.from('x'))
-      return text(d.crash('process').crash('power').read('a'))
+      return decodeText(d.crash('process').crash('power').read('a'))
     }),
   )
   assert.deepEqual([...left].sort(), ['', 'x'])
@@ -59,10 +60,10 @@ test('a power cut can lose, tear or reorder unsynced writes at sector granularit
   const seen = { whole: 0, lost: 0, torn: 0, reordered: 0 }
   for (let seed = 1; seed <= 200; seed++) {
     const disk = instantDisk(seed)
-    disk.append('a', block(9))
+    disk.append('a', filledSectors(9))
     await disk.sync('a')
-    disk.append('a', block(1, 4))
-    disk.append('a', block(2))
+    disk.append('a', filledSectors(1, 4))
+    disk.append('a', filledSectors(2))
     const left = disk.crash('power').read('a')
     assert.equal(left.length % SECTOR_BYTES, 0)
     const sectors = Array.from({ length: left.length / SECTOR_BYTES }, (_, i) => {
@@ -92,14 +93,14 @@ test('a full or failing disk stores nothing, and fails-but-lands stores the data
   disk.append('a', Buffer.from('4'))
   await assert.rejects(disk.sync('a'), /EIO/)
   disk.fault = 'none'
-  assert.equal(text(disk.read('a')), '14')
-  assert.equal(text(disk.crash('power').read('a')), '14')
+  assert.equal(decodeText(disk.read('a')), '14')
+  assert.equal(decodeText(disk.crash('power').read('a')), '14')
 })
 
 test('after a crash the old disk ignores all operations, and renames and removals persist', async () => {
   for (const how of ['process', 'power'] as Crash[]) {
     const clock = new VirtualClock()
-    const disk = new VirtualDisk(clock, new Random(1), PACE)
+    const disk = new VirtualDisk(clock, new Random(1), SYNC_LATENCY)
     disk.append('a.part', Buffer.from('x'))
     disk.append('b', Buffer.from('y'))
     const before = disk.sync('a.part')
@@ -114,8 +115,8 @@ test('after a crash the old disk ignores all operations, and renames and removal
     clock.advance(100)
     await new Promise((resolve) => setImmediate(resolve))
     assert.equal(await Promise.race([hanging, Promise.resolve('silent')]), 'silent')
-    assert.deepEqual(next.names(), ['a'])
-    assert.equal(text(next.read('a')), 'x')
+    assert.deepEqual(next.fileNames(), ['a'])
+    assert.equal(decodeText(next.read('a')), 'x')
     next.truncate('a', 0)
     assert.equal(next.size('a'), 0)
   }

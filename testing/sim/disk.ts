@@ -8,7 +8,7 @@ import type { Random } from './random.ts'
 /** The unit of atomic writes, in bytes. */
 export const SECTOR_BYTES = 512
 
-export type DiskPace = {
+export type DiskLatency = {
   /** Minimum duration of a sync, in milliseconds. `syncJitterMs` is the mean additional time. */
   readonly syncMs: number
   readonly syncJitterMs: number
@@ -26,34 +26,34 @@ export type DiskFault = 'none' | 'full' | 'fails' | 'fails-but-lands'
 export type Crash = 'process' | 'power'
 
 /** What a power cut leaves of one unsynced write. */
-export type Survival = 'whole' | 'torn' | 'lost'
+export type WriteCrashOutcome = 'whole' | 'torn' | 'lost'
 
 type Write = { readonly offset: number; readonly bytes: Uint8Array }
-type Bytes = { data: Uint8Array; size: number }
-type File = { cached: Bytes; durable: Bytes; unsynced: Write[] }
+type FileContent = { data: Uint8Array; size: number }
+type File = { cached: FileContent; durable: FileContent; unsynced: Write[] }
 
 export class VirtualDisk {
-  pace: DiskPace
+  pace: DiskLatency
   fault: DiskFault = 'none'
   /** Number of successful writes. */
   writes = 0
   syncs = 0
   private readonly files = new Map<string, File>()
-  private readonly time: Ticker | null
+  private readonly clock: Ticker | null
   private readonly random: Random
-  private dead = false
+  private hasCrashed = false
   /** Boot counter. Each power cut increments it, and a process crash does not. */
   readonly boot: number
 
   /** If `time` is null, syncs take no simulated time. */
-  constructor(time: Ticker | null, random: Random, pace: DiskPace, boot = 1) {
-    this.time = time
+  constructor(time: Ticker | null, random: Random, pace: DiskLatency, boot = 1) {
+    this.clock = time
     this.random = random
     this.pace = pace
     this.boot = boot
   }
 
-  names(): string[] {
+  fileNames(): string[] {
     return [...this.files.keys()].sort()
   }
 
@@ -76,13 +76,13 @@ export class VirtualDisk {
 
   /** Writes to the page cache, creating the file if needed. Throws ENOSPC or EIO according to `fault`. */
   write(name: string, offset: number, bytes: Uint8Array): void {
-    if (this.dead) return
+    if (this.hasCrashed) return
     if (this.fault === 'full') throw diskError('ENOSPC', 'no space left on device')
     if (this.fault === 'fails') throw diskError('EIO', 'i/o error')
     this.writes++
-    const file = this.file(name)
+    const file = this.getFile(name)
     const write = { offset, bytes: Uint8Array.from(bytes) }
-    put(file.cached, write)
+    applyWrite(file.cached, write)
     file.unsynced.push(write)
   }
 
@@ -94,18 +94,18 @@ export class VirtualDisk {
   async sync(name: string): Promise<void> {
     const file = this.files.get(name)
     const upTo = file?.unsynced.length ?? 0
-    await this.wait()
-    if (this.dead) return never()
+    await this.waitForSyncLatency()
+    if (this.hasCrashed) return neverResolves()
     if (this.fault === 'fails' || this.fault === 'full') throw diskError('EIO', 'i/o error during sync')
     this.syncs++
-    if (file !== undefined) for (const w of file.unsynced.splice(0, upTo)) put(file.durable, w)
+    if (file !== undefined) for (const w of file.unsynced.splice(0, upTo)) applyWrite(file.durable, w)
     if (this.fault === 'fails-but-lands') throw diskError('EIO', 'i/o error after sync')
   }
 
   /** Truncates the file to `size`, and makes the remaining contents durable immediately. */
   truncate(name: string, size: number): void {
-    if (this.dead) return
-    const file = this.file(name)
+    if (this.hasCrashed) return
+    const file = this.getFile(name)
     file.cached.size = Math.min(file.cached.size, size)
     file.durable = copyOf(file.cached)
     file.unsynced = []
@@ -113,7 +113,7 @@ export class VirtualDisk {
 
   /** Renames a file. Directory changes are durable without a sync, but file contents are not. */
   rename(from: string, to: string): void {
-    if (this.dead) return
+    if (this.hasCrashed) return
     const file = this.files.get(from)
     if (file === undefined) throw new Error(`ENOENT: no file ${from}`)
     this.files.delete(from)
@@ -121,7 +121,7 @@ export class VirtualDisk {
   }
 
   remove(name: string): void {
-    if (!this.dead) this.files.delete(name)
+    if (!this.hasCrashed) this.files.delete(name)
   }
 
   /**
@@ -129,10 +129,10 @@ export class VirtualDisk {
    * finds.
    */
   crash(how: Crash): VirtualDisk {
-    this.dead = true
-    const next = new VirtualDisk(this.time, this.random, this.pace, this.boot + (how === 'power' ? 1 : 0))
+    this.hasCrashed = true
+    const next = new VirtualDisk(this.clock, this.random, this.pace, this.boot + (how === 'power' ? 1 : 0))
     for (const [name, file] of this.files) {
-      if (how === 'power') for (const w of file.unsynced) this.survive(file.durable, w)
+      if (how === 'power') for (const w of file.unsynced) this.applyCrashOutcome(file.durable, w)
       next.files.set(name, {
         cached: copyOf(how === 'power' ? file.durable : file.cached),
         durable: file.durable,
@@ -145,37 +145,37 @@ export class VirtualDisk {
   /**
    * Returns a copy with the current contents of all files, including unsynced writes, as `cp -a` would make.
    */
-  copy(time: Ticker | null = this.time): VirtualDisk {
+  copy(time: Ticker | null = this.clock): VirtualDisk {
     const next = new VirtualDisk(time, this.random, this.pace, this.boot)
     for (const [name, { cached }] of this.files)
       next.files.set(name, { cached: copyOf(cached), durable: copyOf(cached), unsynced: [] })
     return next
   }
 
-  private survive(bytes: Bytes, write: Write): void {
-    const how = this.random.pick<Survival>(['whole', 'torn', 'lost'])
-    if (how === 'whole') put(bytes, write)
+  private applyCrashOutcome(bytes: FileContent, write: Write): void {
+    const how = this.random.pick<WriteCrashOutcome>(['whole', 'torn', 'lost'])
+    if (how === 'whole') applyWrite(bytes, write)
     if (how !== 'torn') return
     // Sector boundaries are relative to the start of the file, not of the write.
     for (let at = 0; at < write.bytes.length; ) {
       const offset = write.offset + at
       const end = Math.min(write.bytes.length, at + SECTOR_BYTES - (offset % SECTOR_BYTES))
-      if (this.random.chance(0.5)) put(bytes, { offset, bytes: write.bytes.subarray(at, end) })
+      if (this.random.chance(0.5)) applyWrite(bytes, { offset, bytes: write.bytes.subarray(at, end) })
       at = end
     }
   }
 
-  private wait(): Promise<void> {
-    const { time, pace } = this
-    if (time === null) return Promise.resolve()
+  private waitForSyncLatency(): Promise<void> {
+    const { clock, pace } = this
+    if (clock === null) return Promise.resolve()
     const ms = pace.syncMs + this.random.exponential(pace.syncJitterMs)
-    return new Promise((resolve) => time.after(ms, resolve))
+    return new Promise((resolve) => clock.after(ms, resolve))
   }
 
-  private file(name: string): File {
+  private getFile(name: string): File {
     let file = this.files.get(name)
     if (file === undefined)
-      this.files.set(name, (file = { cached: emptyBytes(), durable: emptyBytes(), unsynced: [] }))
+      this.files.set(name, (file = { cached: emptyContent(), durable: emptyContent(), unsynced: [] }))
     return file
   }
 }
@@ -184,13 +184,13 @@ export class VirtualDisk {
 export const diskError = (code: string, what: string): Error =>
   Object.assign(new Error(`${code}: ${what}`), { code })
 
-const never = (): Promise<never> => new Promise(() => {})
+const neverResolves = (): Promise<never> => new Promise(() => {})
 
-const emptyBytes = (): Bytes => ({ data: new Uint8Array(0), size: 0 })
-const copyOf = ({ data, size }: Bytes): Bytes => ({ data: data.slice(0, size), size })
+const emptyContent = (): FileContent => ({ data: new Uint8Array(0), size: 0 })
+const copyOf = ({ data, size }: FileContent): FileContent => ({ data: data.slice(0, size), size })
 
 /** Applies a write. A gap between the current end and the write's offset is filled with zeros. */
-const put = (to: Bytes, { offset, bytes }: Write): void => {
+const applyWrite = (to: FileContent, { offset, bytes }: Write): void => {
   const end = offset + bytes.length
   if (end > to.data.length) {
     const larger = new Uint8Array(Math.max(end, 2 * to.data.length, 1024))

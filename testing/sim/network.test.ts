@@ -16,26 +16,26 @@ const setUp = (seed: number, weather: Partial<NetworkConditions> = {}) => {
     result: (result) => events.push(result),
     broken: (from, to) => broken.push(`${from}>${to}`),
   })
-  network.weather = { ...RELIABLE_CONDITIONS, ...weather }
+  network.conditions = { ...RELIABLE_CONDITIONS, ...weather }
   const count = (result: DeliveryEvent): number => events.filter((f) => f === result).length
   return { clock, network, got, events, broken, count }
 }
-const numbers = (n: number): number[] => Array.from({ length: n }, (_, i) => i)
+const integersBelow = (n: number): number[] => Array.from({ length: n }, (_, i) => i)
 
 test('delivers every message once and in order when no faults are configured', () => {
   const w = setUp(1, { jitterMs: 50 })
-  for (const i of numbers(100)) w.network.send(1, 2, i)
+  for (const i of integersBelow(100)) w.network.send(1, 2, i)
   w.clock.advance(10_000)
   assert.deepEqual(
     w.got,
-    numbers(100).map((i) => `1>2:${i}`),
+    integersBelow(100).map((i) => `1>2:${i}`),
   )
 })
 
 test('loses, duplicates and reorders messages deterministically for a seed', () => {
   const run = (seed: number) => {
     const w = setUp(seed, { jitterMs: 20, loss: 0.2, repeat: 0.2, reorder: 0.5 })
-    for (const i of numbers(500)) w.network.send(1, 2, i)
+    for (const i of integersBelow(500)) w.network.send(1, 2, i)
     w.clock.advance(10_000)
     return w
   }
@@ -81,14 +81,14 @@ test('a partition allows traffic only within each group, and heal restores all l
 
 test('a stalled link delivers late but in order', () => {
   const w = setUp(1)
-  w.network.clog(1, 2, 1000)
-  for (const i of numbers(5)) w.network.send(1, 2, i)
+  w.network.stallLink(1, 2, 1000)
+  for (const i of integersBelow(5)) w.network.send(1, 2, i)
   w.clock.advance(999)
   assert.deepEqual(w.got, [])
   w.clock.advance(100)
   assert.deepEqual(
     w.got,
-    numbers(5).map((i) => `1>2:${i}`),
+    integersBelow(5).map((i) => `1>2:${i}`),
   )
 })
 
@@ -97,7 +97,7 @@ test('an ordered connection never has gaps, because a loss breaks the connection
     const w = setUp(seed, { jitterMs: 5, loss: 0.05, repeat: 0.3, reorder: 0.5 })
     let connection = 0
     const sent: string[] = []
-    for (const i of numbers(200)) {
+    for (const i of integersBelow(200)) {
       const breaks = w.broken.length
       w.network.sendInOrder(1, 2, i)
       if (w.broken.length > breaks) connection++

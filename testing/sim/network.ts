@@ -47,18 +47,18 @@ type Link = {
   clearMs: number
   waiting: number
   /** Ordering state by channel. Datagrams and each connection are ordered independently. */
-  readonly lanes: Map<number, Lane>
+  readonly lanes: Map<number, ChannelState>
 }
-type Lane = {
+type ChannelState = {
   /** Arrival time of the last ordered message. */
   lastMs: number
   /** Connection generation. It is incremented when the connection breaks. */
   connection: number
 }
-const DATAGRAMS = -1
+const DATAGRAM_CHANNEL = -1
 
 export class Network<T> {
-  weather: NetworkConditions = RELIABLE_CONDITIONS
+  conditions: NetworkConditions = RELIABLE_CONDITIONS
   private readonly clock: VirtualClock
   private readonly random: Random
   private readonly events: NetworkEvents<T>
@@ -77,18 +77,18 @@ export class Network<T> {
 
   /** Sends one datagram. */
   send(from: number, to: number, payload: T): void {
-    const link = this.link(from, to)
-    const { random, weather } = this
-    if (link.cut || random.chance(weather.loss) || link.waiting >= MAX_IN_FLIGHT) {
+    const link = this.getLink(from, to)
+    const { random, conditions } = this
+    if (link.cut || random.chance(conditions.loss) || link.waiting >= MAX_IN_FLIGHT) {
       this.report(link.cut ? 'cut' : 'lost', from, to, payload)
       return
     }
     this.report('waits', from, to, payload)
-    const lane = random.chance(weather.reorder) ? null : laneOf(link, DATAGRAMS)
-    this.travel(link, lane, from, to, payload)
-    if (!random.chance(weather.repeat)) return
+    const lane = random.chance(conditions.reorder) ? null : channelStateOf(link, DATAGRAM_CHANNEL)
+    this.scheduleDelivery(link, lane, from, to, payload)
+    if (!random.chance(conditions.repeat)) return
     this.report('repeated', from, to, payload)
-    this.travel(link, null, from, to, payload)
+    this.scheduleDelivery(link, null, from, to, payload)
   }
 
   /**
@@ -96,26 +96,26 @@ export class Network<T> {
    * the connection breaks and its in-flight messages are dropped. The next send opens a new connection.
    */
   sendInOrder(from: number, to: number, payload: T, channel = 0): void {
-    const link = this.link(from, to)
-    const { random, weather } = this
-    if (link.cut || random.chance(weather.loss) || link.waiting >= MAX_IN_FLIGHT) {
+    const link = this.getLink(from, to)
+    const { random, conditions } = this
+    if (link.cut || random.chance(conditions.loss) || link.waiting >= MAX_IN_FLIGHT) {
       this.report(link.cut ? 'cut' : 'lost', from, to, payload)
       this.break(from, to, channel)
       return
     }
     this.report('waits', from, to, payload)
-    this.travel(link, laneOf(link, channel), from, to, payload, channel)
+    this.scheduleDelivery(link, channelStateOf(link, channel), from, to, payload, channel)
   }
 
   /** Breaks the connection from `from` to `to`. */
   break(from: number, to: number, channel = 0): void {
-    laneOf(this.link(from, to), channel).connection++
+    channelStateOf(this.getLink(from, to), channel).connection++
     this.events.broken?.(from, to, channel)
   }
 
   /** Cuts the link from `from` to `to`. Messages that arrive while it is cut are dropped too. */
   cut(from: number, to: number): void {
-    this.link(from, to).cut = true
+    this.getLink(from, to).cut = true
   }
 
   /** Cuts all links between different groups, in both directions. */
@@ -128,12 +128,12 @@ export class Network<T> {
   }
 
   /** Stalls the link from `from` to `to`. Messages sent during the next `ms` are held until then. */
-  clog(from: number, to: number, ms: number): void {
-    this.link(from, to).clearMs = this.clock.now() + ms
+  stallLink(from: number, to: number, ms: number): void {
+    this.getLink(from, to).clearMs = this.clock.now() + ms
   }
 
   healLink(from: number, to: number): void {
-    this.link(from, to).cut = false
+    this.getLink(from, to).cut = false
   }
 
   /** Repairs all cut links and ends all stalls. */
@@ -146,24 +146,24 @@ export class Network<T> {
   }
 
   isCut(from: number, to: number): boolean {
-    return this.link(from, to).cut
+    return this.getLink(from, to).cut
   }
 
   /**
    * Schedules a delivery. With a null `lane`, the message may overtake others. For a connection's `channel`,
    * a dropped message breaks the connection.
    */
-  private travel(
+  private scheduleDelivery(
     link: Link,
-    lane: Lane | null,
+    lane: ChannelState | null,
     from: number,
     to: number,
     payload: T,
-    channel = DATAGRAMS,
+    channel = DATAGRAM_CHANNEL,
   ): void {
-    const { weather, random, clock } = this
+    const { conditions, random, clock } = this
     const start = Math.max(clock.now(), link.clearMs)
-    let at = start + weather.delayMs + random.exponential(weather.jitterMs)
+    let at = start + conditions.delayMs + random.exponential(conditions.jitterMs)
     if (lane !== null) lane.lastMs = at = Math.max(at, lane.lastMs)
     const connection = lane?.connection
     link.waiting++
@@ -174,7 +174,7 @@ export class Network<T> {
       const arrives = !link.cut && sameConnection
       this.report(arrives ? 'delivered' : link.cut ? 'cut' : 'lost', from, to, payload)
       if (arrives) this.events.deliver(from, to, payload)
-      else if (channel !== DATAGRAMS && sameConnection) this.break(from, to, channel)
+      else if (channel !== DATAGRAM_CHANNEL && sameConnection) this.break(from, to, channel)
     })
   }
 
@@ -182,7 +182,7 @@ export class Network<T> {
     this.events.result?.(result, from, to, payload)
   }
 
-  private link(from: number, to: number): Link {
+  private getLink(from: number, to: number): Link {
     let row = this.links.get(from)
     if (row === undefined) this.links.set(from, (row = new Map()))
     let link = row.get(to)
@@ -191,7 +191,7 @@ export class Network<T> {
   }
 }
 
-const laneOf = (link: Link, channel: number): Lane => {
+const channelStateOf = (link: Link, channel: number): ChannelState => {
   let lane = link.lanes.get(channel)
   if (lane === undefined) link.lanes.set(channel, (lane = { lastMs: 0, connection: 0 }))
   return lane

@@ -3,7 +3,7 @@
 
 /** xoshiro128** (Blackman, Vigna) seeded by splitmix32. */
 export class Random {
-  private readonly s = new Uint32Array(4)
+  private readonly state = new Uint32Array(4)
 
   constructor(seed: number) {
     let x = seed | 0
@@ -11,13 +11,13 @@ export class Random {
       x = (x + 0x9e3779b9) | 0
       let z = Math.imul(x ^ (x >>> 16), 0x85ebca6b)
       z = Math.imul(z ^ (z >>> 13), 0xc2b2ae35)
-      this.s[i] = z ^ (z >>> 16)
+      this.state[i] = z ^ (z >>> 16)
     }
   }
 
   /** Returns an integer from 0 to 2^32 - 1. */
-  word(): number {
-    const s = this.s
+  nextUint32(): number {
+    const s = this.state
     const x = Math.imul(s[1]!, 5)
     const result = Math.imul((x << 7) | (x >>> 25), 9) >>> 0
     const t = s[1]! << 9
@@ -31,13 +31,13 @@ export class Random {
   }
 
   /** Returns a number in [0, 1). */
-  unit(): number {
-    return this.word() / 2 ** 32
+  nextFraction(): number {
+    return this.nextUint32() / 2 ** 32
   }
 
   /** Returns an integer in [0, `below`). */
   below(below: number): number {
-    return Math.floor(this.unit() * below)
+    return Math.floor(this.nextFraction() * below)
   }
 
   /** Returns an integer from `min` to `max`, inclusive. */
@@ -46,7 +46,7 @@ export class Random {
   }
 
   chance(probability: number): boolean {
-    return this.unit() < probability
+    return this.nextFraction() < probability
   }
 
   pick<T>(from: readonly T[]): T {
@@ -67,17 +67,17 @@ export class Random {
 
   /** Returns an exponentially distributed number with this mean. */
   exponential(mean: number): number {
-    return -mean * Math.log(1 - this.unit())
+    return -mean * Math.log(1 - this.nextFraction())
   }
 
   bytes(length: number): Uint8Array {
     const out = new Uint8Array(length)
-    for (let i = 0; i < length; i++) out[i] = this.word()
+    for (let i = 0; i < length; i++) out[i] = this.nextUint32()
     return out
   }
 
   /** Returns an independent generator, so that draws from one do not shift the other's sequence. */
   fork(): Random {
-    return new Random(this.word())
+    return new Random(this.nextUint32())
   }
 }

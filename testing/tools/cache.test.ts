@@ -6,28 +6,31 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 
-const home = mkdtempSync(join(tmpdir(), 'skep-cache-test-'))
-process.env.XDG_CACHE_HOME = home
-const { cached, keyOf } = await import('./cache.ts')
-after(() => rmSync(home, { recursive: true }))
+const tempCacheHome = mkdtempSync(join(tmpdir(), 'skep-cache-test-'))
+process.env.XDG_CACHE_HOME = tempCacheHome
+const { cached: getOrCreateCachedFolder, keyOf } = await import('./cache.ts')
+after(() => rmSync(tempCacheHome, { recursive: true }))
 
 test('a cache entry is created atomically and then reused', async () => {
   await assert.rejects(
-    cached('broken', async (folder) => {
+    getOrCreateCachedFolder('broken', async (folder) => {
       writeFileSync(join(folder, 'half'), '')
       throw new Error('no network')
     }),
     /no network/,
   )
-  assert.ok(!existsSync(join(home, 'skep-kube/broken')))
+  assert.ok(!existsSync(join(tempCacheHome, 'skep-kube/broken')))
   let made = 0
   const make = async (folder: string): Promise<void> => {
     made++
     writeFileSync(join(folder, 'whole'), '')
   }
-  const [first, second] = await Promise.all([cached('entry', make), cached('entry', make)])
+  const [first, second] = await Promise.all([
+    getOrCreateCachedFolder('entry', make),
+    getOrCreateCachedFolder('entry', make),
+  ])
   assert.equal(first, second)
-  await cached('entry', make)
+  await getOrCreateCachedFolder('entry', make)
   assert.ok(made <= 2)
   assert.ok(existsSync(join(first, 'whole')))
 })

@@ -20,7 +20,10 @@ export function keyOf(parts: readonly (string | Uint8Array)[]): string {
  * Returns the folder of the named entry, calling `make` to fill it if it does not exist. Concurrent calls are
  * safe.
  */
-export async function cached(name: string, make: (folder: string) => Promise<void>): Promise<string> {
+export async function getOrCreateCachedFolder(
+  name: string,
+  make: (folder: string) => Promise<void>,
+): Promise<string> {
   const folder = join(cacheFolder(), name)
   if (existsSync(folder)) return folder
   mkdirSync(cacheFolder(), { recursive: true })

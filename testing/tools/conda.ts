@@ -4,7 +4,7 @@
 import { spawnSync } from 'node:child_process'
 
 /** Generous, because unpacking can take minutes on a busy machine. */
-const FETCH_MS = 15 * 60_000
+const FETCH_TIMEOUT_MS = 15 * 60_000
 
 /**
  * Installs `packages` (NAME or NAME=VERSION) into `folder`, with the programs in its `bin`. Returns an error
@@ -22,10 +22,10 @@ export function fetchPrograms(folder: string, packages: readonly string[]): stri
     'conda-forge',
     ...packages,
   ]
-  const options = { timeout: FETCH_MS, encoding: 'utf8' } as const
+  const options = { timeout: FETCH_TIMEOUT_MS, encoding: 'utf8' } as const
   const { error, status, stderr } = spawnSync('micromamba', args, options)
   if ((error as NodeJS.ErrnoException | undefined)?.code === 'ETIMEDOUT')
-    return `micromamba did not fetch ${packages.join(', ')} within ${FETCH_MS / 60_000} minutes`
+    return `micromamba did not fetch ${packages.join(', ')} within ${FETCH_TIMEOUT_MS / 60_000} minutes`
   if (error !== undefined) return `cannot run micromamba: ${error.message}`
   return status === 0 ? undefined : `micromamba exited with ${status}: ${stderr.trim().slice(-500)}`
 }

@@ -10,12 +10,14 @@ import { fetchPrograms } from './conda.ts'
 
 const VERSION = 'v1.8.1'
 /** Timeout for building k6 with Go. */
-const BUILD_MS = 20 * 60_000
+const BUILD_TIMEOUT_MS = 20 * 60_000
 
-const folder = (): string => join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench', 'k6')
-const fetched = (): string => join(folder(), 'bin', 'k6')
+const k6CacheFolder = (): string =>
+  join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench', 'k6')
+const cachedK6Path = (): string => join(k6CacheFolder(), 'bin', 'k6')
 
-const runs = (program: string): boolean => spawnSync(program, ['version'], { stdio: 'ignore' }).status === 0
+const isRunnable = (program: string): boolean =>
+  spawnSync(program, ['version'], { stdio: 'ignore' }).status === 0
 
 /**
  * Returns the program in `K6`, else k6 on the PATH, else a previously installed copy. Returns undefined if
@@ -23,8 +25,8 @@ const runs = (program: string): boolean => spawnSync(program, ['version'], { std
  */
 export function findK6(): string | undefined {
   const named = process.env.K6
-  if (named !== undefined && named !== '') return runs(named) ? named : undefined
-  return runs('k6') ? 'k6' : existsSync(fetched()) ? fetched() : undefined
+  if (named !== undefined && named !== '') return isRunnable(named) ? named : undefined
+  return isRunnable('k6') ? 'k6' : existsSync(cachedK6Path()) ? cachedK6Path() : undefined
 }
 
 export const HOW_TO_GET_K6 =
@@ -36,25 +38,25 @@ export const HOW_TO_GET_K6 =
  * on success.
  */
 export function fetchK6(): string | undefined {
-  const error = fetchPrograms(folder(), ['k6'])
+  const error = fetchPrograms(k6CacheFolder(), ['k6'])
   return error === undefined ? undefined : `cannot install k6: ${error}`
 }
 
 /** Builds k6 with Go. Returns an error message, or undefined on success. */
 export function buildK6(): string | undefined {
   const own = mkdtempSync(join(tmpdir(), 'skep-k6-'))
-  mkdirSync(join(fetched(), '..'), { recursive: true })
+  mkdirSync(join(cachedK6Path(), '..'), { recursive: true })
   try {
     const go = spawnSync('go', ['install', '-trimpath', `go.k6.io/k6@${VERSION}`], {
       stdio: 'inherit',
-      timeout: BUILD_MS,
+      timeout: BUILD_TIMEOUT_MS,
       env: {
         ...process.env,
         // The Go caches (about 1.5 GB) are deleted with this folder. -modcacherw makes the modules deletable.
         GOPATH: join(own, 'path'),
         GOCACHE: join(own, 'cache'),
         GOFLAGS: '-modcacherw',
-        GOBIN: join(fetched(), '..'),
+        GOBIN: join(cachedK6Path(), '..'),
         CGO_ENABLED: '0',
       },
     })

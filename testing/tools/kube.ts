@@ -1,7 +1,7 @@
 // Installs Helm 4, Helm 3 and kubectl from conda-forge into the tool cache. Nothing is installed system-wide.
 
 import { join } from 'node:path'
-import { cached } from './cache.ts'
+import { getOrCreateCachedFolder } from './cache.ts'
 import { fetchPrograms } from './conda.ts'
 
 /** Paths of the programs. */
@@ -16,7 +16,7 @@ export const KUBE_PACKAGES = {
 
 /** Installs a package into its own cache entry, and returns the path of `program`. */
 async function install(spec: string, program: string): Promise<string> {
-  const folder = await cached(spec.replace('=', '-'), async (into) => {
+  const folder = await getOrCreateCachedFolder(spec.replace('=', '-'), async (into) => {
     const error = fetchPrograms(into, [spec])
     if (error !== undefined) throw new Error(`cannot install ${spec}: ${error}`)
   })
@@ -24,7 +24,7 @@ async function install(spec: string, program: string): Promise<string> {
 }
 
 /** Returns the programs, installing them if needed, or the reason why they are unavailable. */
-export async function kubeTools(): Promise<ToolsOrReason> {
+export async function findKubeTools(): Promise<ToolsOrReason> {
   try {
     const helm4 = await install(KUBE_PACKAGES.helm4, 'helm')
     const helm3 = await install(KUBE_PACKAGES.helm3, 'helm')
@@ -36,8 +36,8 @@ export async function kubeTools(): Promise<ToolsOrReason> {
 }
 
 /** Like `kubeTools`, but rejects if the programs are unavailable. */
-export async function needKubeTools(): Promise<KubeTools> {
-  const found = await kubeTools()
+export async function requireKubeTools(): Promise<KubeTools> {
+  const found = await findKubeTools()
   if (found.kind === 'missing') throw new Error(found.reason)
   return found.tools
 }

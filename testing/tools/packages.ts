@@ -4,15 +4,15 @@
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { cached, keyOf } from './cache.ts'
+import { getOrCreateCachedFolder, keyOf } from './cache.ts'
 
 export const LIBTORRENT_VERSION = '2.1.1'
 /** The newest version whose uTP dependency is still available from Go module proxies. */
 const ANACROLIX_VERSION = 'v1.59.1'
 const RQBIT_VERSION = '9.1.0'
-const BUILD_MS = 60 * 60_000
+const BUILD_TIMEOUT_MS = 60 * 60_000
 /** Timeout for pip, in case the index is unreachable. */
-const PIP_MS = 120_000
+const PIP_TIMEOUT_MS = 120_000
 
 const WEBTORRENT_PACKAGE_JSON = {
   name: 'webtorrent-clients',
@@ -29,7 +29,7 @@ const WEBTORRENT_PACKAGE_JSON = {
  */
 export function webTorrentPackages(): Promise<string> {
   const json = JSON.stringify(WEBTORRENT_PACKAGE_JSON)
-  return cached(`webtorrent-${keyOf([json])}`, async (folder) => {
+  return getOrCreateCachedFolder(`webtorrent-${keyOf([json])}`, async (folder) => {
     writeFileSync(join(folder, 'package.json'), json)
     const done = spawnSync('npm', ['install', '--no-fund', '--no-audit', '--no-package-lock'], {
       cwd: folder,
@@ -44,46 +44,50 @@ export function webTorrentPackages(): Promise<string> {
  * Builds the `torrent` command of anacrolix/torrent and returns its path. Rejects with the build's last error
  * line.
  */
-export async function anacrolixProgram(): Promise<string> {
+export async function buildAnacrolix(): Promise<string> {
   const version = ANACROLIX_VERSION
-  const folder = await cached(`anacrolix-torrent-${version}`, async (folder) => {
+  const folder = await getOrCreateCachedFolder(`anacrolix-torrent-${version}`, async (folder) => {
     process.stderr.write(`building anacrolix/torrent ${version} with Go for the tool cache\n`)
     // Disable cgo. The C implementation of uTP is not needed, and current compilers reject it.
     const env = { GOBIN: folder, CGO_ENABLED: '0' }
-    build('go', ['install', `github.com/anacrolix/torrent/cmd/torrent@${version}`], env)
+    runBuildTool('go', ['install', `github.com/anacrolix/torrent/cmd/torrent@${version}`], env)
   })
   return join(folder, 'torrent')
 }
 
 /** Builds rqbit without its web UI and returns its path. Rejects with the build's last error line. */
-export async function rqbitProgram(): Promise<string> {
-  const folder = await cached(`rqbit-${RQBIT_VERSION}`, async (folder) => {
+export async function buildRqbit(): Promise<string> {
+  const folder = await getOrCreateCachedFolder(`rqbit-${RQBIT_VERSION}`, async (folder) => {
     process.stderr.write(
       `building rqbit ${RQBIT_VERSION} with Cargo for the tool cache; this takes about ten minutes\n`,
     )
     const features = ['--no-default-features', '--features', 'default-tls']
     const args = ['install', `rqbit@${RQBIT_VERSION}`, '--locked', '--root', folder, ...features]
-    build('cargo', args, {})
+    runBuildTool('cargo', args, {})
   })
   return join(folder, 'bin', 'rqbit')
 }
 
-function build(tool: string, args: readonly string[], env: NodeJS.ProcessEnv): void {
-  const done = spawnSync(tool, args, { encoding: 'utf8', env: { ...process.env, ...env }, timeout: BUILD_MS })
+function runBuildTool(tool: string, args: readonly string[], env: NodeJS.ProcessEnv): void {
+  const done = spawnSync(tool, args, {
+    encoding: 'utf8',
+    env: { ...process.env, ...env },
+    timeout: BUILD_TIMEOUT_MS,
+  })
   if (done.error !== undefined) throw done.error
   if (done.status !== 0) throw new Error(done.stderr.trim().split('\n').at(-1))
 }
 
 /** Installs libtorrent's binding for the local Python and returns its folder. */
-export function libtorrentPackage(): Promise<string> {
+export function installLibtorrent(): Promise<string> {
   const run = (...args: string[]): string => {
-    const done = spawnSync('python3', args, { encoding: 'utf8', timeout: PIP_MS })
+    const done = spawnSync('python3', args, { encoding: 'utf8', timeout: PIP_TIMEOUT_MS })
     if (done.error !== undefined) throw done.error
     if (done.status !== 0) throw new Error(done.stderr.trim().split('\n').at(-1))
     return done.stdout.trim()
   }
   const python = run('-c', 'import sys; print("%d.%d" % sys.version_info[:2])')
-  return cached(`libtorrent-${LIBTORRENT_VERSION}-python${python}`, async (folder) => {
+  return getOrCreateCachedFolder(`libtorrent-${LIBTORRENT_VERSION}-python${python}`, async (folder) => {
     const quiet = ['--quiet', '--disable-pip-version-check', '--no-deps', '--only-binary', ':all:']
     run('-m', 'pip', 'install', ...quiet, '--target', folder, `libtorrent==${LIBTORRENT_VERSION}`)
     run('-c', `import sys; sys.path.insert(0, ${JSON.stringify(folder)}); import libtorrent`)

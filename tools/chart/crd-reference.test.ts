@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { crdReference } from './crd-reference.ts'
+import { renderCrdReference } from './crd-reference.ts'
 
 test('lists nested fields with their types, defaults, rules and escaped descriptions', () => {
   const spec = {
@@ -24,7 +24,7 @@ test('lists nested fields with their types, defaults, rules and escaped descript
   }
   const versions = [{ name: 'v1', schema: { openAPIV3Schema: { properties: { spec, status } } } }]
   const object = { spec: { group: 'example.org', names: { kind: 'Thing', shortNames: ['th'] }, versions } }
-  const lines = crdReference([{ file: 'thing.yaml', object }]).split('\n')
+  const lines = renderCrdReference([{ file: 'thing.yaml', object }]).split('\n')
   for (const line of [
     '| `name` | string | required | Such as \\<name>-tls or `<a>`, x\\|y. |',
     '| `storage` | object |  |  |',

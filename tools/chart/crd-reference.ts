@@ -40,7 +40,7 @@ const INTRODUCTION = [
 ]
 
 /** Returns the Markdown reference: for each resource, its spec fields, validation rules and status fields. */
-export function crdReference(crds: readonly Crd[]): string {
+export function renderCrdReference(crds: readonly Crd[]): string {
   const sections = crds.flatMap(({ object }) => resourceSection(object.spec as CrdSpec))
   return `${[...INTRODUCTION, ...sections].join('\n')}\n`
 }
@@ -59,17 +59,17 @@ function resourceSection({ group, names, versions }: CrdSpec): string[] {
     '',
     escapeMarkdown(root.description ?? ''),
     '',
-    `API version: \`${group}/${version.name}\`. Short name: ${names.shortNames.map(code).join(', ')}.`,
+    `API version: \`${group}/${version.name}\`. Short name: ${names.shortNames.map(inlineCode).join(', ')}.`,
     '',
     `### ${names.kind} spec`,
     '',
-    ...table(
+    ...markdownTable(
       ['Field', 'Type', 'Default', 'Description'],
       specFields.map((field) => [
-        code(field.path),
+        inlineCode(field.path),
         typeName(field.schema),
-        defaultOf(field),
-        describe(field),
+        formatDefault(field),
+        formatFieldDescription(field),
       ]),
     ),
     '',
@@ -79,9 +79,13 @@ function resourceSection({ group, names, versions }: CrdSpec): string[] {
     '',
     `### ${names.kind} status`,
     '',
-    ...table(
+    ...markdownTable(
       ['Field', 'Type', 'Description'],
-      listFields(status!, '').map((field) => [code(field.path), typeName(field.schema), describe(field)]),
+      listFields(status!, '').map((field) => [
+        inlineCode(field.path),
+        typeName(field.schema),
+        formatFieldDescription(field),
+      ]),
     ),
   ]
 }
@@ -96,7 +100,7 @@ function listFields(parent: FieldSchema, prefix: string): Field[] {
 }
 
 function typeName(schema: FieldSchema): string {
-  if (schema.enum) return schema.enum.map(code).join(', ')
+  if (schema.enum) return schema.enum.map(inlineCode).join(', ')
   if (schema.items) return `array of ${typeName(schema.items)}`
   if (schema.additionalProperties) return `map of ${typeName(schema.additionalProperties)}`
   if (schema['x-kubernetes-int-or-string']) return 'integer or string'
@@ -106,18 +110,18 @@ function typeName(schema: FieldSchema): string {
 }
 
 /** An object's default is omitted, because the rows of its fields show the same values. */
-function defaultOf({ schema, required }: Field): string {
+function formatDefault({ schema, required }: Field): string {
   if (schema.default === undefined) return required ? 'required' : ''
-  return typeof schema.default === 'object' ? '' : code(schema.default)
+  return typeof schema.default === 'object' ? '' : inlineCode(schema.default)
 }
 
-const describe = (field: Field): string => escapeMarkdown(field.schema.description ?? '')
+const formatFieldDescription = (field: Field): string => escapeMarkdown(field.schema.description ?? '')
 
-const code = (value: unknown): string => `\`${value}\``
+const inlineCode = (value: unknown): string => `\`${value}\``
 
 /** Escapes table separators, and HTML and emphasis characters outside code spans. */
 const escapeMarkdown = (text: string): string =>
   text.replace(/`[^`]*`|[<*]/g, (match) => (match.length > 1 ? match : `\\${match}`)).replaceAll('|', '\\|')
 
-const table = (header: readonly string[], rows: readonly string[][]): string[] =>
+const markdownTable = (header: readonly string[], rows: readonly string[][]): string[] =>
   [header, header.map(() => '---'), ...rows].map((cells) => `| ${cells.join(' | ')} |`)

@@ -15,20 +15,23 @@ import {
   STRING_MAP,
 } from '../../operator/api/schema.ts'
 import { structuralSchema } from './crd.ts'
-import { differing, plainFiles } from './generate.ts'
+import { findOutdatedFiles, generateFilesWithoutHelm } from './generate.ts'
 
 test('generated files are up to date (run `npm run generate -- manifests` to update them)', () => {
-  assert.deepEqual(differing(plainFiles()), [])
+  assert.deepEqual(findOutdatedFiles(generateFilesWithoutHelm()), [])
 })
 
-const LIMITS = v.object({
+const LIMITS_SCHEMA = v.object({
   count: defaulted(integer(1, 9), 3, 'Count.'),
   labels: assumed(STRING_MAP, {}, 'Labels.'),
 })
-const SPEC = v.object({ name: required(STRING, 'Name.'), limits: defaulted(LIMITS, {}, 'Limits.') })
+const SPEC_SCHEMA = v.object({
+  name: required(STRING, 'Name.'),
+  limits: defaulted(LIMITS_SCHEMA, {}, 'Limits.'),
+})
 
 test('a field yields its description, limits and default, and an object default includes nested defaults', () => {
-  assert.deepEqual(structuralSchema(SPEC), {
+  assert.deepEqual(structuralSchema(SPEC_SCHEMA), {
     type: 'object',
     required: ['name'],
     properties: {
@@ -54,9 +57,9 @@ test('a field yields its description, limits and default, and an object default 
 })
 
 test('the operator applies the defaults of the CRD and the assumed ones, and keeps the order of keys', () => {
-  assert.deepEqual(applyDefaults(SPEC, { name: 'a' }), { name: 'a', limits: { count: 3, labels: {} } })
+  assert.deepEqual(applyDefaults(SPEC_SCHEMA, { name: 'a' }), { name: 'a', limits: { count: 3, labels: {} } })
   const spec = { limits: { labels: { prototype: 'x' }, count: 0 }, name: 'a' }
-  assert.equal(JSON.stringify(applyDefaults(SPEC, spec)), JSON.stringify(spec))
+  assert.equal(JSON.stringify(applyDefaults(SPEC_SCHEMA, spec)), JSON.stringify(spec))
 })
 
 test('generation fails for a field without a description or with an unsupported type', () => {

@@ -8,22 +8,22 @@ import { GROUP, SCHEMAS, VERSION } from '../../operator/api/types.ts'
 export type Schema = Record<string, unknown>
 export type Crd = { readonly file: string; readonly object: Record<string, unknown> }
 
-type Column = { name: string; type: string; jsonPath: string; description: string; priority?: number }
+type PrinterColumn = { name: string; type: string; jsonPath: string; description: string; priority?: number }
 
-const condition = (type: string, part = 'status'): string =>
+const conditionJsonPath = (type: string, part = 'status'): string =>
   `.status.conditions[?(@.type=="${type}")].${part}`
-const AGE: Column = {
+const AGE_COLUMN: PrinterColumn = {
   name: 'Age',
   type: 'date',
   jsonPath: '.metadata.creationTimestamp',
   description: 'Time since creation',
 }
 
-const KINDS: readonly {
+const RESOURCE_KINDS: readonly {
   kind: keyof typeof SCHEMAS
   plural: string
   short: string
-  columns: readonly Column[]
+  columns: readonly PrinterColumn[]
   scale?: Record<string, string>
 }[] = [
   {
@@ -36,18 +36,18 @@ const KINDS: readonly {
       labelSelectorPath: '.status.selector',
     },
     columns: [
-      column('Ready', 'string', condition('Ready'), 'Whether the cluster is serving clients'),
-      column('Leader', 'string', '.status.leader', 'Pod of the Raft leader'),
-      column('Term', 'integer', '.status.term', 'Current Raft term'),
-      column('Voters', 'integer', '.status.voters', 'Number of Raft voters'),
-      column('Replicas', 'integer', '.status.readyReplicas', 'Number of ready replicas'),
-      column('Announces/s', 'number', '.status.announcesPerSecond', 'Announces per second'),
-      AGE,
-      column('Desired', 'integer', '.status.desiredReplicas', 'Desired number of replicas', 1),
-      column('Torrents', 'integer', '.status.torrents', 'Torrents in the swarm table', 1),
-      column('Peers', 'integer', '.status.peers', 'Peers in the swarm table', 1),
-      column('Version', 'string', '.status.version', 'Oldest running version', 1),
-      column('Step', 'string', '.status.lastStep.kind', 'Most recent operator step', 1),
+      printerColumn('Ready', 'string', conditionJsonPath('Ready'), 'Whether the cluster is serving clients'),
+      printerColumn('Leader', 'string', '.status.leader', 'Pod of the Raft leader'),
+      printerColumn('Term', 'integer', '.status.term', 'Current Raft term'),
+      printerColumn('Voters', 'integer', '.status.voters', 'Number of Raft voters'),
+      printerColumn('Replicas', 'integer', '.status.readyReplicas', 'Number of ready replicas'),
+      printerColumn('Announces/s', 'number', '.status.announcesPerSecond', 'Announces per second'),
+      AGE_COLUMN,
+      printerColumn('Desired', 'integer', '.status.desiredReplicas', 'Desired number of replicas', 1),
+      printerColumn('Torrents', 'integer', '.status.torrents', 'Torrents in the swarm table', 1),
+      printerColumn('Peers', 'integer', '.status.peers', 'Peers in the swarm table', 1),
+      printerColumn('Version', 'string', '.status.version', 'Oldest running version', 1),
+      printerColumn('Step', 'string', '.status.lastStep.kind', 'Most recent operator step', 1),
     ],
   },
   {
@@ -55,11 +55,11 @@ const KINDS: readonly {
     plural: 'torrentpolicies',
     short: 'tp',
     columns: [
-      column('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
-      column('List', 'string', '.spec.list', 'Allow or Deny'),
-      column('Entries', 'integer', '.status.entries', 'Torrents in the list'),
-      column('Applied', 'string', '.status.appliedReplicas', 'Replicas that have applied the list'),
-      AGE,
+      printerColumn('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
+      printerColumn('List', 'string', '.spec.list', 'Allow or Deny'),
+      printerColumn('Entries', 'integer', '.status.entries', 'Torrents in the list'),
+      printerColumn('Applied', 'string', '.status.appliedReplicas', 'Replicas that have applied the list'),
+      AGE_COLUMN,
     ],
   },
   {
@@ -67,28 +67,28 @@ const KINDS: readonly {
     plural: 'trackerbackups',
     short: 'tb',
     columns: [
-      column('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
-      column('Schedule', 'string', '.spec.schedule', 'Cron schedule in UTC'),
-      column('Last success', 'date', '.status.lastSuccess', 'Time of the last successful backup'),
-      column('File', 'string', '.status.lastFile', 'File of the last successful backup'),
-      AGE,
+      printerColumn('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
+      printerColumn('Schedule', 'string', '.spec.schedule', 'Cron schedule in UTC'),
+      printerColumn('Last success', 'date', '.status.lastSuccess', 'Time of the last successful backup'),
+      printerColumn('File', 'string', '.status.lastFile', 'File of the last successful backup'),
+      AGE_COLUMN,
     ],
   },
 ]
 
-function column(
+function printerColumn(
   name: string,
   type: string,
   jsonPath: string,
   description: string,
   priority?: number,
-): Column {
+): PrinterColumn {
   return { name, type, jsonPath, description, ...(priority === undefined ? {} : { priority }) }
 }
 
 /** Returns all CRDs. Throws if a field has no description. */
-export function definitions(): Crd[] {
-  return KINDS.map(({ kind, plural, short, columns, scale }) => ({
+export function buildCrds(): Crd[] {
+  return RESOURCE_KINDS.map(({ kind, plural, short, columns, scale }) => ({
     file: `${plural}.yaml`,
     object: {
       apiVersion: 'apiextensions.k8s.io/v1',
@@ -140,7 +140,7 @@ export const structuralSchema = (schema: GenericSchema): Schema =>
     toJsonSchema(schema, {
       target: 'openapi-3.0',
       ignoreActions: ['check'],
-      overrideSchema: (context) => toKubernetes(context) as JsonSchema | undefined,
+      overrideSchema: (context) => toKubernetesSchema(context) as JsonSchema | undefined,
       // `RegExp.source` escapes slashes.
       overrideAction: ({ valibotAction, jsonSchema }) =>
         valibotAction.type === 'regex'
@@ -149,7 +149,7 @@ export const structuralSchema = (schema: GenericSchema): Schema =>
     }) as Schema,
   )
 
-function toKubernetes({ valibotSchema, jsonSchema }: OverrideSchemaContext): Schema | undefined {
+function toKubernetesSchema({ valibotSchema, jsonSchema }: OverrideSchemaContext): Schema | undefined {
   switch (valibotSchema.type) {
     case 'object': {
       const { required: names = [], ...rest } = jsonSchema

@@ -10,9 +10,9 @@ type Panel = {
   queries: readonly Query[]
 }
 
-const SELECTOR = 'namespace=~"$namespace",skep_cluster=~"$cluster"'
-const rate = (metric: string, labels = ''): string =>
-  `rate(${metric}{${SELECTOR}${labels === '' ? '' : `,${labels}`}}[$__rate_interval])`
+const LABEL_SELECTOR = 'namespace=~"$namespace",skep_cluster=~"$cluster"'
+const rateQuery = (metric: string, labels = ''): string =>
+  `rate(${metric}{${LABEL_SELECTOR}${labels === '' ? '' : `,${labels}`}}[$__rate_interval])`
 const timeSeriesPanel = (title: string, unit: string, description: string, ...queries: Query[]): Panel => ({
   title,
   description,
@@ -25,31 +25,31 @@ const statPanel = (title: string, unit: string, description: string, ...queries:
   kind: 'stat',
 })
 
-const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
+const DASHBOARD_ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
   {
     title: 'Clients',
     panels: [
       statPanel('Serving replicas', 'none', 'Replicas that hold a lease and serve clients.', [
-        `sum by (skep_cluster) (skep_serving{${SELECTOR}})`,
+        `sum by (skep_cluster) (skep_serving{${LABEL_SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       statPanel('Announce interval', 's', 'Interval currently sent to clients. It increases under load.', [
-        `max by (skep_cluster) (skep_announce_interval_seconds{${SELECTOR}})`,
+        `max by (skep_cluster) (skep_announce_interval_seconds{${LABEL_SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       timeSeriesPanel(
         'Announces',
         'reqps',
         'Announces per second, by protocol.',
-        [`sum(${rate('skep_udp_events_total', 'event="announces"')})`, 'UDP'],
-        [`sum(${rate('skep_http_events_total', 'event="announces"')})`, 'HTTP'],
+        [`sum(${rateQuery('skep_udp_events_total', 'event="announces"')})`, 'UDP'],
+        [`sum(${rateQuery('skep_http_events_total', 'event="announces"')})`, 'HTTP'],
       ),
       timeSeriesPanel(
         'Announces by replica',
         'reqps',
         'Shows how evenly the load balancer distributes announces.',
         [
-          `sum by (pod) (${rate('skep_udp_events_total', 'event="announces"')} + ${rate('skep_http_events_total', 'event="announces"')})`,
+          `sum by (pod) (${rateQuery('skep_udp_events_total', 'event="announces"')} + ${rateQuery('skep_http_events_total', 'event="announces"')})`,
           '{{pod}}',
         ],
       ),
@@ -58,11 +58,11 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
         'reqps',
         'Errors, kernel drops and timed-out requests.',
         [
-          `sum by (event) (${rate('skep_udp_events_total', 'event=~"errors|pending_timed_out|waiting_timed_out|pending_full|socket_drops|send_dropped"')})`,
+          `sum by (event) (${rateQuery('skep_udp_events_total', 'event=~"errors|pending_timed_out|waiting_timed_out|pending_full|socket_drops|send_dropped"')})`,
           'UDP {{event}}',
         ],
         [
-          `sum by (event) (${rate('skep_http_events_total', 'event=~"refused_.*|pending_timed_out|waiting_timed_out|connections_refused"')})`,
+          `sum by (event) (${rateQuery('skep_http_events_total', 'event=~"refused_.*|pending_timed_out|waiting_timed_out|connections_refused"')})`,
           'HTTP {{event}}',
         ],
       ),
@@ -70,8 +70,8 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
         'Waiting',
         'none',
         'Announces waiting for a Raft commit, and requests waiting for a leader.',
-        [`sum by (pod) (skep_pending_requests{${SELECTOR}})`, '{{pod}} commit'],
-        [`sum by (pod) (skep_waiting_requests{${SELECTOR}})`, '{{pod}} leader'],
+        [`sum by (pod) (skep_pending_requests{${LABEL_SELECTOR}})`, '{{pod}} commit'],
+        [`sum by (pod) (skep_waiting_requests{${LABEL_SELECTOR}})`, '{{pod}} leader'],
       ),
     ],
   },
@@ -79,11 +79,11 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
     title: 'Swarm table',
     panels: [
       timeSeriesPanel('Torrents', 'none', 'Number of torrents. Replicas differ only by replication lag.', [
-        `max by (skep_cluster) (skep_torrents{${SELECTOR}})`,
+        `max by (skep_cluster) (skep_torrents{${LABEL_SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       timeSeriesPanel('Peers', 'none', 'Peers by address family. A dual-stack peer counts in both.', [
-        `max by (skep_cluster, family) (skep_peers{${SELECTOR}})`,
+        `max by (skep_cluster, family) (skep_peers{${LABEL_SELECTOR}})`,
         '{{skep_cluster}} {{family}}',
       ]),
       timeSeriesPanel(
@@ -91,12 +91,12 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
         'percentunit',
         'At 100%, new peers get a response but are not stored.',
         [
-          `max by (skep_cluster) (skep_peers{${SELECTOR}} / skep_peers_capacity{${SELECTOR}})`,
+          `max by (skep_cluster) (skep_peers{${LABEL_SELECTOR}} / skep_peers_capacity{${LABEL_SELECTOR}})`,
           '{{skep_cluster}}',
         ],
       ),
       timeSeriesPanel('Peer events', 'ops', 'Joins, leaves, completions and expirations per second.', [
-        `max by (event) (${rate('skep_table_events_total', 'event=~"joins|leaves|completions|expired"')})`,
+        `max by (event) (${rateQuery('skep_table_events_total', 'event=~"joins|leaves|completions|expired"')})`,
         '{{event}}',
       ]),
     ],
@@ -105,22 +105,22 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
     title: 'Raft',
     panels: [
       timeSeriesPanel('Leader', 'none', '1 for the current leader.', [
-        `skep_role{${SELECTOR},role="leader"}`,
+        `skep_role{${LABEL_SELECTOR},role="leader"}`,
         '{{pod}}',
       ]),
       timeSeriesPanel('Term', 'none', 'The term increases with each election.', [
-        `max by (skep_cluster) (skep_raft_term{${SELECTOR}})`,
+        `max by (skep_cluster) (skep_raft_term{${LABEL_SELECTOR}})`,
         '{{skep_cluster}}',
       ]),
       timeSeriesPanel('Apply lag', 'none', 'Log entries that are committed but not yet applied.', [
-        `skep_raft_commit_index{${SELECTOR}} - skep_raft_applied_index{${SELECTOR}}`,
+        `skep_raft_commit_index{${LABEL_SELECTOR}} - skep_raft_applied_index{${LABEL_SELECTOR}}`,
         '{{pod}}',
       ]),
       timeSeriesPanel(
         'Log sync latency',
         's',
         'Mean duration of a synced log write. Every new peer waits for one.',
-        [`${rate('skep_log_sync_seconds_total')} / ${rate('skep_log_syncs_total')}`, '{{pod}}'],
+        [`${rateQuery('skep_log_sync_seconds_total')} / ${rateQuery('skep_log_syncs_total')}`, '{{pod}}'],
       ),
     ],
   },
@@ -129,46 +129,46 @@ const ROWS: readonly { title: string; panels: readonly Panel[] }[] = [
     panels: [
       timeSeriesPanel('Memory', 'bytes', 'Resident memory of each replica.', [
         // The multicast sidecar has the same metric, but no skep_info.
-        `process_resident_memory_bytes{${SELECTOR}} and on (instance) skep_info{${SELECTOR}}`,
+        `process_resident_memory_bytes{${LABEL_SELECTOR}} and on (instance) skep_info{${LABEL_SELECTOR}}`,
         '{{pod}}',
       ]),
       timeSeriesPanel('Log size', 'bytes', 'Size of the log entries since the last snapshot.', [
-        `skep_log_bytes{${SELECTOR}}`,
+        `skep_log_bytes{${LABEL_SELECTOR}}`,
         '{{pod}}',
       ]),
       timeSeriesPanel(
         'Event loop delay',
         's',
         'Timer delay on the main thread. High values indicate CPU saturation.',
-        [`skep_event_loop_delay_seconds{${SELECTOR}}`, '{{pod}} {{quantile}}'],
+        [`skep_event_loop_delay_seconds{${LABEL_SELECTOR}}`, '{{pod}} {{quantile}}'],
       ),
       timeSeriesPanel('Uptime', 's', 'Resets to zero on restart.', [
-        `skep_uptime_seconds{${SELECTOR}}`,
+        `skep_uptime_seconds{${LABEL_SELECTOR}}`,
         '{{pod}}',
       ]),
     ],
   },
 ]
 
-const WIDTH = 24
-const PANEL = { w: 6, h: 7 }
+const GRID_COLUMNS = 24
+const PANEL_SIZE = { w: 6, h: 7 }
 
-export function dashboard(): Record<string, unknown> {
+export function buildDashboard(): Record<string, unknown> {
   const panels: Record<string, unknown>[] = []
   let y = 0
-  for (const row of ROWS) {
+  for (const row of DASHBOARD_ROWS) {
     panels.push({
       id: panels.length + 1,
       type: 'row',
       title: row.title,
-      gridPos: { x: 0, y: y++, w: WIDTH, h: 1 },
+      gridPos: { x: 0, y: y++, w: GRID_COLUMNS, h: 1 },
     })
     row.panels.forEach((panel, i) => {
-      const x = (i * PANEL.w) % WIDTH
-      if (i > 0 && x === 0) y += PANEL.h
-      panels.push(panelOf(panel, panels.length + 1, { x, y, ...PANEL }))
+      const x = (i * PANEL_SIZE.w) % GRID_COLUMNS
+      if (i > 0 && x === 0) y += PANEL_SIZE.h
+      panels.push(toGrafanaPanel(panel, panels.length + 1, { x, y, ...PANEL_SIZE }))
     })
-    y += PANEL.h
+    y += PANEL_SIZE.h
   }
   return {
     uid: 'skep',
@@ -182,20 +182,20 @@ export function dashboard(): Record<string, unknown> {
     templating: {
       list: [
         { name: 'datasource', type: 'datasource', query: 'prometheus', label: 'Prometheus' },
-        variable('namespace', 'label_values(skep_info, namespace)'),
-        variable('cluster', 'label_values(skep_info{namespace=~"$namespace"}, skep_cluster)'),
+        templateVariable('namespace', 'label_values(skep_info, namespace)'),
+        templateVariable('cluster', 'label_values(skep_info{namespace=~"$namespace"}, skep_cluster)'),
       ],
     },
     panels,
   }
 }
 
-const SOURCE = { type: 'prometheus', uid: '$' + '{datasource}' }
+const DATA_SOURCE = { type: 'prometheus', uid: '$' + '{datasource}' }
 
-const variable = (name: string, query: string): object => ({
+const templateVariable = (name: string, query: string): object => ({
   name,
   type: 'query',
-  datasource: SOURCE,
+  datasource: DATA_SOURCE,
   query: { query, refId: name },
   refresh: 2,
   multi: true,
@@ -203,17 +203,17 @@ const variable = (name: string, query: string): object => ({
   current: { text: 'All', value: '$__all' },
 })
 
-const panelOf = (panel: Panel, id: number, gridPos: object): Record<string, unknown> => ({
+const toGrafanaPanel = (panel: Panel, id: number, gridPos: object): Record<string, unknown> => ({
   id,
   type: panel.kind,
   title: panel.title,
   description: panel.description,
   gridPos,
-  datasource: SOURCE,
+  datasource: DATA_SOURCE,
   fieldConfig: { defaults: { unit: panel.unit, min: 0 }, overrides: [] },
   targets: panel.queries.map(([expr, legendFormat], i) => ({
     refId: String.fromCharCode(65 + i),
-    datasource: SOURCE,
+    datasource: DATA_SOURCE,
     expr,
     legendFormat,
   })),

@@ -5,9 +5,9 @@
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import type { Manifest } from './yaml.ts'
-import { parseAll, yamlText } from './yaml.ts'
+import { parseYamlDocuments, toYamlDocuments } from './yaml.ts'
 
-const run = promisify(execFile)
+const execFileAsync = promisify(execFile)
 const NAMESPACE = 'skep-system'
 /** Placeholder image registry, which users replace with their own. */
 const PLACEHOLDER_REGISTRY = 'registry.example'
@@ -16,32 +16,36 @@ const MAX_OUTPUT_BYTES = 1 << 24
 const HELM_LABELS = ['helm.sh/chart', 'app.kubernetes.io/managed-by', 'app.kubernetes.io/instance']
 
 /** Returns the output of `helm template`. Rejects with Helm's error message. */
-export async function render(
+export async function renderChart(
   helm: string,
   chart: string,
   args: readonly string[] = [],
   release = 'skep',
 ): Promise<string> {
-  const { stdout } = await run(helm, ['template', release, chart, '--kube-version', '1.35.0', ...args], {
-    maxBuffer: MAX_OUTPUT_BYTES,
-  })
+  const { stdout } = await execFileAsync(
+    helm,
+    ['template', release, chart, '--kube-version', '1.35.0', ...args],
+    {
+      maxBuffer: MAX_OUTPUT_BYTES,
+    },
+  )
   return stdout
 }
 
-export async function manifests(helm: string, chart: string): Promise<Map<string, string>> {
-  const text = await render(helm, chart, [
+export async function renderManifests(helm: string, chart: string): Promise<Map<string, string>> {
+  const text = await renderChart(helm, chart, [
     '--namespace',
     NAMESPACE,
     '--no-hooks',
     '--set',
     `cluster.create=false,image.repository=${PLACEHOLDER_REGISTRY}/skep`,
   ])
-  const objects = parseAll(text).map(withoutHelm)
+  const objects = parseYamlDocuments(text).map(stripHelmMetadata)
   const files = new Map([
-    ['manifests/base/operator.yaml', yamlText(objects)],
+    ['manifests/base/operator.yaml', toYamlDocuments(objects)],
     [
       'manifests/base/namespace.yaml',
-      yamlText([
+      toYamlDocuments([
         {
           apiVersion: 'v1',
           kind: 'Namespace',
@@ -61,11 +65,11 @@ export async function manifests(helm: string, chart: string): Promise<Map<string
       kustomization(['trackerclusters.yaml', 'torrentpolicies.yaml', 'trackerbackups.yaml']),
     ],
   ])
-  for (const [name, spec] of Object.entries(SAMPLES)) {
+  for (const [name, spec] of Object.entries(SAMPLE_RESOURCES)) {
     files.set(`manifests/samples/${name}/kustomization.yaml`, kustomization(['cluster.yaml']))
     files.set(
       `manifests/samples/${name}/cluster.yaml`,
-      yamlText([
+      toYamlDocuments([
         { apiVersion: 'skep.dev/v1alpha1', kind: 'TrackerCluster', metadata: { name: 'tracker' }, spec },
       ]),
     )
@@ -73,7 +77,7 @@ export async function manifests(helm: string, chart: string): Promise<Map<string
   return files
 }
 
-const SAMPLES: Readonly<Record<string, object>> = {
+const SAMPLE_RESOURCES: Readonly<Record<string, object>> = {
   // For evaluation: survives a restart, but not the loss of its node.
   one: { replicas: 1, memory: '128Mi', storage: { size: '1Gi' } },
   // Tolerates the loss of one node. Each replica runs on a different node.
@@ -96,9 +100,9 @@ const SAMPLES: Readonly<Record<string, object>> = {
 }
 
 const kustomization = (resources: readonly string[]): string =>
-  yamlText([{ apiVersion: 'kustomize.config.k8s.io/v1beta1', kind: 'Kustomization', resources }])
+  toYamlDocuments([{ apiVersion: 'kustomize.config.k8s.io/v1beta1', kind: 'Kustomization', resources }])
 
-function withoutHelm(object: Manifest): Manifest {
+function stripHelmMetadata(object: Manifest): Manifest {
   const strip = (value: unknown): unknown => {
     if (Array.isArray(value)) return value.map(strip)
     if (typeof value !== 'object' || value === null) return value

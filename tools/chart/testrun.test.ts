@@ -5,7 +5,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { parse } from 'yaml'
-import { CHART, ROOT } from './generate.ts'
+import { CHART_DIR, ROOT } from './generate.ts'
 
 type Container = { name: string; image: string; args: string[]; restartPolicy?: string }
 
@@ -17,9 +17,9 @@ test('the TestRun uses current images, an existing script and the same bridge si
   for (const { image } of [scripts, bridge]) assert.match(image, new RegExp(`:${version}$`))
   assert.equal(bridge.restartPolicy, 'Always')
   assert.ok(existsSync(join(ROOT, 'load', script.localFile)), script.localFile)
-  const { image } = parse(readFileSync(join(CHART, 'values.yaml'), 'utf8')).tests.k6
+  const { image } = parse(readFileSync(join(CHART_DIR, 'values.yaml'), 'utf8')).tests.k6
   assert.equal(runner.image, image)
-  const job = readFileSync(join(CHART, 'templates/tests/k6.yaml'), 'utf8')
+  const job = readFileSync(join(CHART_DIR, 'templates/tests/k6.yaml'), 'utf8')
   for (const { args } of [scripts, bridge])
     assert.ok(job.includes(`args: [${args.join(', ')}]`), args.join(' '))
 })

@@ -6,14 +6,14 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { parse } from 'yaml'
-import { dashboard } from './dashboard.ts'
-import { CHART, ROOT } from './generate.ts'
+import { buildDashboard } from './dashboard.ts'
+import { CHART_DIR, ROOT } from './generate.ts'
 import { readValues } from './values.ts'
 
 const read = (...path: string[]): string => readFileSync(join(...path), 'utf8')
 
 test('every value has a description, and an undocumented value is rejected', () => {
-  const values = readValues(read(CHART, 'values.yaml'))
+  const values = readValues(read(CHART_DIR, 'values.yaml'))
   for (const { path, description } of values)
     assert.match(description, /^[A-Z`a-z].*\.$|kubectl explain/, path.join('.'))
   assert.throws(() => readValues('a:\n  # -- Said.\n  b: 1\n  c: 2\n'), /a.c has no description/)
@@ -25,11 +25,11 @@ test('every value has a description, and an undocumented value is rejected', () 
 
 test('package, chart and app versions match, and the chart names no public registry', () => {
   const { version } = JSON.parse(read(ROOT, 'package.json')) as { version: string }
-  const chart = parse(read(CHART, 'Chart.yaml')) as Record<string, string>
+  const chart = parse(read(CHART_DIR, 'Chart.yaml')) as Record<string, string>
   assert.equal(chart.appVersion, version)
   assert.equal(chart.version, version)
   for (const file of ['Chart.yaml', 'values.yaml', 'README.md'])
-    assert.doesNotMatch(read(CHART, file), /ghcr\.io|docker\.io|quay\.io|github\.com/, file)
+    assert.doesNotMatch(read(CHART_DIR, file), /ghcr\.io|docker\.io|quay\.io|github\.com/, file)
 })
 
 test('docs/reference/metrics.md names each metric of the operator', () => {
@@ -59,8 +59,10 @@ test('alerts and the dashboard query only exported metrics', () => {
       [...text.matchAll(/[`'](skep_[a-z_]+)[`']/g)].map((m) => m[1]!),
     ),
   )
-  const { groups } = parse(read(CHART, 'files/alerts.yaml')) as { groups: { rules: { expr: string }[] }[] }
-  const panels = dashboard().panels as { targets?: { expr: string }[] }[]
+  const { groups } = parse(read(CHART_DIR, 'files/alerts.yaml')) as {
+    groups: { rules: { expr: string }[] }[]
+  }
+  const panels = buildDashboard().panels as { targets?: { expr: string }[] }[]
   const queries = [
     ...groups.flatMap((g) => g.rules.map((r) => r.expr)),
     ...panels.flatMap((p) => (p.targets ?? []).map((t) => t.expr)),

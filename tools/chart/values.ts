@@ -5,7 +5,7 @@ import { parse } from 'yaml'
 import { VALUE_ALIASES } from '../../operator/api/aliases.ts'
 import type { Schema } from './crd.ts'
 
-export type Value = {
+export type ChartValue = {
   readonly path: readonly string[]
   readonly description: string
   readonly defaultValue: unknown
@@ -26,21 +26,21 @@ const CONSTRAINTS: Readonly<Record<string, Schema>> = {
   'tests.k6.seconds': { minimum: 1, maximum: 86_400 },
 }
 /** Values that are lists of objects. All other lists hold strings. */
-const OBJECT_LISTS = [
+const OBJECT_LIST_KEYS = [
   'operator.tolerations',
   'gateway.parentRefs',
   'networkPolicy.metricsFrom',
   'networkPolicy.clientsFrom',
 ]
 /** Matches the names of string maps. Other free-form objects accept any values. */
-const TEXT_MAPS = /(labels|annotations|Labels|Annotations|nodeSelector)$/
+const STRING_MAP_KEY_PATTERN = /(labels|annotations|Labels|Annotations|nodeSelector)$/
 /** Keys under `cluster:` that belong to the chart, not to the TrackerCluster spec. */
 const CHART_ONLY_KEYS = ['create', 'name', 'labels', 'annotations', 'deleteFirst']
 
 /** Returns every value with its description, in file order. Throws if a value has no description. */
-export function readValues(text: string): Value[] {
+export function readValues(text: string): ChartValue[] {
   const root = parse(text) as Record<string, unknown>
-  const values: Value[] = []
+  const values: ChartValue[] = []
   const above: string[] = []
   let description: string | null = null
   for (const [number, line] of text.split('\n').entries()) {
@@ -52,58 +52,68 @@ export function readValues(text: string): Value[] {
     above.push(key[2]!)
     const defaultValue = above.reduce<unknown>((at, name) => (at as Record<string, unknown>)?.[name], root)
     if (description !== null) values.push({ path: [...above], description, defaultValue })
-    else if (!isInside(values, above) && !isBranch(defaultValue))
+    else if (!isNestedInValue(values, above) && !hasNestedValues(defaultValue))
       throw new Error(`values.yaml:${number + 1}: ${above.join('.')} has no description`)
     description = null
   }
   return values
 }
 
-const isBranch = (defaultValue: unknown): boolean =>
+const hasNestedValues = (defaultValue: unknown): boolean =>
   isObject(defaultValue) && Object.keys(defaultValue).length > 0
 const isObject = (x: unknown): x is Record<string, unknown> =>
   typeof x === 'object' && x !== null && !Array.isArray(x)
 /** True if `path` is nested in a value that is documented as a whole, such as `resources`. */
-const isInside = (values: readonly Value[], path: readonly string[]): boolean =>
+const isNestedInValue = (values: readonly ChartValue[], path: readonly string[]): boolean =>
   values.some((v) => v.path.length < path.length && v.path.every((name, i) => name === path[i]))
 
 export function valuesSchema(text: string, crd: Record<string, unknown>): Schema {
   const root: Schema = {
     $schema: 'http://json-schema.org/draft-07/schema#',
     title: 'Values of the skep chart',
-    ...closed({ global: { type: 'object' } }),
+    ...closedObjectSchema({ global: { type: 'object' } }),
   }
   for (const value of readValues(text)) {
     const [first, second] = value.path
     if (first === 'cluster' && !CHART_ONLY_KEYS.includes(second!)) continue
-    put(root, value.path, { description: value.description, ...shapeOf(value) })
+    setSchemaAtPath(root, value.path, { description: value.description, ...inferValueSchema(value) })
     for (const [old, now] of Object.entries(VALUE_ALIASES))
       if (now === value.path.join('.'))
-        put(root, old.split('.'), { description: `Deprecated: use ${now}.`, ...shapeOf(value) })
+        setSchemaAtPath(root, old.split('.'), {
+          description: `Deprecated: use ${now}.`,
+          ...inferValueSchema(value),
+        })
   }
   const cluster = (root.properties as Record<string, Schema>).cluster!
   Object.assign(cluster.properties as Schema, specProperties(crd))
   return root
 }
 
-const closed = (properties: Schema): Schema => ({ type: 'object', additionalProperties: false, properties })
+const closedObjectSchema = (properties: Schema): Schema => ({
+  type: 'object',
+  additionalProperties: false,
+  properties,
+})
 
-function put(root: Schema, path: readonly string[], schema: Schema): void {
+function setSchemaAtPath(root: Schema, path: readonly string[], schema: Schema): void {
   let at = root
   for (const name of path.slice(0, -1)) {
     const properties = at.properties as Record<string, Schema>
-    at = properties[name] ??= closed({})
+    at = properties[name] ??= closedObjectSchema({})
   }
   ;(at.properties as Record<string, Schema>)[path.at(-1)!] = schema
 }
 
-function shapeOf({ path, defaultValue }: Value): Schema {
+function inferValueSchema({ path, defaultValue }: ChartValue): Schema {
   const name = path.join('.')
   const narrower = CONSTRAINTS[name] ?? {}
   if (Array.isArray(defaultValue))
-    return { type: 'array', items: { type: OBJECT_LISTS.includes(name) ? 'object' : 'string' } }
+    return { type: 'array', items: { type: OBJECT_LIST_KEYS.includes(name) ? 'object' : 'string' } }
   if (isObject(defaultValue))
-    return { type: 'object', ...(TEXT_MAPS.test(name) ? { additionalProperties: { type: 'string' } } : {}) }
+    return {
+      type: 'object',
+      ...(STRING_MAP_KEY_PATTERN.test(name) ? { additionalProperties: { type: 'string' } } : {}),
+    }
   if (typeof defaultValue === 'number') return { type: 'integer', ...narrower }
   return { type: typeof defaultValue, ...narrower }
 }
@@ -116,15 +126,15 @@ function specProperties(crd: Record<string, unknown>): Schema {
   // YAML parses an unquoted on or off as a boolean. The template converts it back to a string.
   spec.allowPrivate = { ...spec.allowPrivate, type: ['string', 'boolean', 'null'], enum: undefined }
   spec.allowPrivate = { ...spec.allowPrivate, enum: ['auto', 'on', 'off', true, false, null] }
-  for (const field of ['passkeys', 'tickets']) spec[field] = orFalse(spec[field]!)
+  for (const field of ['passkeys', 'tickets']) spec[field] = schemaOrFalse(spec[field]!)
   for (const field of ['tls', 'replicaTls']) {
     const tls = spec[field]!.properties as Record<string, Schema>
-    tls.mode = orFalse(tls.mode!)
+    tls.mode = schemaOrFalse(tls.mode!)
   }
   return spec
 }
 
-const orFalse = (schema: Schema): Schema => ({
+const schemaOrFalse = (schema: Schema): Schema => ({
   ...schema,
   type: ['string', 'boolean', 'null'],
   enum: [...(schema.enum as unknown[]), false],
@@ -155,7 +165,7 @@ function toJsonSchema(schema: Schema): Schema {
 }
 
 /** Returns `text` with the `<!-- values -->` marker replaced by a table of all values. */
-export function readme(values: string, text: string): string {
+export function renderChartReadme(values: string, text: string): string {
   const rows = readValues(values).map(({ path, description, defaultValue }) => {
     const shown = defaultValue === null ? '' : `\`${JSON.stringify(defaultValue)}\``
     return `| \`${path.join('.')}\` | ${shown} | ${description.replaceAll('|', '\\|')} |`

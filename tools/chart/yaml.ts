@@ -2,14 +2,14 @@
 
 import { parseAllDocuments, stringify } from 'yaml'
 
-const HEAD = '# Generated: npm run generate -- manifests\n'
+const GENERATED_FILE_HEADER = '# Generated: npm run generate -- manifests\n'
 
 /**
  * Serializes objects as YAML documents. Quotes on, off, yes and no, which Kubernetes (YAML 1.1) would read as
  * booleans.
  */
-export const yamlText = (objects: readonly unknown[]): string =>
-  HEAD +
+export const toYamlDocuments = (objects: readonly unknown[]): string =>
+  GENERATED_FILE_HEADER +
   objects
     .map((o) => stringify(o, { lineWidth: 110, aliasDuplicateObjects: false, compat: 'yaml-1.1' }))
     .join('---\n')
@@ -27,7 +27,7 @@ export type Manifest = {
 }
 
 /** Returns all non-empty documents. Throws on invalid YAML. */
-export function parseAll(text: string): Manifest[] {
+export function parseYamlDocuments(text: string): Manifest[] {
   return parseAllDocuments(text).flatMap((document) => {
     if (!('contents' in document)) return []
     if (document.errors.length > 0) throw document.errors[0]

@@ -31,7 +31,7 @@ export type ImageConfig = {
   readonly Volumes: Readonly<Record<string, object>>
 }
 
-const TYPES = { file: 'file', bytes: 'file', link: 'symlink', folder: 'directory' } as const
+const TAR_ENTRY_TYPES = { file: 'file', bytes: 'file', link: 'symlink', folder: 'directory' } as const
 
 /** Writes a tar file, or to standard output if `to` is `-`. Returns the SHA-256 of the archive in hex. */
 export async function writeTar(to: string, entries: Iterable<Entry>): Promise<string> {
@@ -39,7 +39,7 @@ export async function writeTar(to: string, entries: Iterable<Entry>): Promise<st
   for (const entry of entries) {
     const header = {
       name: entry.kind === 'folder' ? `${entry.path}/` : entry.path,
-      type: TYPES[entry.kind],
+      type: TAR_ENTRY_TYPES[entry.kind],
       linkname: entry.kind === 'link' ? entry.target : '',
       mode: entry.mode,
       uid: entry.owner ?? 0,

@@ -8,14 +8,14 @@ import { join, resolve } from 'node:path'
 
 export const ROOT = resolve(import.meta.dirname, '../..')
 /** Application directory in the image. */
-export const APP = '/app'
+export const APP_DIR = '/app'
 /** Directory for the log and snapshots, writable by the image's user. */
-export const DATA = '/data'
+export const DATA_DIR = '/data'
 /** User and group ID. It is numeric so that Kubernetes can enforce runAsNonRoot. */
-export const USER = 10001
+export const USER_ID = 10001
 
 /** Files and directories that are copied unchanged, in addition to the workspaces. */
-export const FILES = ['LICENSE', 'package.json', 'skep.ts', 'pwa/files.ts', 'pwa/built'] as const
+export const INCLUDED_PATHS = ['LICENSE', 'package.json', 'skep.ts', 'pwa/files.ts', 'pwa/built'] as const
 export const WORKSPACES = ['cli', 'wire', 'raft', 'tracker', 'operator', 'load', 'agent'] as const
 /** Paths excluded from the workspaces, as .dockerignore patterns. */
 export const EXCLUDED_PATTERNS = [
@@ -32,7 +32,7 @@ export const EXCLUDED_PATTERNS = [
   'wire/proto/generate.ts',
 ] as const
 
-export const workspaces = (): string[] =>
+export const listWorkspaces = (): string[] =>
   WORKSPACES.filter((folder) => existsSync(join(ROOT, folder, 'package.json')))
 
 /** Returns true if a path relative to the repository root is excluded from the image. */
@@ -47,10 +47,10 @@ export function isExcluded(path: string): boolean {
 }
 
 /** Returns the repository's files that go into the image, as sorted relative paths. */
-export function ownFiles(): string[] {
+export function listProjectFiles(): string[] {
   const listed = execFileSync(
     'git',
-    ['ls-files', '--cached', '--others', '--exclude-standard', '--', ...FILES, ...workspaces()],
+    ['ls-files', '--cached', '--others', '--exclude-standard', '--', ...INCLUDED_PATHS, ...listWorkspaces()],
     { cwd: ROOT, encoding: 'utf8', maxBuffer: 1 << 26 },
   )
   return listed
@@ -69,7 +69,7 @@ type Manifest = {
  * Returns the directories of the workspaces' transitive runtime dependencies, relative to the repository
  * root. Links to workspaces are not included.
  */
-export function packages(): string[] {
+export function listRuntimePackages(): string[] {
   const found = new Set<string>()
   const need = (from: string): void => {
     for (const folder of directDependencies(from)) {
@@ -78,7 +78,7 @@ export function packages(): string[] {
       need(folder)
     }
   }
-  for (const workspace of workspaces()) need(workspace)
+  for (const workspace of listWorkspaces()) need(workspace)
   return [...found].sort()
 }
 
@@ -89,7 +89,7 @@ function directDependencies(from: string): string[] {
   const names = new Set([...Object.keys(manifest.dependencies ?? {}), ...optional])
   return [...names].flatMap((name) => {
     if (name.startsWith('@skep/')) return []
-    const folder = lookUp(from, name)
+    const folder = resolvePackageDir(from, name)
     if (folder === undefined && !optional.includes(name))
       throw new Error(`${name}, a dependency of ${manifest.name}, is not installed; run npm ci`)
     return folder ?? []
@@ -97,7 +97,7 @@ function directDependencies(from: string): string[] {
 }
 
 /** Resolves a package as Node.js does, by searching node_modules in each parent directory. */
-function lookUp(from: string, name: string): string | undefined {
+function resolvePackageDir(from: string, name: string): string | undefined {
   for (let folder = from; ; folder = folder.includes('/') ? folder.slice(0, folder.lastIndexOf('/')) : '') {
     const at = join(folder, 'node_modules', name)
     if (existsSync(join(ROOT, at, 'package.json'))) return at

@@ -8,7 +8,16 @@ import { existsSync, lstatSync, readdirSync, readFileSync, realpathSync, statSyn
 import { dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { type Entry, fileEntry, type ImageConfig, writeImage } from './archive.ts'
-import { APP, DATA, isUnusedPackageFile, ownFiles, packages, ROOT, USER, workspaces } from './contents.ts'
+import {
+  APP_DIR,
+  DATA_DIR,
+  isUnusedPackageFile,
+  listProjectFiles,
+  listRuntimePackages,
+  listWorkspaces,
+  ROOT,
+  USER_ID,
+} from './contents.ts'
 
 const HELP = `Usage: npm run image -- --output FILE [--name NAME:TAG] [--as-version X.Y.Z]
 
@@ -25,10 +34,10 @@ export const imageConfig = (version: string, revision: string): ImageConfig => (
   Env: [
     'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin',
     'NODE_ENV=production',
-    `SKEP_DATA_DIR=${DATA}`,
+    `SKEP_DATA_DIR=${DATA_DIR}`,
   ],
-  WorkingDir: APP,
-  User: `${USER}:${USER}`,
+  WorkingDir: APP_DIR,
+  User: `${USER_ID}:${USER_ID}`,
   Labels: {
     'org.opencontainers.image.title': 'skep',
     'org.opencontainers.image.description': 'A highly available BitTorrent tracker, replicated with Raft',
@@ -45,11 +54,11 @@ export const imageConfig = (version: string, revision: string): ImageConfig => (
     '5556/udp': {},
     '8170/tcp': {},
   },
-  Volumes: { [DATA]: {} },
+  Volumes: { [DATA_DIR]: {} },
 })
 
 /** Returns a layer builder that adds each entry's parent directories and removes duplicates. */
-function layer(): { add: (entry: Entry) => void; entries: () => Entry[] } {
+function createLayerBuilder(): { add: (entry: Entry) => void; entries: () => Entry[] } {
   const all = new Map<string, Entry>()
   const addParents = (path: string): void => {
     const folder = dirname(path)
@@ -67,7 +76,7 @@ function layer(): { add: (entry: Entry) => void; entries: () => Entry[] } {
 }
 
 /** Returns a program's shared libraries, as a map from the path that the loader uses to the real path. */
-export function librariesOf(node: string): Map<string, string> {
+export function findSharedLibraries(node: string): Map<string, string> {
   const named = execFileSync('ldd', [node], { encoding: 'utf8' }).matchAll(/(\/\S+)/g)
   const libraries = new Set([...named].map((match) => match[1]!))
   const libc = [...libraries].find((path) => /\/libc\.so\.6$/.test(path))
@@ -80,13 +89,14 @@ export function librariesOf(node: string): Map<string, string> {
 
 /** Returns the base layer: Node.js, its libraries and the files in /etc that it reads. */
 function baseLayer(node: string): Entry[] {
-  const { add, entries } = layer()
+  const { add, entries } = createLayerBuilder()
   add(fileEntry('usr/local/bin/node', node))
-  for (const [path, from] of librariesOf(node)) add({ kind: 'file', path: path.slice(1), from, mode: 0o755 })
+  for (const [path, from] of findSharedLibraries(node))
+    add({ kind: 'file', path: path.slice(1), from, mode: 0o755 })
   const text = (path: string, lines: string): void =>
     add({ kind: 'bytes', path, mode: 0o644, bytes: Buffer.from(`${lines}\n`) })
-  text('etc/passwd', `root:x:0:0::/:/sbin/nologin\nskep:x:${USER}:${USER}::${APP}:/sbin/nologin`)
-  text('etc/group', `root:x:0:\nskep:x:${USER}:`)
+  text('etc/passwd', `root:x:0:0::/:/sbin/nologin\nskep:x:${USER_ID}:${USER_ID}::${APP_DIR}:/sbin/nologin`)
+  text('etc/group', `root:x:0:\nskep:x:${USER_ID}:`)
   text('etc/nsswitch.conf', 'hosts: files dns')
   add({ kind: 'folder', path: 'tmp', mode: 0o1777 })
   return entries()
@@ -94,21 +104,21 @@ function baseLayer(node: string): Entry[] {
 
 /** Returns the dependency layer: packages in npm's layout, and symlinks to the workspaces. */
 function dependencyLayer(): Entry[] {
-  const { add, entries } = layer()
+  const { add, entries } = createLayerBuilder()
   const walk = (folder: string): void => {
     for (const name of readdirSync(join(ROOT, folder)).sort()) {
       const path = join(folder, name)
       const state = lstatSync(join(ROOT, path))
       if (name === 'node_modules' || isUnusedPackageFile(path)) continue
       if (state.isDirectory()) walk(path)
-      else if (state.isFile()) add(fileEntry(join(APP, path).slice(1), join(ROOT, path)))
+      else if (state.isFile()) add(fileEntry(join(APP_DIR, path).slice(1), join(ROOT, path)))
     }
   }
-  for (const folder of packages()) walk(folder)
-  for (const name of workspaces())
+  for (const folder of listRuntimePackages()) walk(folder)
+  for (const name of listWorkspaces())
     add({
       kind: 'link',
-      path: `${APP.slice(1)}/node_modules/@skep/${name}`,
+      path: `${APP_DIR.slice(1)}/node_modules/@skep/${name}`,
       target: `../../${name}`,
       mode: 0o777,
     })
@@ -117,9 +127,9 @@ function dependencyLayer(): Entry[] {
 
 /** Returns the application layer: the repository's files and the data directory. */
 function applicationLayer(version: string | undefined): Entry[] {
-  const { add, entries } = layer()
-  for (const path of ownFiles()) {
-    const to = join(APP, path).slice(1)
+  const { add, entries } = createLayerBuilder()
+  for (const path of listProjectFiles()) {
+    const to = join(APP_DIR, path).slice(1)
     if (path === 'package.json' && version !== undefined) {
       const manifest = { ...JSON.parse(readFileSync(join(ROOT, path), 'utf8')), version }
       add({
@@ -130,7 +140,7 @@ function applicationLayer(version: string | undefined): Entry[] {
       })
     } else add(fileEntry(to, join(ROOT, path)))
   }
-  add({ kind: 'folder', path: DATA.slice(1), mode: 0o755, owner: USER })
+  add({ kind: 'folder', path: DATA_DIR.slice(1), mode: 0o755, owner: USER_ID })
   return entries()
 }
 

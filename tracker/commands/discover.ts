@@ -4,13 +4,13 @@
 import { newCommand, UsageError } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { addFlags, configOf } from '@skep/cli/options/flags.ts'
-import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { parseMilliseconds } from '@skep/cli/options/values.ts'
+import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import type { DiscoveredCluster } from '../multicast/common/discovery-client.ts'
 import { currentLinks } from '../multicast/common/links.ts'
-import { discoverTrackers } from '../multicast/discovery/discover.ts'
 import { DISCOVER_KEYS, TABLE } from '../multicast/common/options.ts'
+import { discoverTrackers } from '../multicast/discovery/discover.ts'
 
 /** Default timeout. It outlasts an election, during which no sidecar responds. */
 const DEFAULT_TIMEOUT = '5s'
@@ -25,7 +25,7 @@ export async function discoverCommand(args: string[]): Promise<number> {
     .option('--timeout <duration>', 'How long to wait for the first response.', DEFAULT_TIMEOUT)
     .option('--json', 'Print JSON: an array of clusters.')
   await command.parseAsync(args, { from: 'user' })
-  const { config } = configOf(command, TABLE, process.env)
+  const { config } = resolveConfig(command, TABLE, process.env)
   const { timeout, json } = command.opts<{ timeout: string; json?: true }>()
   const timeoutMs = parseMilliseconds(timeout)
   if (timeoutMs === null || timeoutMs <= 0 || timeoutMs > MAX_TIMEOUT_MS)

@@ -5,7 +5,7 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { Code } from '@connectrpc/connect'
-import { newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
+import { integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
 import { describeFileError, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
@@ -56,7 +56,7 @@ export async function publishCommand(args: string[]): Promise<number> {
     .option(
       '--port <port>',
       'Listen port of the client on this machine that seeds the torrents.',
-      wholeNumber(1, 65_535),
+      integerArgumentParser(1, 65_535),
       DEFAULT_PEER_PORT,
     )
     .option(

@@ -2,7 +2,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
-import { manualTables } from '@skep/cli/options/manual.ts'
+import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { TABLE } from './table.ts'
 
 /** Returns the complete text of docs/reference/configuration.md. */
@@ -46,7 +46,7 @@ export function configurationDocument(): string {
       ([old, explanation]) => `| \`--${old}\` | No effect: ${explanation}. |`,
     ),
   ]
-  return `${[...lines, ...manualTables(TABLE), ...deprecated].join('\n')}\n`
+  return `${[...lines, ...renderOptionTables(TABLE), ...deprecated].join('\n')}\n`
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url))

@@ -6,13 +6,13 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
-import { completion as completionOf } from '@skep/cli/options/completion.ts'
+import { completionScript as completionOf } from '@skep/cli/options/completion.ts'
 import type { ConfigInputs as AnyGiven } from '@skep/cli/options/layers.ts'
 import { mergeLayers } from '@skep/cli/options/layers.ts'
 import { printConfig } from '@skep/cli/options/manual.ts'
-import { type Option, variableOf } from '@skep/cli/options/options.ts'
-import { parseBytes, parseMilliseconds, showBytes, showMilliseconds } from '@skep/cli/options/values.ts'
-import { nearest } from '@skep/cli/suggest.ts'
+import { environmentVariableName, type Option } from '@skep/cli/options/options.ts'
+import { formatBytes, formatMilliseconds, parseBytes, parseMilliseconds } from '@skep/cli/options/values.ts'
+import { findClosestName } from '@skep/cli/suggest.ts'
 import fc from 'fast-check'
 import * as v from 'valibot'
 import { configurationDocument } from './manual.ts'
@@ -31,7 +31,12 @@ const completion = (shell: string): string =>
   })
 
 type Inputs = AnyGiven<TrackerConfig>
-const provided = (some: Partial<Inputs>): Inputs => ({ flags: new Map(), environment: {}, file: null, ...some })
+const provided = (some: Partial<Inputs>): Inputs => ({
+  flags: new Map(),
+  environment: {},
+  file: null,
+  ...some,
+})
 const file = (text: string): Inputs['file'] => ({ path: 'skep.yaml', text })
 
 function config(some: Partial<Inputs>): TrackerConfig {
@@ -99,7 +104,7 @@ test('all unknown names are reported together, each with the closest match', () 
     'unknown variable SKEP_MEMROY (did you mean SKEP_MEMORY?)',
   ])
   assert.throws(() => flags('--udp-prot', '1'), /unknown option '--udp-prot'\n\(Did you mean --udp-port\?\)/)
-  assert.equal(nearest('numwant-maximum', ['numwant-max', 'interval-max']), 'numwant-max')
+  assert.equal(findClosestName('numwant-maximum', ['numwant-max', 'interval-max']), 'numwant-max')
 })
 
 test('Kubernetes Service variables are ignored, while real SKEP_* options apply', () => {
@@ -156,7 +161,7 @@ test('values at the limits are accepted and values beyond them are rejected', ()
     ['log-level', ['trace'], ['silly']],
   ]
   for (const [flag, valid, invalid] of cases) {
-    const variable = variableOf(TABLE, flag)
+    const variable = environmentVariableName(TABLE, flag)
     // Raise --interval-max so that large intervals do not conflict with it.
     const wide = flag === 'interval' ? { SKEP_INTERVAL_MAX: '1d' } : {}
     for (const text of valid)
@@ -234,11 +239,11 @@ test('every default is valid and round-trips through its display form', () => {
 
 test('sizes and durations round-trip, and their parsers never throw', () => {
   fc.assert(
-    fc.property(fc.integer({ min: 0, max: 2 ** 49 }), (n) => assert.equal(parseBytes(showBytes(n)), n)),
+    fc.property(fc.integer({ min: 0, max: 2 ** 49 }), (n) => assert.equal(parseBytes(formatBytes(n)), n)),
   )
   fc.assert(
     fc.property(fc.integer({ min: 0, max: 1e12 }), (n) =>
-      assert.equal(parseMilliseconds(showMilliseconds(n)), n),
+      assert.equal(parseMilliseconds(formatMilliseconds(n)), n),
     ),
   )
   fc.assert(

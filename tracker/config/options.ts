@@ -5,19 +5,19 @@ import { availableParallelism } from 'node:os'
 import {
   ADDRESS,
   ADDRESSES,
-  bytes,
-  choice,
-  count,
+  byteSizeOption,
+  choiceOption,
+  countOption,
   HOST,
-  milliseconds,
+  millisecondsOption,
   NAME,
   NETWORKS,
   OPTIONAL_FILE,
   OPTIONAL_INTERFACE,
-  optionalCount,
+  optionalCountOption,
   PORT,
   SWITCH,
-  seconds,
+  secondsOption,
 } from '@skep/cli/options/values.ts'
 import { REPLICA_OPTIONS } from './replica-options.ts'
 import type { ConfigKey, Options } from './types.ts'
@@ -53,7 +53,7 @@ export const OPTIONS: Options<ConfigKey> = {
   id: {
     flag: 'id',
     group: 'addresses',
-    type: optionalCount('number', 1, 65_535),
+    type: optionalCountOption('number', 1, 65_535),
     default: null,
     defaultText: 'the number at the end of its name plus one (r0 gets 1), or the lowest free ID',
     description: 'Short numeric ID of this replica, unique within the cluster.',
@@ -120,7 +120,7 @@ export const OPTIONS: Options<ConfigKey> = {
   memoryBytes: {
     flag: 'memory',
     group: 'cluster',
-    type: bytes(16 * MIB, 1024 * GIB),
+    type: byteSizeOption(16 * MIB, 1024 * GIB),
     default: 512 * MIB,
     description:
       'Maximum size of the swarm table, fixed at bootstrap. Memory is used only as the table fills.',
@@ -136,42 +136,42 @@ export const OPTIONS: Options<ConfigKey> = {
   intervalSeconds: {
     flag: 'interval',
     group: 'cluster',
-    type: seconds(10, 86_400),
+    type: secondsOption(10, 86_400),
     default: 1800,
     description: 'Announce interval under normal load.',
   },
   intervalMaxSeconds: {
     flag: 'interval-max',
     group: 'cluster',
-    type: seconds(10, 86_400),
+    type: secondsOption(10, 86_400),
     default: 3600,
     description: 'Maximum announce interval under heavy load. A silent peer expires after twice this time.',
   },
   targetResponseRate: {
     flag: 'target-response-rate',
     group: 'cluster',
-    type: count('responses/s', 1, 100_000_000),
+    type: countOption('responses/s', 1, 100_000_000),
     default: 100_000,
     description: 'Responses per second above which this replica starts to lengthen the announce interval.',
   },
   numwantDefault: {
     flag: 'numwant-default',
     group: 'cluster',
-    type: count('peers', 0, 1000),
+    type: countOption('peers', 0, 1000),
     default: 50,
     description: 'Number of peers returned to a client that sends no numwant.',
   },
   numwantMax: {
     flag: 'numwant-max',
     group: 'cluster',
-    type: count('peers', 1, 1000),
+    type: countOption('peers', 1, 1000),
     default: 200,
     description: 'Maximum number of peers in a response.',
   },
   allowPrivate: {
     flag: 'allow-private-ips',
     group: 'cluster',
-    type: { ...choice('auto', 'on', 'off'), valueOptional: true },
+    type: { ...choiceOption('auto', 'on', 'off'), valueOptional: true },
     default: 'auto',
     description:
       'Peers with private IP addresses: auto returns them only to clients with private addresses, on treats them like any peer, and off rejects them.',
@@ -179,7 +179,7 @@ export const OPTIONS: Options<ConfigKey> = {
   publish: {
     flag: 'publish',
     group: 'cluster',
-    type: choice('anyone', 'token', 'nobody'),
+    type: choiceOption('anyone', 'token', 'nobody'),
     default: 'anyone',
     description: "Who may register a torrent's name and size. The first registration wins.",
   },
@@ -193,7 +193,7 @@ export const OPTIONS: Options<ConfigKey> = {
   passkeys: {
     flag: 'passkeys',
     group: 'cluster',
-    type: choice('off', 'optional', 'required'),
+    type: choiceOption('off', 'optional', 'required'),
     default: 'off',
     description:
       'Personal announce URLs: off ignores passkeys, optional records the usage of clients that have one, and required rejects all other clients.',
@@ -223,7 +223,7 @@ export const OPTIONS: Options<ConfigKey> = {
   floodThreshold: {
     flag: 'flood-threshold',
     group: 'access',
-    type: count('changes/s', 0, 10_000_000),
+    type: countOption('changes/s', 0, 10_000_000),
     default: 40_000,
     description:
       'Joins, completions and leaves per second above which this replica applies rate limits. Changes from the busiest addresses, networks and torrents then get a response but are not stored. When datagrams queue up, heavy senders are served last. 0 disables both.',
@@ -231,7 +231,7 @@ export const OPTIONS: Options<ConfigKey> = {
   udpWorkers: {
     flag: 'udp-workers',
     group: 'udp',
-    type: count('threads', 1, 64),
+    type: countOption('threads', 1, 64),
     default: defaultWorkers(),
     defaultText: 'the number of cores minus one, from 1 to 8',
     description: 'Number of threads that serve UDP.',
@@ -239,7 +239,7 @@ export const OPTIONS: Options<ConfigKey> = {
   udpEngine: {
     flag: 'udp-engine',
     group: 'udp',
-    type: choice('auto', 'mmsg', 'dgram', 'xdp'),
+    type: choiceOption('auto', 'mmsg', 'dgram', 'xdp'),
     default: 'auto',
     description:
       "UDP implementation: mmsg uses recvmmsg batches on Linux, dgram uses Node's sockets, and xdp (experimental) uses AF_XDP on --udp-interface. xdp has the highest throughput per core, but announces bypass the host's firewall.",
@@ -254,21 +254,21 @@ export const OPTIONS: Options<ConfigKey> = {
   udpMaxResponseBytes: {
     flag: 'udp-max-response-size',
     group: 'udp',
-    type: bytes(512, 1472),
+    type: byteSizeOption(512, 1472),
     default: 1200,
     description: 'Maximum size of a UDP response. Larger responses hold more peers but may be fragmented.',
   },
   udpReceiveBufferBytes: {
     flag: 'udp-receive-buffer',
     group: 'udp',
-    type: bytes(64 * KIB, GIB),
+    type: byteSizeOption(64 * KIB, GIB),
     default: 16 * MIB,
     description: 'Receive buffer size to request for each UDP socket. Linux limits it to net.core.rmem_max.',
   },
   udpBatchDelayMicroseconds: {
     flag: 'udp-batch-delay',
     group: 'udp',
-    type: count('microseconds', 0, 5000),
+    type: countOption('microseconds', 0, 5000),
     default: 200,
     description:
       'How long a worker with spare CPU time waits to collect a steady stream of requests into one batch. 0 disables the delay.',
@@ -276,14 +276,14 @@ export const OPTIONS: Options<ConfigKey> = {
   connectionIdGraceSeconds: {
     flag: 'connection-id-grace',
     group: 'udp',
-    type: seconds(0, 3600),
+    type: secondsOption(0, 3600),
     default: 120,
     description: 'How long a connection ID stays valid beyond the lifetime in BEP 15, in steps of 2m.',
   },
   requestTimeoutMs: {
     flag: 'request-timeout',
     group: 'udp',
-    type: milliseconds(100, 60_000),
+    type: millisecondsOption(100, 60_000),
     default: 3500,
     description:
       'How long a request waits for its change to commit, or for a leader. Unless set, it is --keepalive times --missed, plus 1.5s.',
@@ -291,7 +291,7 @@ export const OPTIONS: Options<ConfigKey> = {
   intervalMinSeconds: {
     flag: 'interval-min',
     group: 'http',
-    type: seconds(0, 86_400),
+    type: secondsOption(0, 86_400),
     default: 0,
     defaultText: '0s (omitted)',
     description:
@@ -315,14 +315,14 @@ export const OPTIONS: Options<ConfigKey> = {
   maxHttpConnections: {
     flag: 'max-http-connections',
     group: 'http',
-    type: count('connections', 1, 1_000_000),
+    type: countOption('connections', 1, 1_000_000),
     default: 10_000,
     description: 'Maximum number of open HTTP connections. One IP address may use a quarter of them.',
   },
   relayAgents: {
     flag: 'relay-agents',
     group: 'http',
-    type: choice('nobody', 'passkey', 'anyone'),
+    type: choiceOption('nobody', 'passkey', 'anyone'),
     default: 'passkey',
     description:
       'Which agents may use this replica as a relay for remote control (experimental; skep agent --relay): nobody, those with a passkey or client key, or anyone.',
@@ -345,7 +345,7 @@ export const OPTIONS: Options<ConfigKey> = {
   tls: {
     flag: 'tls',
     group: 'tls',
-    type: choice('required', 'optional', 'off'),
+    type: choiceOption('required', 'optional', 'off'),
     default: 'optional',
     defaultText: 'optional with a certificate, otherwise off',
     description:
@@ -362,14 +362,14 @@ export const OPTIONS: Options<ConfigKey> = {
   logLevel: {
     flag: 'log-level',
     group: 'log',
-    type: choice('trace', 'debug', 'info', 'warn', 'error', 'fatal'),
+    type: choiceOption('trace', 'debug', 'info', 'warn', 'error', 'fatal'),
     default: 'info',
     description: 'Minimum severity to log. Requests are never logged.',
   },
   logFormat: {
     flag: 'log-format',
     group: 'log',
-    type: choice('auto', 'json', 'pretty'),
+    type: choiceOption('auto', 'json', 'pretty'),
     default: 'auto',
     description: 'Log format. auto uses pretty on a terminal and json otherwise.',
   },

@@ -5,11 +5,11 @@
 import { closeSync, existsSync, fsyncSync, openSync, renameSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { readConfigFile } from '@skep/cli/options/flags.ts'
-import type { NamedText } from '@skep/cli/options/layers.ts'
-import { formattedValue } from '@skep/cli/options/manual.ts'
+import type { ConfigFileText } from '@skep/cli/options/layers.ts'
+import { formatOptionValue } from '@skep/cli/options/manual.ts'
 import { OPTIONS } from './options.ts'
-import type { ConfigKey, TrackerConfig } from './types.ts'
 import { type Configured, type Sources, TABLE } from './table.ts'
+import type { ConfigKey, TrackerConfig } from './types.ts'
 
 const FILE = 'changed.json'
 const CHANGEABLE = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]
@@ -31,7 +31,7 @@ export type OptionOverride = { readonly name: string; readonly value?: string | 
  * Reads the overrides file. Returns null if it does not exist; a missing data directory is reported when that
  * is opened. Throws `UsageError`.
  */
-export function readOverrides({ dataDir }: Pick<TrackerConfig, 'dataDir'>): NamedText | null {
+export function readOverrides({ dataDir }: Pick<TrackerConfig, 'dataDir'>): ConfigFileText | null {
   const path = join(dataDir, FILE)
   return existsSync(path) ? { path, text: readConfigFile(path) } : null
 }
@@ -50,7 +50,7 @@ export class LiveConfig {
 
   listOptions(): OptionValue[] {
     return CHANGEABLE.map((key) => {
-      const value = formattedValue(TABLE, this.config, key)
+      const value = formatOptionValue(TABLE, this.config, key)
       return {
         name: OPTIONS[key].flag,
         value: value === null ? '' : Array.isArray(value) ? value.join(',') : String(value),

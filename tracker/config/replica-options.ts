@@ -1,14 +1,14 @@
 // The replication and storage options. options.ts merges them into the full table.
 
 import {
-  bytes,
-  choice,
-  count,
+  byteSizeOption,
+  choiceOption,
+  countOption,
   FOLDER,
   HOST,
   HOST_PORTS,
   MEMBERS,
-  milliseconds,
+  millisecondsOption,
   millisecondsOrNever,
   OPTIONAL_FILE,
   OPTIONAL_FOLDER,
@@ -127,7 +127,7 @@ export const REPLICA_OPTIONS: Options<
   replicaTls: {
     flag: 'replica-tls',
     group: 'replicas',
-    type: choice('optional', 'required'),
+    type: choiceOption('optional', 'required'),
     default: 'optional',
     description:
       'Authentication between replicas: optional uses the network key on --replica-port and certificates on --replica-tls-port, and required uses certificates on both.',
@@ -150,7 +150,7 @@ export const REPLICA_OPTIONS: Options<
   maxVoters: {
     flag: 'max-voters',
     group: 'replicas',
-    type: count('voters', 1, 9),
+    type: countOption('voters', 1, 9),
     default: 5,
     description:
       'Maximum number of voters. Learners are promoted automatically up to this limit, keeping the number of voters odd.',
@@ -173,14 +173,14 @@ export const REPLICA_OPTIONS: Options<
   keepaliveMs: {
     flag: 'keepalive',
     group: 'replicas',
-    type: milliseconds(50, 60_000),
+    type: millisecondsOption(50, 60_000),
     default: 1000,
     description: 'Raft heartbeat interval. Use the same value on all replicas.',
   },
   maxMissedKeepalives: {
     flag: 'missed',
     group: 'replicas',
-    type: count('heartbeats', 2, 100),
+    type: countOption('heartbeats', 2, 100),
     default: 2,
     description:
       'Number of missed heartbeats that start an election. The election timeout is --keepalive times this number.',
@@ -188,7 +188,7 @@ export const REPLICA_OPTIONS: Options<
   consistency: {
     flag: 'consistency',
     group: 'replicas',
-    type: choice('committed', 'relaxed'),
+    type: choiceOption('committed', 'relaxed'),
     default: 'committed',
     description:
       'When to respond to a change: committed waits until a majority has it on disk, and relaxed responds earlier, so acknowledged changes can be lost.',
@@ -220,7 +220,7 @@ export const REPLICA_OPTIONS: Options<
   fsync: {
     flag: 'fsync',
     group: 'storage',
-    type: choice('always', 'interval'),
+    type: choiceOption('always', 'interval'),
     default: 'always',
     description:
       'When to flush the log to disk: always flushes before each response, and interval a few times per second, so a crash can lose changes.',
@@ -228,7 +228,7 @@ export const REPLICA_OPTIONS: Options<
   lingerMs: {
     flag: 'linger',
     group: 'storage',
-    type: milliseconds(0, 1000),
+    type: millisecondsOption(0, 1000),
     default: 2,
     description:
       'Minimum time to collect changes into one log write. Grows up to fourfold when writes are slow.',
@@ -236,7 +236,7 @@ export const REPLICA_OPTIONS: Options<
   snapshotLogBytes: {
     flag: 'snapshot-log-size',
     group: 'storage',
-    type: bytes(MIB, 64 * GIB),
+    type: byteSizeOption(MIB, 64 * GIB),
     default: 64 * MIB,
     description: 'Log size at which a snapshot is taken and the log is compacted.',
   },
@@ -265,14 +265,14 @@ export const REPLICA_OPTIONS: Options<
   backupIntervalMs: {
     flag: 'backup-interval',
     group: 'storage',
-    type: milliseconds(10_000, 30 * DAY_MS),
+    type: millisecondsOption(10_000, 30 * DAY_MS),
     default: 600_000,
     description: 'Time between backups to --backup-dir.',
   },
   backupKeep: {
     flag: 'backup-keep',
     group: 'storage',
-    type: count('files', 1, 10_000),
+    type: countOption('files', 1, 10_000),
     default: 12,
     description: "Number of this replica's backups to keep.",
   },

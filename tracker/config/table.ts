@@ -1,14 +1,14 @@
 // Connects the tracker's options (options.ts) and their cross-validation (validation.ts) to the generic
 // command-line parser.
 
-import { ALIASES } from '@skep/cli/options/aliases.ts'
 import type { Command } from '@skep/cli/command.ts'
+import { ALIASES } from '@skep/cli/options/aliases.ts'
 import * as flags from '@skep/cli/options/flags.ts'
 import type * as layers from '@skep/cli/options/layers.ts'
-import { keysOf, type OptionTable } from '@skep/cli/options/options.ts'
-import { configError } from './validation.ts'
+import { type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
 import { GROUPS, OPTIONS } from './options.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
+import { configError } from './validation.ts'
 
 /** Allowance for an election in the default `--request-timeout`, so that requests survive a failover. */
 const ELECTION_MS = 1500
@@ -47,9 +47,9 @@ export const TABLE: OptionTable<TrackerConfig> = {
 const defaultRequestTimeoutMs = ({ keepaliveMs, maxMissedKeepalives }: TrackerConfig): number =>
   Math.min(60_000, keepaliveMs * maxMissedKeepalives + ELECTION_MS)
 
-export const CONFIG_KEYS: readonly ConfigKey[] = keysOf(TABLE)
+export const CONFIG_KEYS: readonly ConfigKey[] = optionKeys(TABLE)
 
-export type Configured = flags.Configured<TrackerConfig>
+export type Configured = flags.ResolvedConfig<TrackerConfig>
 export type Sources = layers.Sources<TrackerConfig>
 
 /** Adds the flags for `keys`. If all keys are included, also adds `--config` and `--print-config`. */
@@ -63,5 +63,5 @@ export const addConfigFlags = (command: Command, keys: readonly ConfigKey[] = CO
 export const configOf = (
   command: Command,
   environment: NodeJS.ProcessEnv,
-  overridesOf?: (config: TrackerConfig) => layers.NamedText | null,
-): Configured => flags.configOf(command, TABLE, environment, overridesOf)
+  overridesOf?: (config: TrackerConfig) => layers.ConfigFileText | null,
+): Configured => flags.resolveConfig(command, TABLE, environment, overridesOf)

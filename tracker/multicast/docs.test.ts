@@ -4,11 +4,11 @@
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { manualTables } from '@skep/cli/options/manual.ts'
+import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
 import { MULTICAST_COUNTERS, newCounts } from './common/counters.ts'
-import { multicastMetrics } from './metrics.ts'
 import { TABLE } from './common/options.ts'
+import { multicastMetrics } from './metrics.ts'
 
 const BEGIN = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/docs.test.ts -->\n'
 const END = '<!-- end of the list -->'
@@ -26,7 +26,7 @@ function assertSection(file: string, lines: readonly string[]): void {
 test('docs/operations/lan-discovery.md lists the current options', () => {
   assertSection(
     'operations/lan-discovery.md',
-    manualTables(TABLE).map((line) => line.replace(/^## /, '### ')),
+    renderOptionTables(TABLE).map((line) => line.replace(/^## /, '### ')),
   )
 })
 

@@ -3,7 +3,7 @@
 // named after the replica's proxy address, which the kernel releases however the process ends.
 
 import { createServer, type Server } from 'node:net'
-import { type Endpoint, endpointText } from '@skep/cli/options/values.ts'
+import { type Endpoint, formatEndpoint } from '@skep/cli/options/values.ts'
 
 export class SidecarLock {
   private readonly path: string
@@ -12,7 +12,7 @@ export class SidecarLock {
   isHeld = false
 
   constructor(replica: Endpoint) {
-    this.path = `\0skep multicast ${endpointText(replica)}`
+    this.path = `\0skep multicast ${formatEndpoint(replica)}`
   }
 
   /** Tries to acquire the lock if it is not held yet. Resolves with whether it is held. */

@@ -4,7 +4,7 @@
 import { newCommand } from '@skep/cli/command.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { openLogger } from '@skep/cli/log.ts'
-import { addFlags, configOf } from '@skep/cli/options/flags.ts'
+import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { exitIfReadsHang } from '../server/startup/exit.ts'
 import { inheritReplicaEnvironment, TABLE } from './common/options.ts'
@@ -16,7 +16,7 @@ export async function multicastCommand(args: string[]): Promise<number> {
     TABLE,
   )
   await command.parseAsync(args, { from: 'user' })
-  const { config, configText } = configOf(command, TABLE, inheritReplicaEnvironment(process.env))
+  const { config, configText } = resolveConfig(command, TABLE, inheritReplicaEnvironment(process.env))
   if (configText !== null) {
     process.stdout.write(configText)
     return OK

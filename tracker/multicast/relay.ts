@@ -7,9 +7,9 @@ import { isMapped, mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import {
   DISCOVERY_QUERY,
   DISCOVERY_QUERY_BYTES,
-  HEAD_BYTES,
-  kindOf,
-  NEIGHBOR,
+  datagramKindOf,
+  HEADER_BYTES,
+  NEIGHBOR_MESSAGE,
 } from '@skep/wire/tracker/discovery.ts'
 import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
@@ -133,9 +133,9 @@ export class Relay {
     const { inbox } = groupSocket.socket
     const at = i * inbox.strideWords * 4
     const length = inbox.lengths[i * 16 + 14]!
-    const kind = kindOf(inbox.bytes, at, length)
+    const kind = datagramKindOf(inbox.bytes, at, length)
     if (kind === DISCOVERY_QUERY) this.onQuery(groupSocket, i, length, arrivedMs)
-    else if (kind === NEIGHBOR) {
+    else if (kind === NEIGHBOR_MESSAGE) {
       if (presence.receive(inbox.bytes.slice(at, at + length), arrivedMs))
         this.options.onUnknownNeighbor(this)
     } else if (!looksLikeRequest(inbox, i)) counts.malformed++
@@ -169,7 +169,7 @@ export class Relay {
     else if (!this.queryLimit.allow(words[0]!, words[1]!, words[2]!, words[3]!, arrivedMs))
       counts.queriesRefused++
     else {
-      const at = i * inbox.strideWords * 4 + HEAD_BYTES
+      const at = i * inbox.strideWords * 4 + HEADER_BYTES
       for (let t = 0; t < 4; t++) this.connect[12 + t] = inbox.bytes[at + t]!
       const port = portAt(inbox.from, i * ADDRESS_WORDS)
       this.upstream.enqueue(
@@ -216,7 +216,7 @@ export class Relay {
     const { presence, clocks, counts } = this.options
     const found = presence.discoveryResponse(!isMapped(this.header.addresses, 0), clocks.monotonicMs)
     if (found === null || bytes[at + 3] !== CONNECT) return
-    for (let t = 0; t < 4; t++) found[HEAD_BYTES + t] = bytes[at + 4 + t]!
+    for (let t = 0; t < 4; t++) found[HEADER_BYTES + t] = bytes[at + 4 + t]!
     this.reply(found, 0, found.length)
     counts.discovered++
   }

@@ -4,7 +4,7 @@
 
 import type { Server } from 'node:http'
 import type { Logger } from '@skep/cli/log.ts'
-import { serve } from '@skep/cli/probe-server.ts'
+import { startProbeServer } from '@skep/cli/probe-server.ts'
 import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { networkKeyPath, WatchedKeys } from '../admin/keys/network-key.ts'
 import { newCounts } from './common/counters.ts'
@@ -85,7 +85,7 @@ export class Sidecar {
       links: this.relays.length,
       neighbors: this.relays.reduce((sum, { neighborCount: neighbors }) => sum + neighbors, 0),
     }))
-    this.server = await serve(this.config.healthHost, this.config.healthPort, {
+    this.server = await startProbeServer(this.config.healthHost, this.config.healthPort, {
       live: () => '',
       ready: () => this.notReadyReason(),
       metrics: () => metrics.metrics(),

@@ -65,7 +65,7 @@ class TestNode {
     this.log = log
     this.ledger = ledger
     this.clients = new Clients(id, incarnation, ledger)
-    this.clock = new WireClock(this.now, world.random.unit())
+    this.clock = new WireClock(this.now, world.random.nextFraction())
     this.member = new Member(
       {
         core: world.core,
@@ -195,7 +195,7 @@ export class Cluster {
 
   static async of(ids: readonly number[], o: ClusterOptions = {}): Promise<Cluster> {
     const random = new Random((o.seed ?? 1) + 7)
-    shared ??= loadCore({ random: () => random.unit(), now: () => 1 })
+    shared ??= loadCore({ random: () => random.nextFraction(), now: () => 1 })
     const cluster = new Cluster(await shared, o)
     for (const id of ids) {
       const disk = memoryDisk(`m${id}`)
@@ -251,7 +251,10 @@ export class Cluster {
       return
     const times = this.random.chance(this.o.duplication ?? 0) ? 2 : 1
     for (let i = 0; i < times; i++)
-      this.inFlight.push({ frame, atMs: this.nowMs + 0.2 + this.random.unit() * (this.o.delayMs ?? 0.3) })
+      this.inFlight.push({
+        frame,
+        atMs: this.nowMs + 0.2 + this.random.nextFraction() * (this.o.delayMs ?? 0.3),
+      })
   }
 
   /** Transfers a whole snapshot asynchronously. */

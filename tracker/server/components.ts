@@ -4,7 +4,7 @@
 import { closeSync } from 'node:fs'
 import { networkInterfaces, totalmem } from 'node:os'
 import type { Source } from '@skep/cli/options/layers.ts'
-import { showBytes } from '@skep/cli/options/values.ts'
+import { formatBytes } from '@skep/cli/options/values.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
 import { hasPeers, replicaAddressOf } from '../config/validation.ts'
@@ -246,7 +246,7 @@ export function bootstrapWarnings(
     warnings.push('--peer-details is ignored, because it differs from the value that was fixed at bootstrap')
   if (config.memoryBytes > totalmem())
     warnings.push(
-      `--memory ${showBytes(config.memoryBytes)} is more than the machine has (${showBytes(totalmem())})`,
+      `--memory ${formatBytes(config.memoryBytes)} is more than the machine has (${formatBytes(totalmem())})`,
     )
   return warnings
 }
@@ -255,7 +255,7 @@ function bufferWarnings(config: TrackerConfig, granted: readonly number[]): stri
   const smallest = Math.min(...granted)
   if (smallest >= config.udpReceiveBufferBytes) return []
   return [
-    `the UDP receive buffer is ${showBytes(smallest)} instead of the requested ${showBytes(config.udpReceiveBufferBytes)}, ` +
+    `the UDP receive buffer is ${formatBytes(smallest)} instead of the requested ${formatBytes(config.udpReceiveBufferBytes)}, ` +
       `so datagrams may be dropped during bursts. Raise it with: sysctl -w net.core.rmem_max=${config.udpReceiveBufferBytes}`,
   ]
 }

@@ -28,11 +28,16 @@ export const drawBootstrapRecord = (random: Random, expires: boolean): Bootstrap
   const short = { intervalSeconds: SHORT_INTERVAL_SECONDS, intervalMaxSeconds: SHORT_INTERVAL_SECONDS }
   return {
     clusterId: Buffer.from(random.bytes(16)).toString('hex'),
-    hashSeed: random.word() | 0,
-    idKey: [random.word() | 0, random.word() | 0],
+    hashSeed: random.nextUint32() | 0,
+    idKey: [random.nextUint32() | 0, random.nextUint32() | 0],
     limits: LIMITS,
     settings: { ...DEFAULT_SETTINGS, allowPrivate: 'on', passkeys: 'optional', ...(expires ? short : {}) },
-    hashKey: [random.word() | 0, random.word() | 0, random.word() | 0, random.word() | 0],
+    hashKey: [
+      random.nextUint32() | 0,
+      random.nextUint32() | 0,
+      random.nextUint32() | 0,
+      random.nextUint32() | 0,
+    ],
     level: 1,
   }
 }
@@ -65,7 +70,9 @@ export const simulatedBootstrap = (
     learner: false,
     query,
     randomWord: () =>
-      environment.canary === 'repeats-ids' && environment.join !== null ? 7 : environment.random.word() | 0,
+      environment.canary === 'repeats-ids' && environment.join !== null
+        ? 7
+        : environment.random.nextUint32() | 0,
     maxClusterVersion: environment.maxClusterVersion,
     createBootstrapRecord: (clusterId, clusterVersion) =>
       environment.createBootstrapRecord(clusterId, clusterVersion),

@@ -87,7 +87,7 @@ export class Cluster {
     })
     this.connections = this.connect(random.fork())
     this.internet = new Network(clock, random.fork(), { deliver: (_from, _to, arrive) => arrive() })
-    this.internet.weather = INTERNET
+    this.internet.conditions = INTERNET
     this.memberSeeds = random.fork()
     for (const number of numbers) this.addNode(nameOf(number), false)
     this.world = this.makeWorld()
@@ -156,7 +156,11 @@ export class Cluster {
   /** Creates a node's clock with a random origin and drift. */
   private createClock(): MemberClock {
     const { random, options } = this
-    return new MemberClock(this.clock, random.below(2 ** 20), 1 + options.drift * (2 * random.unit() - 1))
+    return new MemberClock(
+      this.clock,
+      random.below(2 ** 20),
+      1 + options.drift * (2 * random.nextFraction() - 1),
+    )
   }
 
   /**
@@ -170,7 +174,7 @@ export class Cluster {
       after: (ms: number, run: () => void) =>
         this.clock.after(ms, () => {
           const { clock, waiting } = node()
-          if (clock.standing) waiting.push(run)
+          if (clock.isPaused) waiting.push(run)
           else {
             this.hasPendingWork = true
             run()
@@ -202,7 +206,7 @@ export class Cluster {
 
   /** Runs one event and the asynchronous work that it triggers. Returns false if no events remain. */
   async step(): Promise<boolean> {
-    const more = this.clock.step()
+    const more = this.clock.runNextEvent()
     if (this.hasPendingWork) {
       this.hasPendingWork = false
       await new Promise((resolve) => setImmediate(resolve))
@@ -245,7 +249,7 @@ export class Cluster {
   }
 
   private runWhenResumed(node: SimulatedNode, run: () => void): void {
-    if (node.clock.standing) node.waiting.push(run)
+    if (node.clock.isPaused) node.waiting.push(run)
     else run()
   }
 
@@ -312,7 +316,7 @@ export class Cluster {
       producer,
       canary: options.canary,
       changesPerSecond: options.changesPerSecond,
-      seed: this.memberSeeds.word() | 0,
+      seed: this.memberSeeds.nextUint32() | 0,
       responded: (to, bytes) => this.onResponse(node, to, bytes),
       pendingCommits: (...of) => this.checkers.pendingCommits(number, ...of),
       published: () => node.member?.wake(),
@@ -425,7 +429,7 @@ export class Cluster {
     node.clock.clear()
     // After a reboot, the monotonic clock has a new origin.
     if (how === 'power') node.clock = this.createClock()
-    else if (node.clock.standing) node.clock.goOn()
+    else if (node.clock.isPaused) node.clock.resume()
   }
 
   /** Destroys a node's disk, so that the member never returns under its ID. */
@@ -446,16 +450,16 @@ export class Cluster {
 
   pause(number: number): void {
     const { clock, member } = this.node(number)
-    if (member === null || clock.standing) return
+    if (member === null || clock.isPaused) return
     this.trace.note(number, 'pause')
     clock.stop()
   }
 
   resume(number: number): void {
     const node = this.node(number)
-    if (!node.clock.standing) return
+    if (!node.clock.isPaused) return
     this.trace.note(number, 'resume')
-    node.clock.goOn()
+    node.clock.resume()
     this.hasPendingWork = true
     for (const run of node.waiting.splice(0)) run()
   }
@@ -489,7 +493,7 @@ export class Cluster {
   }
 
   stallLink(from: number, to: number, ms: number): void {
-    this.connections.network.clog(from, to, ms)
+    this.connections.network.stallLink(from, to, ms)
     this.trace.note(from, 'stallLink', to, ms)
   }
 
@@ -497,7 +501,7 @@ export class Cluster {
   heal(): void {
     this.trace.note(0, 'heal')
     this.connections.network.heal()
-    this.connections.network.weather = RELIABLE_CONDITIONS
+    this.connections.network.conditions = RELIABLE_CONDITIONS
     for (const node of this.nodes) {
       if (node.copyOf !== 0) this.crash(node.number, 'process')
       node.lost ||= node.copyOf !== 0

@@ -48,7 +48,7 @@ export class Connections {
         else if (outcome !== 'delivered') trace.note(from, 'lost', to, ...frame.label)
       },
     })
-    this.network.weather = RELIABLE_CONDITIONS
+    this.network.conditions = RELIABLE_CONDITIONS
   }
 
   send(from: number, to: number, frame: Frame): void {

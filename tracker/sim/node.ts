@@ -2,7 +2,7 @@
 
 import type { Core } from '@skep/raft'
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
-import type { DiskPace, VirtualDisk } from '@skep/testing/sim/disk.ts'
+import type { DiskLatency, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import type { FrontEnd } from './front-end.ts'
 import type { Canary, Member, StartMember } from './host.ts'
 
@@ -19,7 +19,7 @@ export type ClusterOptions = {
   readonly maxVoters: number
   /** If true, the cluster bootstraps on an older version and is upgraded during the run. */
   readonly upgrades: boolean
-  readonly diskSpeed: DiskPace
+  readonly diskSpeed: DiskLatency
   /** Maximum clock drift, as a fraction. */
   readonly drift: number
   readonly canary: Canary | null

@@ -39,7 +39,7 @@ async function restore(
   member: Leader,
   chunks: readonly Int32Array[],
 ): Promise<void> {
-  const id = [environment.random.word() | 0, environment.random.word() | 0] as const
+  const id = [environment.random.nextUint32() | 0, environment.random.nextUint32() | 0] as const
   environment.note('restore', chunks.length)
   for (const [number, chunk] of chunks.entries())
     if ((await member.propose(restoreChunkEntry(id, number, chunk))) !== 'committed') return

@@ -3,8 +3,8 @@
 // end-to-end upgrade test.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import type { Member } from '../replica/member.ts'
 import type { Directory } from '../replica/directory/directory.ts'
+import type { Member } from '../replica/member.ts'
 import { nextVersionUpgrade } from '../replica/membership/cluster-version.ts'
 import { clusterVersionEntry } from '../swarm/entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
@@ -47,7 +47,12 @@ export const raiseClusterVersion = (
     deadAfterMs,
   )
   if (to === 0) return
-  const key = [random.word() | 0, random.word() | 0, random.word() | 0, random.word() | 0] as const
+  const key = [
+    random.nextUint32() | 0,
+    random.nextUint32() | 0,
+    random.nextUint32() | 0,
+    random.nextUint32() | 0,
+  ] as const
   environment.note('raise', to)
   void member.propose(clusterVersionEntry(to, key))
 }

@@ -94,7 +94,7 @@ export class Client implements SimulatedClient {
     const { random } = this
     this.infoHash = random.pick(options.infoHashes)
     this.transfer = new TransferCounter(world.passkeys, new Random(number), random.bytes(20))
-    this.key = random.chance(0.3) ? 0 : random.word() | 1
+    this.key = random.chance(0.3) ? 0 : random.nextUint32() | 1
     const v6 = random.chance(0.25)
     // Public addresses in 30.0.0.0/8 and 2a00::/16, as raw words in memory order.
     const address = v6 ? [0x0000002a, 0, 0, number << 24] : [0x1e | (number << 24)]
@@ -232,7 +232,7 @@ export class Client implements SimulatedClient {
       : { kind: 'connect', transactionId: operation.transaction }
     this.world.send(this.number, this.member, this.endpoint, encodeRequest(request))
     this.attempts++
-    const wait = RETRY_MS * (1 + this.random.unit())
+    const wait = RETRY_MS * (1 + this.random.nextFraction())
     this.timer = clock.after(wait, () => this.transmit())
   }
 

@@ -30,8 +30,8 @@ export const SESSION_PROLOGUE = 'skep relay talk v1'
 /** CPace channel identifier, also used to derive the session keys. */
 export const PAIRING_CHANNEL = 'skep relay pair v1'
 
-export const FRAME = { open: 1, data: 2, end: 3, nameplate: 4, heartbeat: 5 } as const
-export const TARGET = { key: 1, nameplate: 2 } as const
+export const FRAME_KIND = { open: 1, data: 2, end: 3, nameplate: 4, heartbeat: 5 } as const
+export const TARGET_KIND = { key: 1, nameplate: 2 } as const
 /** Length of the nameplate. It reveals 10 of the code's 40 bits to the cluster. */
 export const NAMEPLATE_LENGTH = 2
 /**
@@ -70,7 +70,7 @@ export function decodeFrame(bytes: Uint8Array): Frame | null {
 }
 
 /** Encodes the body of an `end` frame. */
-export function encodeEnd(code: number, reason: string): Uint8Array {
+export function encodeEndBody(code: number, reason: string): Uint8Array {
   const text = new TextEncoder().encode(reason)
   const body = new Uint8Array(2 + text.length)
   new DataView(body.buffer).setUint16(0, code)
@@ -78,7 +78,7 @@ export function encodeEnd(code: number, reason: string): Uint8Array {
   return body
 }
 
-export function decodeEnd(body: Uint8Array): { readonly code: number; readonly reason: string } {
+export function decodeEndBody(body: Uint8Array): { readonly code: number; readonly reason: string } {
   if (body.length < 2) return { code: 1011, reason: '' }
   const code = new DataView(body.buffer, body.byteOffset).getUint16(0)
   return { code, reason: new TextDecoder().decode(body.subarray(2)) }

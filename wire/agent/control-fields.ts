@@ -8,19 +8,23 @@ const MAX_TORRENTS_PER_COMMAND = 100_000
 export const MAX_FILES_PER_COMMAND = 1_000_000
 const MAX_TEXT_LENGTH = 4096
 
-export const text = v.pipe(v.string(), v.minLength(1), v.maxLength(MAX_TEXT_LENGTH))
-export const infoHash = v.pipe(
+export const textSchema = v.pipe(v.string(), v.minLength(1), v.maxLength(MAX_TEXT_LENGTH))
+export const infoHashSchema = v.pipe(
   v.string(),
   v.regex(/^[0-9a-f]{40}$/, 'an infoHash must be 40 lowercase hex digits'),
 )
-export const torrents = v.pipe(v.array(infoHash), v.minLength(1), v.maxLength(MAX_TORRENTS_PER_COMMAND))
-export const amount = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
+export const infoHashListSchema = v.pipe(
+  v.array(infoHashSchema),
+  v.minLength(1),
+  v.maxLength(MAX_TORRENTS_PER_COMMAND),
+)
+export const nonNegativeIntegerSchema = v.pipe(v.number(), v.safeInteger(), v.minValue(0))
 /** A rate limit in bytes per second, or null for no limit. */
-export const rate = v.nullable(
+export const rateLimitSchema = v.nullable(
   v.pipe(v.number(), v.safeInteger(), v.minValue(1024, 'a limit must be at least 1024 bytes per second')),
 )
 /** `ADDRESS:PORT`, with an IPv6 address in brackets, as in `PeerRow.peer`. */
-export const peer = v.pipe(
+export const peerEndpointSchema = v.pipe(
   v.string(),
   v.maxLength(64),
   v.regex(
@@ -37,30 +41,30 @@ export const peer = v.pipe(
   ),
 )
 /** A user-defined torrent label. */
-const label = v.pipe(
+const labelSchema = v.pipe(
   v.string(),
   v.regex(
     /^[^\s\p{C},](?:[^\p{C},]{0,48}[^\s\p{C},])?$/u,
     'a label must have 1 to 50 characters, no comma, and no leading or trailing space',
   ),
 )
-export const labels = v.pipe(v.array(label), v.maxLength(20))
+export const labelListSchema = v.pipe(v.array(labelSchema), v.maxLength(20))
 /** The JSON form of a browser's `PushSubscription`: the endpoint and base64url keys (RFC 8291). */
-export const subscription = v.object({
+export const pushSubscriptionSchema = v.object({
   endpoint: v.pipe(v.string(), v.maxLength(2048), v.url(), v.startsWith('https://')),
   keys: v.object({
     p256dh: v.pipe(v.string(), v.regex(/^[\w-]{87}=?$/)),
     auth: v.pipe(v.string(), v.regex(/^[\w-]{22}(==)?$/)),
   }),
 })
-export type PushSubscriptionJson = v.InferOutput<typeof subscription>
-export const torrentVersion = v.picklist(['v1', 'v2', 'hybrid'])
+export type PushSubscriptionJson = v.InferOutput<typeof pushSubscriptionSchema>
+export const torrentVersionSchema = v.picklist(['v1', 'v2', 'hybrid'])
 
 /**
  * Padded base64 (RFC 4648, section 4). `v.base64()` repeats a regex group, which overflows the stack on a few
  * megabytes.
  */
-const base64 = v.pipe(
+const base64Schema = v.pipe(
   v.string(),
   v.check(
     (value) => value.length % 4 === 0 && !/[^A-Za-z0-9+/=]|=[^=]|===/.test(value),
@@ -69,14 +73,14 @@ const base64 = v.pipe(
 )
 
 /** The source of a torrent to add: a magnet link, a .torrent file in base64, or the HTTP(S) URL of one. */
-export const source = v.variant('kind', [
+export const torrentSourceSchema = v.variant('kind', [
   v.strictObject({ kind: v.literal('magnet'), magnet: v.pipe(v.string(), v.maxLength(64 * 1024)) }),
-  v.strictObject({ kind: v.literal('torrent'), torrent: base64 }),
+  v.strictObject({ kind: v.literal('torrent'), torrent: base64Schema }),
   v.strictObject({ kind: v.literal('url'), url: v.pipe(v.string(), v.maxLength(MAX_TEXT_LENGTH), v.url()) }),
 ])
 
 /** When the alternative limits apply: minutes of the day in local time, and weekdays (0 is Sunday). */
-const schedule = v.strictObject({
+const scheduleSchema = v.strictObject({
   fromMinute: v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(1439)),
   /** The end. A value below `fromMinute` is on the next day. */
   toMinute: v.pipe(v.number(), v.integer(), v.minValue(0), v.maxValue(1439)),
@@ -88,11 +92,16 @@ const schedule = v.strictObject({
 })
 
 /** Settings that can be changed at run time. They persist across restarts. */
-export const settings = {
-  down: rate,
-  up: rate,
+export const settingsFields = {
+  down: rateLimitSchema,
+  up: rateLimitSchema,
   /** The alternative rate limits. `on` enables them manually until it is turned off. */
-  alternative: v.strictObject({ down: rate, up: rate, on: v.boolean(), schedule: v.nullable(schedule) }),
+  alternative: v.strictObject({
+    down: rateLimitSchema,
+    up: rateLimitSchema,
+    on: v.boolean(),
+    schedule: v.nullable(scheduleSchema),
+  }),
   /** Limits the upload rate of torrents that have reached a share ratio. Null disables this. */
   slowSeeding: v.nullable(
     v.strictObject({

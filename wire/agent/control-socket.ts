@@ -14,7 +14,7 @@ export const RELAY_PATH = '/relay'
 /** Path at which a tracker serves the web UI for relayed agents. */
 export const AGENTS_PATH = '/agents'
 /** Encodes a token as a subprotocol, because browsers cannot set other headers on a WebSocket. */
-export const tokenProtocol = (token: string): string => `skep.token.${token}`
+export const tokenSubprotocol = (token: string): string => `skep.token.${token}`
 
 /**
  * The agent's close codes (RFC 6455, section 7.4.2). Any other code indicates a transport or internal
@@ -35,7 +35,7 @@ export const CLOSE = {
 const MAX_REASON_BYTES = 123
 
 /** Encodes a close reason, truncating it at a character boundary to fit the frame. */
-export function reasonOf(text: string): Uint8Array<ArrayBuffer> {
+export function encodeCloseReason(text: string): Uint8Array<ArrayBuffer> {
   const bytes = new Uint8Array(MAX_REASON_BYTES)
   return bytes.subarray(0, new TextEncoder().encodeInto(text, bytes).written)
 }

@@ -7,18 +7,18 @@
 
 import * as v from 'valibot'
 import {
-  amount,
-  infoHash,
-  labels,
+  infoHashListSchema,
+  infoHashSchema,
+  labelListSchema,
   MAX_FILES_PER_COMMAND,
-  peer,
-  rate,
-  settings,
-  source,
-  subscription,
-  text,
-  torrents,
-  torrentVersion,
+  nonNegativeIntegerSchema,
+  peerEndpointSchema,
+  pushSubscriptionSchema,
+  rateLimitSchema,
+  settingsFields,
+  textSchema,
+  torrentSourceSchema,
+  torrentVersionSchema,
 } from './control-fields.ts'
 
 export type TorrentState = 'metadata' | 'checking' | 'downloading' | 'seeding' | 'paused' | 'failed'
@@ -33,18 +33,18 @@ const commonFields = {
 }
 
 /** The parts of a torrent's details. They are requested individually because some are large. */
-const part = v.picklist(['files', 'peers', 'pieces', 'trackers', 'log'])
-export type DetailsPart = v.InferOutput<typeof part>
-const parts = v.pipe(v.array(part), v.minLength(1), v.maxLength(5))
+const detailsPartSchema = v.picklist(['files', 'peers', 'pieces', 'trackers', 'log'])
+export type DetailsPart = v.InferOutput<typeof detailsPartSchema>
+const detailsPartsSchema = v.pipe(v.array(detailsPartSchema), v.minLength(1), v.maxLength(5))
 
 /** Data saver mode: updates every five seconds, and no piece map unless it is requested. */
-const dataSaver = v.optional(v.boolean(), false)
+const dataSaverSchema = v.optional(v.boolean(), false)
 
 /** Include the tracker URLs, web seeds and comments that can contain a passkey. */
-const passkeys = v.optional(v.boolean(), false)
+const includePasskeysSchema = v.optional(v.boolean(), false)
 
 /** Lets the agent overwrite existing files that differ from the torrent, instead of using another name. */
-const overwrite = v.optional(v.boolean(), false)
+const overwriteSchema = v.optional(v.boolean(), false)
 
 /**
  * A command. `id` is chosen by the client and echoed in the reply. `key` is a random idempotency key: a
@@ -60,16 +60,16 @@ export const Command = v.variant('command', [
   v.strictObject({
     ...commonFields,
     command: v.literal('add'),
-    source,
+    source: torrentSourceSchema,
     start: v.optional(v.picklist(['now', 'metadata', 'paused']), 'now'),
-    folder: v.optional(text),
-    trackers: v.optional(v.pipe(v.array(text), v.maxLength(100))),
+    folder: v.optional(textSchema),
+    trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
     sequential: v.optional(v.boolean(), false),
-    labels: v.optional(labels, []),
-    overwrite,
+    labels: v.optional(labelListSchema, []),
+    overwrite: overwriteSchema,
   }),
-  v.strictObject({ ...commonFields, command: v.literal('pause'), torrents }),
-  v.strictObject({ ...commonFields, command: v.literal('resume'), torrents }),
+  v.strictObject({ ...commonFields, command: v.literal('pause'), torrents: infoHashListSchema }),
+  v.strictObject({ ...commonFields, command: v.literal('resume'), torrents: infoHashListSchema }),
   /**
    * `data` also deletes the files that the agent created. With `adopted`, it deletes the torrent's other
    * files too. Result: `Removed`.
@@ -77,44 +77,59 @@ export const Command = v.variant('command', [
   v.strictObject({
     ...commonFields,
     command: v.literal('remove'),
-    torrents,
+    torrents: infoHashListSchema,
     data: v.optional(v.boolean(), false),
     adopted: v.optional(v.boolean(), false),
   }),
   v.strictObject({
     ...commonFields,
     command: v.literal('label'),
-    torrents,
-    add: v.optional(labels, []),
-    remove: v.optional(labels, []),
+    torrents: infoHashListSchema,
+    add: v.optional(labelListSchema, []),
+    remove: v.optional(labelListSchema, []),
   }),
   /** Rechecks the data on disk. The state is `checking` meanwhile. */
-  v.strictObject({ ...commonFields, command: v.literal('verify'), torrents, overwrite }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('verify'),
+    torrents: infoHashListSchema,
+    overwrite: overwriteSchema,
+  }),
   /**
    * Sets rate limits for the agent, for torrents, or for one of their peers. An omitted limit is unchanged.
    */
   v.strictObject({
     ...commonFields,
     command: v.literal('limit'),
-    torrents: v.optional(torrents),
-    peer: v.optional(peer),
-    down: v.optional(rate),
-    up: v.optional(rate),
+    torrents: v.optional(infoHashListSchema),
+    peer: v.optional(peerEndpointSchema),
+    down: v.optional(rateLimitSchema),
+    up: v.optional(rateLimitSchema),
   }),
   v.strictObject({
     ...commonFields,
     command: v.literal('prioritize'),
-    torrent: infoHash,
+    torrent: infoHashSchema,
     /** File priorities by file index. */
     files: v.optional(
       v.pipe(
-        v.array(v.strictObject({ file: amount, priority: v.picklist(['skip', 'low', 'normal', 'high']) })),
+        v.array(
+          v.strictObject({
+            file: nonNegativeIntegerSchema,
+            priority: v.picklist(['skip', 'low', 'normal', 'high']),
+          }),
+        ),
         v.maxLength(MAX_FILES_PER_COMMAND),
       ),
     ),
     peers: v.optional(
       v.pipe(
-        v.array(v.strictObject({ peer, priority: v.picklist(['ban', 'normal', 'boost', 'pin']) })),
+        v.array(
+          v.strictObject({
+            peer: peerEndpointSchema,
+            priority: v.picklist(['ban', 'normal', 'boost', 'pin']),
+          }),
+        ),
         v.maxLength(1000),
       ),
     ),
@@ -128,23 +143,33 @@ export const Command = v.variant('command', [
   v.strictObject({
     ...commonFields,
     command: v.literal('publish'),
-    path: text,
-    name: v.optional(text),
-    version: v.optional(torrentVersion, 'v1'),
+    path: textSchema,
+    name: v.optional(textSchema),
+    version: v.optional(torrentVersionSchema, 'v1'),
     private: v.optional(v.boolean(), false),
-    comment: v.optional(text),
+    comment: v.optional(textSchema),
     /** Replaces the agent's default trackers. */
-    trackers: v.optional(v.pipe(v.array(text), v.maxLength(100))),
-    pieceLengthBytes: v.optional(amount),
-    passkeys,
+    trackers: v.optional(v.pipe(v.array(textSchema), v.maxLength(100))),
+    pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
+    passkeys: includePasskeysSchema,
   }),
   /** Result: `Exported`. */
-  v.strictObject({ ...commonFields, command: v.literal('export'), torrent: infoHash, passkeys }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('export'),
+    torrent: infoHashSchema,
+    passkeys: includePasskeysSchema,
+  }),
   /**
    * Moves a torrent's files to another folder on the agent's machine. Replies once they are moved. Result:
    * `KeptFiles`.
    */
-  v.strictObject({ ...commonFields, command: v.literal('move'), torrent: infoHash, folder: text }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('move'),
+    torrent: infoHashSchema,
+    folder: textSchema,
+  }),
   /**
    * Renames one file, even if it is not downloaded yet. `name` is not a path: the file stays in its folder.
    * Result: `KeptFiles`.
@@ -152,39 +177,49 @@ export const Command = v.variant('command', [
   v.strictObject({
     ...commonFields,
     command: v.literal('rename'),
-    torrent: infoHash,
-    file: amount,
-    name: text,
+    torrent: infoHashSchema,
+    file: nonNegativeIntegerSchema,
+    name: textSchema,
   }),
   v.strictObject({
     ...commonFields,
     command: v.literal('add-peers'),
-    torrent: infoHash,
-    peers: v.pipe(v.array(peer), v.minLength(1), v.maxLength(100)),
+    torrent: infoHashSchema,
+    peers: v.pipe(v.array(peerEndpointSchema), v.minLength(1), v.maxLength(100)),
   }),
   /** Changes the given settings. Result: the complete `Settings`. */
   v.strictObject({
     ...commonFields,
     command: v.literal('settings'),
-    ...v.partial(v.strictObject(settings)).entries,
+    ...v.partial(v.strictObject(settingsFields)).entries,
   }),
   /** Result: `Listed`. */
   v.strictObject({ ...commonFields, command: v.literal('list') }),
   /** Result: `Details`, with all rows. */
-  v.strictObject({ ...commonFields, command: v.literal('show'), torrent: infoHash, parts }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('show'),
+    torrent: infoHashSchema,
+    parts: detailsPartsSchema,
+  }),
   /** Subscribes to a `State` followed by `Patch` messages. Sending it again yields a new `State`. */
-  v.strictObject({ ...commonFields, command: v.literal('subscribe'), dataSaver }),
+  v.strictObject({ ...commonFields, command: v.literal('subscribe'), dataSaver: dataSaverSchema }),
   v.strictObject({ ...commonFields, command: v.literal('unsubscribe') }),
   /** Subscribes to one torrent's `Details`, replacing the previous watch. Null stops watching. */
   v.strictObject({
     ...commonFields,
     command: v.literal('watch'),
-    torrent: v.nullable(infoHash),
-    parts: v.optional(parts),
-    dataSaver,
+    torrent: v.nullable(infoHashSchema),
+    parts: v.optional(detailsPartsSchema),
+    dataSaver: dataSaverSchema,
   }),
   /** Returns a URL for streaming a file, even while it downloads. Result: `Media`. */
-  v.strictObject({ ...commonFields, command: v.literal('media'), torrent: infoHash, file: amount }),
+  v.strictObject({
+    ...commonFields,
+    command: v.literal('media'),
+    torrent: infoHashSchema,
+    file: nonNegativeIntegerSchema,
+  }),
   /**
    * Reads a chunk of a file at an offset, waiting until it is downloaded. Clients behind the relay use this
    * because they cannot reach media URLs. The result has the bytes in base64.
@@ -192,34 +227,34 @@ export const Command = v.variant('command', [
   v.strictObject({
     ...commonFields,
     command: v.literal('read'),
-    torrent: infoHash,
-    file: amount,
-    from: amount,
+    torrent: infoHashSchema,
+    file: nonNegativeIntegerSchema,
+    from: nonNegativeIntegerSchema,
   }),
   /** Issues a pairing code for a new device. Result: `PairingOffer`. */
   v.strictObject({ ...commonFields, command: v.literal('pair') }),
   /** Result: `Devices`. */
   v.strictObject({ ...commonFields, command: v.literal('devices') }),
   /** Revokes a device and the devices paired through it, and closes their connections. Result: `Revoked`. */
-  v.strictObject({ ...commonFields, command: v.literal('revoke'), device: text }),
+  v.strictObject({ ...commonFields, command: v.literal('revoke'), device: textSchema }),
   /** Returns the key with which browsers subscribe to the agent's notifications. Result: `PushKey`. */
   v.strictObject({ ...commonFields, command: v.literal('push-key') }),
   /** Subscribes a browser to notifications (wire/agent/notification.ts), until its device is revoked. */
-  v.strictObject({ ...commonFields, command: v.literal('push'), subscription }),
-  v.strictObject({ ...commonFields, command: v.literal('push-end'), endpoint: text }),
+  v.strictObject({ ...commonFields, command: v.literal('push'), subscription: pushSubscriptionSchema }),
+  v.strictObject({ ...commonFields, command: v.literal('push-end'), endpoint: textSchema }),
   /** Sends a test notification. Replies once the push service has accepted it. */
-  v.strictObject({ ...commonFields, command: v.literal('push-test'), endpoint: text }),
+  v.strictObject({ ...commonFields, command: v.literal('push-test'), endpoint: textSchema }),
   /**
    * Lists a folder that `publish`, `move` and `add` may use. Without `path`, lists the allowed roots. Result:
    * `Folder`.
    */
-  v.strictObject({ ...commonFields, command: v.literal('browse'), path: v.optional(text) }),
+  v.strictObject({ ...commonFields, command: v.literal('browse'), path: v.optional(textSchema) }),
 ])
 export type Command = v.InferOutput<typeof Command>
 /** A command as a client writes it, with defaults optional. */
 export type CommandInput = v.InferInput<typeof Command>
 
-export type ReadCommand =
+export type ReadCommandResult =
   | { readonly ok: true; readonly command: Command }
   /** If `id` could be parsed, the agent replies with an error. Otherwise it closes the connection. */
   | { readonly ok: false; readonly id: number | null; readonly reason: string }
@@ -241,7 +276,7 @@ function renameDeprecatedFields(raw: unknown): void {
 }
 
 /** Parses and validates a command. Never throws. */
-export function readCommand(message: string): ReadCommand {
+export function readCommand(message: string): ReadCommandResult {
   let raw: unknown
   try {
     raw = JSON.parse(message)
@@ -261,7 +296,7 @@ export function readCommand(message: string): ReadCommand {
   }
 }
 
-export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settings, undefined>>
+export type Settings = v.InferOutput<v.StrictObjectSchema<typeof settingsFields, undefined>>
 
 /** Summary of one torrent. Rates are averages over the last few seconds. */
 export type TorrentRow = {
@@ -476,8 +511,8 @@ export type Details = {
   readonly log?: readonly LogRow[]
 }
 
-export type Listed = { readonly agent: AgentRow; readonly torrents: readonly TorrentRow[] }
-export type Added = {
+export type ListResult = { readonly agent: AgentRow; readonly torrents: readonly TorrentRow[] }
+export type AddResult = {
   readonly infoHash: string
   readonly name: string
   readonly known: boolean
@@ -495,9 +530,9 @@ type SharedTorrent = {
   readonly omittedFields: readonly string[]
 }
 /** `torrent` is the path of the .torrent file on the agent's machine. */
-export type Published = SharedTorrent & { readonly infoHash: string }
+export type PublishResult = SharedTorrent & { readonly infoHash: string }
 /** `torrent` is the .torrent file in base64. */
-export type Exported = SharedTorrent & { readonly name: string }
+export type ExportResult = SharedTorrent & { readonly name: string }
 /** `path` can be fetched from the control port without a token until `expiresAt` (Unix milliseconds). */
 export type Media = { readonly path: string; readonly type: string; readonly expiresAt: number }
 /**
@@ -524,7 +559,7 @@ export type DeviceRow = {
 }
 export type Devices = { readonly devices: readonly DeviceRow[] }
 /** Names of the revoked devices. */
-export type Revoked = { readonly revoked: readonly string[] }
+export type RevokeResult = { readonly revoked: readonly string[] }
 /**
  * A pairing code and where to use it.
  * - `origins`: the web UI's origins, such as `http://192.0.2.1:5550`, with the most likely to be reachable
@@ -546,21 +581,21 @@ export type PushKey = { readonly publicKey: string }
 /** Result types by command. Other commands return null. */
 export type Results = {
   'push-key': PushKey
-  add: Added
+  add: AddResult
   remove: Removed
   move: KeptFiles
   rename: KeptFiles
-  publish: Published
-  export: Exported
+  publish: PublishResult
+  export: ExportResult
   settings: Settings
-  list: Listed
+  list: ListResult
   show: Details
   media: Media
   read: FileChunk
   browse: Folder
   pair: PairingOffer
   devices: Devices
-  revoke: Revoked
+  revoke: RevokeResult
 }
 
 export type ErrorCode =
@@ -586,7 +621,7 @@ export type Reply =
     }
 
 /** A full snapshot, which replaces all earlier state. */
-export type State = { readonly kind: 'state'; readonly number: number } & Listed
+export type State = { readonly kind: 'state'; readonly number: number } & ListResult
 /**
  * The changes since the message with the previous `number`. After a gap, send `subscribe` again. There are at
  * most four patches per second.
@@ -600,7 +635,7 @@ export type Patch = {
   readonly removed?: readonly string[]
 }
 
-export type FromAgent =
+export type MessageFromAgent =
   /** The first message on a connection. */
   | { readonly kind: 'welcome'; readonly agent: AgentRow }
   | Reply

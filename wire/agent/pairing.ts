@@ -5,12 +5,12 @@
 import { AGENTS_PATH } from './control-socket.ts'
 
 export const PAIRING_PATH = '/pair'
-export const CODE_CHARACTERS = 8
+export const PAIRING_CODE_LENGTH = 8
 const MAX_NAME_LENGTH = 64
-const TOKEN = /^[\w-]{32,128}$/
+const TOKEN_PATTERN = /^[\w-]{32,128}$/
 
 /** Crockford's Base32, which omits letters that look like digits or tend to form words. */
-const ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ'
+const CROCKFORD_BASE32 = '0123456789ABCDEFGHJKMNPQRSTVWXYZ'
 
 export type PairingRequest = {
   readonly code: string
@@ -30,8 +30,8 @@ export type PairingReply =
   | { readonly refused: PairingRefusal }
 
 /** Creates a code from `CODE_CHARACTERS` random bytes. */
-export const pairingCode = (random: Uint8Array): string =>
-  Array.from(random, (byte) => ALPHABET[byte % ALPHABET.length]).join('')
+export const createPairingCode = (random: Uint8Array): string =>
+  Array.from(random, (byte) => CROCKFORD_BASE32[byte % CROCKFORD_BASE32.length]).join('')
 
 /**
  * Normalizes a typed code. It ignores case, spaces and hyphens, and reads O as 0 and I or L as 1. Returns
@@ -39,7 +39,8 @@ export const pairingCode = (random: Uint8Array): string =>
  */
 export function readPairingCode(text: string): string | null {
   const code = text.toUpperCase().replaceAll(/[\s-]/g, '').replaceAll('O', '0').replaceAll(/[IL]/g, '1')
-  return code.length === CODE_CHARACTERS && [...code].every((character) => ALPHABET.includes(character))
+  return code.length === PAIRING_CODE_LENGTH &&
+    [...code].every((character) => CROCKFORD_BASE32.includes(character))
     ? code
     : null
 }
@@ -65,7 +66,7 @@ export function readPairingRequest(text: string): PairingRequest | null {
   if (typeof raw !== 'object' || raw === null) return null
   const { code, name, token = null } = raw as Record<string, unknown>
   if (typeof code !== 'string' || typeof name !== 'string') return null
-  if (token !== null && (typeof token !== 'string' || !TOKEN.test(token))) return null
+  if (token !== null && (typeof token !== 'string' || !TOKEN_PATTERN.test(token))) return null
   // Strip control characters, because the name is displayed in terminals and the web UI.
   const printable = name.replaceAll(/\p{C}|\p{Zl}|\p{Zp}/gu, '').trim()
   return { code, token, name: [...printable].slice(0, MAX_NAME_LENGTH).join('').trim() }

@@ -9,7 +9,7 @@ type RatioFields = Pick<TorrentRow, 'uploadedBytes' | 'downloadedBytes' | 'sizeB
  * Returns the share ratio. For data that was never downloaded, such as a published torrent, the size on disk
  * is the divisor.
  */
-export const ratioOf = ({ uploadedBytes, downloadedBytes, sizeBytes, progress }: RatioFields): number =>
+export const shareRatioOf = ({ uploadedBytes, downloadedBytes, sizeBytes, progress }: RatioFields): number =>
   uploadedBytes / Math.max(downloadedBytes, sizeBytes * progress, 1)
 
 /** True if, according to the tracker, this is the only seeder of a swarm with leechers. */
@@ -22,4 +22,6 @@ export const isOnlySeed = ({
 
 /** Returns the upload limit in bytes per second that slow seeding imposes, or null if it does not apply. */
 export const slowSeedingLimit = (rule: Settings['slowSeeding'], row: TorrentRow): number | null =>
-  rule !== null && row.state === 'seeding' && ratioOf(row) >= rule.ratio && !isOnlySeed(row) ? rule.up : null
+  rule !== null && row.state === 'seeding' && shareRatioOf(row) >= rule.ratio && !isOnlySeed(row)
+    ? rule.up
+    : null

@@ -6,13 +6,13 @@ import fc from 'fast-check'
 import { type Bencode, decode, type Encodable, encode, latin1 } from './bencode.ts'
 
 // The package has no type declarations.
-const oracle: { decode(bytes: Uint8Array): unknown; encode(value: unknown): Uint8Array } = (
+const referenceBencode: { decode(bytes: Uint8Array): unknown; encode(value: unknown): Uint8Array } = (
   await import('bencode' as string)
 ).default
 
-const bytes = (text: string) => Uint8Array.from(text, (c) => c.charCodeAt(0))
+const latin1Bytes = (text: string) => Uint8Array.from(text, (c) => c.charCodeAt(0))
 
-const value = fc.letrec<{ any: Encodable }>((tie) => ({
+const arbitraryValue = fc.letrec<{ any: Encodable }>((tie) => ({
   any: fc.oneof(
     { maxDepth: 5 },
     fc.maxSafeInteger(),
@@ -25,29 +25,34 @@ const value = fc.letrec<{ any: Encodable }>((tie) => ({
   ),
 })).any
 
-const plain = (v: Bencode | Encodable): unknown => {
+const toPlainValue = (v: Bencode | Encodable): unknown => {
   if (v instanceof Uint8Array) return `bytes ${Buffer.from(v).toString('hex')}`
-  if (Array.isArray(v)) return v.map(plain)
-  if (v instanceof Map) return [...v].sort(([a], [b]) => (a < b ? -1 : 1)).map(([k, m]) => [k, plain(m)])
+  if (Array.isArray(v)) return v.map(toPlainValue)
+  if (v instanceof Map)
+    return [...v].sort(([a], [b]) => (a < b ? -1 : 1)).map(([k, m]) => [k, toPlainValue(m)])
   return typeof v === 'bigint' ? Number(v) : v
 }
 
 test('values survive an encode and decode round trip', () => {
   fc.assert(
-    fc.property(value, (v) => {
+    fc.property(arbitraryValue, (v) => {
       const decoded = decode(encode(v))
       assert(decoded.ok)
-      assert.deepEqual(plain(decoded.value), plain(v))
+      assert.deepEqual(toPlainValue(decoded.value), toPlainValue(v))
     }),
   )
 })
 
 test('interoperates with an independent implementation in both directions', () => {
-  const sent = { interval: 1800, peers: bytes('\x7f\x00\x00\x01\x1a\xe1'), files: { a: [1, 2, 'three'] } }
-  const reference = oracle.decode(encode(sent)) as { interval: number; peers: Uint8Array }
+  const sent = {
+    interval: 1800,
+    peers: latin1Bytes('\x7f\x00\x00\x01\x1a\xe1'),
+    files: { a: [1, 2, 'three'] },
+  }
+  const reference = referenceBencode.decode(encode(sent)) as { interval: number; peers: Uint8Array }
   assert.equal(reference.interval, 1800)
   assert.deepEqual([...reference.peers], [127, 0, 0, 1, 26, 225])
-  const decoded = decode(Uint8Array.from(oracle.encode(sent)))
+  const decoded = decode(Uint8Array.from(referenceBencode.encode(sent)))
   assert(decoded.ok)
   assert.deepEqual(encode(decoded.value as Encodable), encode(sent))
 })
@@ -68,7 +73,7 @@ test('decoding random input never throws', () => {
   )
   fc.assert(
     fc.property(fc.array(fc.constantFrom(...'ilde-0123456789:a'), { maxLength: 40 }), (text) => {
-      decode(bytes(text.join('')))
+      decode(latin1Bytes(text.join('')))
     }),
     { numRuns: 2000 },
   )
@@ -95,7 +100,7 @@ const invalidInputs: readonly (readonly [string, string, RegExp])[] = [
 ]
 for (const [name, text, reason] of invalidInputs)
   test(`rejects ${name}`, () => {
-    const decoded = decode(bytes(text))
+    const decoded = decode(latin1Bytes(text))
     assert(!decoded.ok)
     assert.match(decoded.reason, reason)
   })
@@ -109,17 +114,17 @@ test('lenient decoding accepts the irregular bencode that other clients accept',
     ['i+5e', 5],
     ['ie', 0],
     ['i-1.5e', -1.5],
-    ['01:a', bytes('a')],
+    ['01:a', latin1Bytes('a')],
     ['d1:ai1e1:ai2e1:bi3ee', new Map(Object.entries({ a: 1, b: 3 }))],
   ] as const)
-    assert.deepEqual(decode(bytes(text), limits), { ok: true, value }, text)
-  for (const text of ['li1e', '5:abcd', 'i1xe', ' i1e']) assert(!decode(bytes(text), limits).ok, text)
+    assert.deepEqual(decode(latin1Bytes(text), limits), { ok: true, value }, text)
+  for (const text of ['li1e', '5:abcd', 'i1xe', ' i1e']) assert(!decode(latin1Bytes(text), limits).ok, text)
 })
 
 test('enforces the limits on size and value count', () => {
-  assert(!decode(bytes('i1e'), { depth: 1, bytes: 2, values: 9 }).ok)
-  assert(!decode(bytes('li1ei1ee'), { depth: 1, bytes: 99, values: 2 }).ok)
-  assert(decode(bytes('li1ei1ee'), { depth: 1, bytes: 99, values: 3 }).ok)
+  assert(!decode(latin1Bytes('i1e'), { depth: 1, bytes: 2, values: 9 }).ok)
+  assert(!decode(latin1Bytes('li1ei1ee'), { depth: 1, bytes: 99, values: 2 }).ok)
+  assert(decode(latin1Bytes('li1ei1ee'), { depth: 1, bytes: 99, values: 3 }).ok)
 })
 
 test('encoding throws for a fraction or a non-Latin-1 key', () => {
@@ -128,7 +133,7 @@ test('encoding throws for a fraction or a non-Latin-1 key', () => {
 })
 
 test('treats a __proto__ key as data', () => {
-  const decoded = decode(bytes('d9:__proto__i1ee'))
+  const decoded = decode(latin1Bytes('d9:__proto__i1ee'))
   assert(decoded.ok)
   assert.equal((decoded.value as Map<string, Bencode>).get('__proto__'), 1)
   assert.equal(({} as { a?: unknown }).a, undefined)

@@ -35,16 +35,16 @@ export type BencodeLimits = {
 const DEFAULT_LIMITS: BencodeLimits = { depth: 32, bytes: 16 * 1024 * 1024, values: 1_000_000 }
 
 type DecodeFailure = { readonly ok: false; readonly reason: string; readonly at: number }
-export type Decoded = { readonly ok: true; readonly value: Bencode } | DecodeFailure
+export type DecodeResult = { readonly ok: true; readonly value: Bencode } | DecodeFailure
 
 /** The text of a decoding error for users, with the offset at which it occurred. */
 export const describeError = ({ reason, at }: DecodeFailure): string =>
   `invalid bencode at byte ${at}: ${reason}`
 
 /** A dictionary value together with its original encoding. */
-export type Member = { readonly value: Bencode; readonly raw: Uint8Array }
+export type DictionaryMember = { readonly value: Bencode; readonly raw: Uint8Array }
 
-class Malformed extends Error {
+class MalformedBencodeError extends Error {
   readonly at: number
   constructor(reason: string, at: number) {
     super(reason)
@@ -53,25 +53,26 @@ class Malformed extends Error {
 }
 
 const COLON = 0x3a
-const DICTIONARY = 0x64
-const END = 0x65
-const INTEGER = 0x69
-const LIST = 0x6c
+const DICTIONARY_MARKER = 0x64
+const END_MARKER = 0x65
+const INTEGER_MARKER = 0x69
+const LIST_MARKER = 0x6c
 const MINUS = 0x2d
 const PLUS = 0x2b
-const POINT = 0x2e
-const ZERO = 0x30
+const DECIMAL_POINT = 0x2e
+const DIGIT_ZERO = 0x30
 /** Maximum number of digits in an integer, enough for 2^64. */
-const INTEGER_DIGITS = 20
-const TRUNCATED_STRING = 'a string is longer than the input, which may be truncated'
+const MAX_INTEGER_DIGITS = 20
+const TRUNCATED_STRING_MESSAGE = 'a string is longer than the input, which may be truncated'
 
-const isDigit = (byte: number | undefined) => byte !== undefined && byte >= ZERO && byte <= ZERO + 9
+const isDigit = (byte: number | undefined) =>
+  byte !== undefined && byte >= DIGIT_ZERO && byte <= DIGIT_ZERO + 9
 
 /**
  * Decodes one value that fills `bytes` exactly, unless `limits.lenient` is set.
  * Never throws; strings are views into `bytes`.
  */
-export function decode(bytes: Uint8Array, limits: BencodeLimits = DEFAULT_LIMITS): Decoded {
+export function decode(bytes: Uint8Array, limits: BencodeLimits = DEFAULT_LIMITS): DecodeResult {
   return decodeWith(bytes, limits, (reader) => reader.value(0))
 }
 
@@ -82,8 +83,8 @@ export function decode(bytes: Uint8Array, limits: BencodeLimits = DEFAULT_LIMITS
 export function decodeMembers(
   bytes: Uint8Array,
   limits: BencodeLimits = DEFAULT_LIMITS,
-): { readonly ok: true; readonly value: ReadonlyMap<string, Member> } | DecodeFailure {
-  return decodeWith(bytes, limits, (reader) => reader.members())
+): { readonly ok: true; readonly value: ReadonlyMap<string, DictionaryMember> } | DecodeFailure {
+  return decodeWith(bytes, limits, (reader) => reader.readMembers())
 }
 
 function decodeWith<T>(
@@ -101,17 +102,17 @@ function decodeWith<T>(
   try {
     const value = read(reader)
     if (reader.at !== bytes.length && !limits.lenient)
-      throw new Malformed('unexpected bytes after the value', reader.at)
+      throw new MalformedBencodeError('unexpected bytes after the value', reader.at)
     return { ok: true, value }
   } catch (error) {
-    if (error instanceof Malformed) return { ok: false, reason: error.message, at: error.at }
+    if (error instanceof MalformedBencodeError) return { ok: false, reason: error.message, at: error.at }
     throw error
   }
 }
 
 class Reader {
   at = 0
-  private values = 0
+  private valueCount = 0
   private readonly bytes: Uint8Array
   private readonly limits: BencodeLimits
 
@@ -121,27 +122,30 @@ class Reader {
   }
 
   value(depth: number): Bencode {
-    if (++this.values > this.limits.values)
-      throw new Malformed(`the input has more than the limit of ${this.limits.values} values`, this.at)
+    if (++this.valueCount > this.limits.values)
+      throw new MalformedBencodeError(
+        `the input has more than the limit of ${this.limits.values} values`,
+        this.at,
+      )
     const byte = this.bytes[this.at]
     if (isDigit(byte)) return this.string()
-    if (byte === INTEGER) return this.integer()
-    if (byte !== LIST && byte !== DICTIONARY) throw this.expected('a value')
+    if (byte === INTEGER_MARKER) return this.readInteger()
+    if (byte !== LIST_MARKER && byte !== DICTIONARY_MARKER) throw this.expectedError('a value')
     if (depth >= this.limits.depth)
-      throw new Malformed(`values are nested deeper than ${this.limits.depth} levels`, this.at)
+      throw new MalformedBencodeError(`values are nested deeper than ${this.limits.depth} levels`, this.at)
     this.at++
-    return byte === LIST ? this.list(depth + 1) : this.dictionary(() => this.value(depth + 1))
+    return byte === LIST_MARKER ? this.readList(depth + 1) : this.dictionary(() => this.value(depth + 1))
   }
 
-  private list(depth: number): Bencode[] {
+  private readList(depth: number): Bencode[] {
     const list: Bencode[] = []
-    while (this.bytes[this.at] !== END) list.push(this.value(depth))
+    while (this.bytes[this.at] !== END_MARKER) list.push(this.value(depth))
     this.at++
     return list
   }
 
-  members(): Map<string, Member> {
-    if (this.bytes[this.at] !== DICTIONARY) throw this.expected('a dictionary')
+  readMembers(): Map<string, DictionaryMember> {
+    if (this.bytes[this.at] !== DICTIONARY_MARKER) throw this.expectedError('a dictionary')
     this.at++
     return this.dictionary(() => {
       const start = this.at
@@ -152,13 +156,13 @@ class Reader {
 
   private dictionary<T>(member: () => T): Map<string, T> {
     const dictionary = new Map<string, T>()
-    while (this.bytes[this.at] !== END) {
+    while (this.bytes[this.at] !== END_MARKER) {
       const start = this.at
-      this.values++
+      this.valueCount++
       const key = latin1(this.string())
       if (!dictionary.has(key)) dictionary.set(key, member())
       else if (this.limits.lenient) member()
-      else throw new Malformed(`the key ${quote(key)} occurs twice`, start)
+      else throw new MalformedBencodeError(`the key ${quoteForError(key)} occurs twice`, start)
     }
     this.at++
     return dictionary
@@ -168,64 +172,68 @@ class Reader {
     const start = this.at
     let length = 0
     while (isDigit(this.bytes[this.at])) {
-      length = length * 10 + this.bytes[this.at++]! - ZERO
-      if (length > this.bytes.length) throw new Malformed(TRUNCATED_STRING, start)
+      length = length * 10 + this.bytes[this.at++]! - DIGIT_ZERO
+      if (length > this.bytes.length) throw new MalformedBencodeError(TRUNCATED_STRING_MESSAGE, start)
     }
-    if (this.at === start) throw this.expected('a string as dictionary key')
-    if (this.bytes[this.at] !== COLON) throw this.expected('":" after the length of a string')
-    if (this.bytes[start] === ZERO && this.at - start > 1 && !this.limits.lenient)
-      throw new Malformed('the length of a string has a leading zero', start)
+    if (this.at === start) throw this.expectedError('a string as dictionary key')
+    if (this.bytes[this.at] !== COLON) throw this.expectedError('":" after the length of a string')
+    if (this.bytes[start] === DIGIT_ZERO && this.at - start > 1 && !this.limits.lenient)
+      throw new MalformedBencodeError('the length of a string has a leading zero', start)
     const from = this.at + 1
-    if (from + length > this.bytes.length) throw new Malformed(TRUNCATED_STRING, start)
+    if (from + length > this.bytes.length) throw new MalformedBencodeError(TRUNCATED_STRING_MESSAGE, start)
     this.at = from + length
     return this.bytes.subarray(from, this.at)
   }
 
-  private integer(): number | bigint {
+  private readInteger(): number | bigint {
     const start = this.at++
     const { lenient } = this.limits
     const negative = this.bytes[this.at] === MINUS
     if (negative || (lenient && this.bytes[this.at] === PLUS)) this.at++
-    const digits = this.digits(start)
+    const digits = this.readDigits(start)
     const text = `${negative ? '-' : ''}${digits || '0'}`
     let fraction = ''
     if (!lenient) {
-      if (digits === '') throw this.expected('the digits of an integer')
-      if (digits[0] === '0' && text !== '0') throw new Malformed('an integer has a leading zero', start)
-    } else if (this.bytes[this.at] === POINT) {
+      if (digits === '') throw this.expectedError('the digits of an integer')
+      if (digits[0] === '0' && text !== '0')
+        throw new MalformedBencodeError('an integer has a leading zero', start)
+    } else if (this.bytes[this.at] === DECIMAL_POINT) {
       this.at++
-      fraction = `.${this.digits(start)}`
+      fraction = `.${this.readDigits(start)}`
     }
-    if (this.bytes[this.at] !== END) throw this.expected('"e" at the end of an integer')
+    if (this.bytes[this.at] !== END_MARKER) throw this.expectedError('"e" at the end of an integer')
     this.at++
     // `|| 0` turns -0 into 0.
     return Number.isSafeInteger(Number(text)) ? Number(text + fraction) || 0 : BigInt(text)
   }
 
-  private digits(start: number): string {
+  private readDigits(start: number): string {
     let digits = ''
     while (isDigit(this.bytes[this.at])) {
-      if (digits.length === INTEGER_DIGITS)
-        throw new Malformed(`an integer is too long; the limit is ${INTEGER_DIGITS} digits`, start)
+      if (digits.length === MAX_INTEGER_DIGITS)
+        throw new MalformedBencodeError(
+          `an integer is too long; the limit is ${MAX_INTEGER_DIGITS} digits`,
+          start,
+        )
       digits += String.fromCharCode(this.bytes[this.at++]!)
     }
     return digits
   }
 
-  private expected(expectation: string): Malformed {
+  private expectedError(expectation: string): MalformedBencodeError {
     const byte = this.bytes[this.at]
     const found =
       byte === undefined
         ? 'the end of the input'
         : byte >= 0x20 && byte < 0x7f
-          ? quote(String.fromCharCode(byte))
+          ? quoteForError(String.fromCharCode(byte))
           : `the byte 0x${byte.toString(16).padStart(2, '0')}`
-    return new Malformed(`expected ${expectation}, found ${found}`, this.at)
+    return new MalformedBencodeError(`expected ${expectation}, found ${found}`, this.at)
   }
 }
 
 /** Untrusted text for an error message: in quotes, at most 80 characters, without control characters. */
-export const quote = (text: string): string =>
+export const quoteForError = (text: string): string =>
   JSON.stringify(text.slice(0, 80).replace(/\p{C}/gu, '?') + (text.length > 80 ? '...' : ''))
 
 /** Decodes bytes as Latin-1, with one character per byte. */
@@ -235,7 +243,7 @@ export function latin1(bytes: Uint8Array): string {
   return text
 }
 
-const utf8 = new TextEncoder()
+const utf8Encoder = new TextEncoder()
 
 /**
  * Encodes a value as canonical bencode. Throws a RangeError for a non-integer number or a key with characters
@@ -255,13 +263,13 @@ class Writer {
     if (typeof value === 'number' || typeof value === 'bigint') {
       if (typeof value === 'number' && !Number.isSafeInteger(value))
         throw new RangeError(`not an integer: ${value}`)
-      this.characters(`i${value}e`)
-    } else if (typeof value === 'string') this.string(utf8.encode(value))
+      this.writeLatin1(`i${value}e`)
+    } else if (typeof value === 'string') this.string(utf8Encoder.encode(value))
     else if (value instanceof Uint8Array) this.string(value)
     else if (Array.isArray(value)) {
-      this.characters('l')
+      this.writeLatin1('l')
       for (const item of value as readonly Encodable[]) this.value(item)
-      this.characters('e')
+      this.writeLatin1('e')
     } else this.dictionary(value as ReadonlyMap<string, Encodable> | { [key: string]: Encodable | undefined })
   }
 
@@ -270,25 +278,25 @@ class Writer {
   ): void {
     const members = value instanceof Map ? [...value] : Object.entries(value)
     members.sort(([a], [b]) => (a < b ? -1 : a > b ? 1 : 0))
-    this.characters('d')
+    this.writeLatin1('d')
     for (const [key, member] of members) {
       if (member === undefined) continue
-      this.characters(`${key.length}:`)
-      this.characters(key)
+      this.writeLatin1(`${key.length}:`)
+      this.writeLatin1(key)
       this.value(member)
     }
-    this.characters('e')
+    this.writeLatin1('e')
   }
 
   private string(bytes: Uint8Array): void {
-    this.characters(`${bytes.length}:`)
+    this.writeLatin1(`${bytes.length}:`)
     this.reserve(bytes.length)
     this.bytes.set(bytes, this.at)
     this.at += bytes.length
   }
 
   /** Writes one byte per character. */
-  private characters(text: string): void {
+  private writeLatin1(text: string): void {
     this.reserve(text.length)
     for (let i = 0; i < text.length; i++) {
       const code = text.charCodeAt(i)

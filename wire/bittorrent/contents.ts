@@ -2,11 +2,11 @@
 // pieces and mapped to files. Accepts what libtorrent, Transmission or aria2 accept, if all data can be
 // verified.
 
-import { type Bencode, type BencodeLimits, decode, describeError, quote } from './bencode.ts'
+import { type Bencode, type BencodeLimits, decode, describeError, quoteForError } from './bencode.ts'
 import {
   type Dictionary,
   InvalidTorrentError,
-  invalid,
+  invalidFieldError,
   isDictionary,
   isList,
   type NameDecoder,
@@ -60,7 +60,7 @@ export type Contents = {
   readonly infoBytes: Uint8Array
 }
 
-export type ReadContents =
+export type ReadContentsResult =
   | { readonly ok: true; readonly contents: Contents }
   | { readonly ok: false; readonly reason: string }
 
@@ -84,9 +84,9 @@ const MAX_TOTAL_PATH_LENGTH = 2 ** 27
 const PIECE_HASH_BYTES = 20
 const ROOT_BYTES = 32
 /** Flags in a file's `attr` (BEP 47): `l`, `p` and `x`. */
-const SYMLINK = 0x6c
-const PADDING = 0x70
-const EXECUTABLE = 0x78
+const ATTR_SYMLINK = 0x6c
+const ATTR_PADDING = 0x70
+const ATTR_EXECUTABLE = 0x78
 /** Minimum piece length in v2. */
 const MIN_PIECE_BYTES = 16 * 1024
 const MAX_PIECE_BYTES = 2 ** 31 - 1
@@ -95,11 +95,11 @@ const MAX_PIECE_BYTES = 2 ** 31 - 1
  * Parses a bare info dictionary, as peers send it (BEP 9). Never throws. The result contains views into
  * `info`.
  */
-export function readContents(info: Uint8Array, hash: Hash): ReadContents {
+export function readContents(info: Uint8Array, hash: Hash): ReadContentsResult {
   const decoded = decode(info, METAINFO_LIMITS)
   if (!decoded.ok) return { ok: false, reason: describeError(decoded) }
   try {
-    if (!isDictionary(decoded.value)) throw invalid('info', decoded.value, 'a dictionary')
+    if (!isDictionary(decoded.value)) throw invalidFieldError('info', decoded.value, 'a dictionary')
     return { ok: true, contents: contentsOf(decoded.value, info, hash) }
   } catch (error) {
     if (error instanceof InvalidTorrentError) return { ok: false, reason: error.message }
@@ -155,7 +155,7 @@ export function contentsOf(info: Dictionary, raw: Uint8Array, hash: Hash, encodi
   if ((typeof version !== 'number' && typeof version !== 'bigint') || version < 2)
     return parseInfo(info, raw, hash, names, 'v1')
   try {
-    if (version !== 2) throw invalid('info.meta version', version, '1 or 2')
+    if (version !== 2) throw invalidFieldError('info.meta version', version, '1 or 2')
     return parseInfo(info, raw, hash, names, hasV1 ? 'hybrid' : 'v2')
   } catch (error) {
     // BEP 52 lets a client fall back to one swarm if the halves of a hybrid torrent are inconsistent.
@@ -174,7 +174,7 @@ function parseInfo(
 ): Contents {
   const pieceLengthBytes = info.get('piece length')
   if (!isByteCount(pieceLengthBytes) || pieceLengthBytes < 1 || pieceLengthBytes > MAX_PIECE_BYTES)
-    throw invalid('info.piece length', pieceLengthBytes, `1 to ${MAX_PIECE_BYTES} bytes`)
+    throw invalidFieldError('info.piece length', pieceLengthBytes, `1 to ${MAX_PIECE_BYTES} bytes`)
   const infoHashV1 = format === 'v2' ? null : hash('sha1', raw)
   const infoHashV2 = format === 'v1' ? null : hash('sha256', raw)
   const name = names.torrentName(info) ?? (infoHashV1 ?? infoHashV2!).toHex()
@@ -213,34 +213,40 @@ function parseInfo(
     lengthBytes,
     pieceLengthBytes,
     piecesCount,
-    pieceHashes: v1Files === null ? null : hashesOf(info, piecesCount),
+    pieceHashes: v1Files === null ? null : readPieceHashes(info, piecesCount),
     infoBytes: raw,
   }
 }
 
 /** A partial hash at the end is ignored, as in aria2. */
-function hashesOf(info: Dictionary, piecesCount: number): Uint8Array {
+function readPieceHashes(info: Dictionary, piecesCount: number): Uint8Array {
   const pieces = info.get('pieces')
   const length = piecesCount * PIECE_HASH_BYTES
   if (pieces instanceof Uint8Array && Math.floor(pieces.length / PIECE_HASH_BYTES) === piecesCount)
     return pieces.subarray(0, length)
-  throw invalid('info.pieces', pieces, `a string of ${length} bytes (${PIECE_HASH_BYTES} for each piece)`)
+  throw invalidFieldError(
+    'info.pieces',
+    pieces,
+    `a string of ${length} bytes (${PIECE_HASH_BYTES} for each piece)`,
+  )
 }
 
 /** Returns the v1 files: a single file or a list. Pieces span all of them, including padding. */
 function filesOfList(info: Dictionary, name: string, pathOf: NameDecoder['filePath']): ContentFile[] {
   const list = info.get('files')
   if (!isList(list)) {
-    if (list === undefined || info.has('length')) return [fileOf(info, 'info', [name], 0, null)]
-    throw invalid('info.files', list, 'a list')
+    if (list === undefined || info.has('length')) return [parseFileEntry(info, 'info', [name], 0, null)]
+    throw invalidFieldError('info.files', list, 'a list')
   }
   let offsetBytes = 0
   return list.map((entry, index) => {
     const field = `info.files[${index}]`
-    if (!isDictionary(entry)) throw invalid(field, entry, 'a dictionary')
+    if (!isDictionary(entry)) throw invalidFieldError(field, entry, 'a dictionary')
     // A padding file's own path is ignored.
-    const path = has(entry, PADDING) ? ['.pad', String(entry.get('length'))] : pathOf(entry, field)
-    const file = fileOf(entry, field, path, offsetBytes, null)
+    const path = hasAttribute(entry, ATTR_PADDING)
+      ? ['.pad', String(entry.get('length'))]
+      : pathOf(entry, field)
+    const file = parseFileEntry(entry, field, path, offsetBytes, null)
     offsetBytes += file.lengthBytes
     return file
   })
@@ -256,30 +262,34 @@ function filesOfTree(
   nameOf: (key: string) => string,
 ): ContentFile[] {
   const tree = info.get('file tree')
-  if (!isDictionary(tree)) throw invalid('info.file tree', tree, 'a dictionary in a v2 torrent')
+  if (!isDictionary(tree)) throw invalidFieldError('info.file tree', tree, 'a dictionary in a v2 torrent')
   if (pieceLengthBytes < MIN_PIECE_BYTES || (pieceLengthBytes & (pieceLengthBytes - 1)) !== 0)
-    throw invalid('info.piece length', pieceLengthBytes, 'a power of two of at least 16384 in a v2 torrent')
+    throw invalidFieldError(
+      'info.piece length',
+      pieceLengthBytes,
+      'a power of two of at least 16384 in a v2 torrent',
+    )
   const files: ContentFile[] = []
   let offsetBytes = 0
   // The decoder's depth limit bounds this recursion.
   const add = (folder: readonly string[], key: string, entry: Bencode): void => {
     if (key === '') throw new InvalidTorrentError('info.file tree has an entry with an empty name')
     const path = [...folder, nameOf(key)]
-    const field = `info.file tree[${quote(path.at(-1)!)}]`
-    if (!isDictionary(entry)) throw invalid(field, entry, 'a dictionary')
+    const field = `info.file tree[${quoteForError(path.at(-1)!)}]`
+    if (!isDictionary(entry)) throw invalidFieldError(field, entry, 'a dictionary')
     const attrs = entry.get('')
     if (attrs === undefined) {
       for (const [inner, below] of entry) add(path, inner, below)
       return
     }
-    if (!isDictionary(attrs)) throw invalid(`${field}[""]`, attrs, 'a dictionary')
+    if (!isDictionary(attrs)) throw invalidFieldError(`${field}[""]`, attrs, 'a dictionary')
     if (entry.size > 1) throw new InvalidTorrentError(`${field} is both a file and a directory`)
     const root = attrs.get('pieces root')
-    const file = fileOf(attrs, field, path, offsetBytes, root instanceof Uint8Array ? root : null)
+    const file = parseFileEntry(attrs, field, path, offsetBytes, root instanceof Uint8Array ? root : null)
     if (file.padding)
       throw new InvalidTorrentError(`${field} is a padding file, which a v2 file tree must not have`)
     if (file.lengthBytes > 0 && file.piecesRoot?.length !== ROOT_BYTES)
-      throw invalid(`${field}.pieces root`, root, `a string of ${ROOT_BYTES} bytes`)
+      throw invalidFieldError(`${field}.pieces root`, root, `a string of ${ROOT_BYTES} bytes`)
     files.push(file)
     offsetBytes += Math.ceil(file.lengthBytes / pieceLengthBytes) * pieceLengthBytes
   }
@@ -316,7 +326,7 @@ function mergeHybridFiles(
 }
 
 /** `field` names the file in errors. */
-function fileOf(
+function parseFileEntry(
   attrs: Dictionary,
   field: string,
   path: readonly string[],
@@ -324,22 +334,22 @@ function fileOf(
   root: Uint8Array | null,
 ): ContentFile {
   // BEP 47: a symbolic link may omit its length.
-  const lengthBytes = attrs.get('length') ?? (has(attrs, SYMLINK) ? 0 : undefined)
+  const lengthBytes = attrs.get('length') ?? (hasAttribute(attrs, ATTR_SYMLINK) ? 0 : undefined)
   if (!isByteCount(lengthBytes))
-    throw invalid(`${field}.length`, lengthBytes, 'an integer from 0 to 2^53 - 1')
+    throw invalidFieldError(`${field}.length`, lengthBytes, 'an integer from 0 to 2^53 - 1')
   if (!Number.isSafeInteger(offsetBytes + lengthBytes))
     throw new InvalidTorrentError(`${field}.length takes the total size past the limit of 2^53 - 1 bytes`)
   return {
     path,
     lengthBytes,
     offsetBytes,
-    padding: has(attrs, PADDING),
-    executable: has(attrs, EXECUTABLE),
+    padding: hasAttribute(attrs, ATTR_PADDING),
+    executable: hasAttribute(attrs, ATTR_EXECUTABLE),
     piecesRoot: lengthBytes === 0 ? null : root,
   }
 }
 
-function has(file: Dictionary, attribute: number): boolean {
+function hasAttribute(file: Dictionary, attribute: number): boolean {
   const attributes = file.get('attr')
   return attributes instanceof Uint8Array && attributes.includes(attribute)
 }

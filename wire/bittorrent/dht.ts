@@ -20,7 +20,7 @@ export const NODE_ID_BYTES = 20
 export const MAX_DHT_DATAGRAM_BYTES = 1024
 /** Maximum size of an incoming datagram. Other clients stay only within an Ethernet frame. */
 const MAX_INCOMING_BYTES = 1500
-const LIMITS = { depth: 5, bytes: MAX_INCOMING_BYTES, values: 512 }
+const BENCODE_LIMITS = { depth: 5, bytes: MAX_INCOMING_BYTES, values: 512 }
 /** Maximum lengths of a transaction ID and a token, in bytes. Both are echoed back. */
 const MAX_TRANSACTION_BYTES = 32
 const MAX_TOKEN_BYTES = 64
@@ -30,13 +30,13 @@ export type Endpoint = { readonly address: string; readonly port: number }
 export type NodeInfo = Endpoint & { readonly id: Uint8Array }
 
 /** The address families of the nodes to return (BEP 32). Null means the family of the query. */
-export type Want = { readonly 4: boolean; readonly 6: boolean } | null
+export type WantedFamilies = { readonly 4: boolean; readonly 6: boolean } | null
 
 /** The method and arguments of a query. */
 export type DhtQuery =
   | { readonly method: 'ping' }
-  | { readonly method: 'find_node'; readonly target: Uint8Array; readonly want: Want }
-  | { readonly method: 'get_peers'; readonly target: Uint8Array; readonly want: Want }
+  | { readonly method: 'find_node'; readonly target: Uint8Array; readonly want: WantedFamilies }
+  | { readonly method: 'get_peers'; readonly target: Uint8Array; readonly want: WantedFamilies }
   | {
       readonly method: 'announce_peer'
       readonly target: Uint8Array
@@ -74,7 +74,7 @@ export type DhtMessage =
 
 /** Decodes a datagram. Returns null if it is not a DHT message or is a malformed response. Never throws. */
 export function decodeDht(bytes: Uint8Array): DhtMessage | null {
-  const decoded = decode(bytes, LIMITS)
+  const decoded = decode(bytes, BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const message = decoded.value as Dictionary
   const transaction = message.get('t')
@@ -97,12 +97,12 @@ type Dictionary = ReadonlyMap<string, Bencode>
 
 const textOf = (value: Bencode | undefined): string => (value instanceof Uint8Array ? latin1(value) : '')
 
-const bytesOf = (value: Bencode | undefined, length: number): Uint8Array | null =>
+const bytesOfLength = (value: Bencode | undefined, length: number): Uint8Array | null =>
   value instanceof Uint8Array && value.length === length ? value : null
 
 function readQuery(message: Dictionary, transaction: Uint8Array): DhtMessage {
   const values = message.get('a')
-  const id = values instanceof Map ? bytesOf((values as Dictionary).get('id'), NODE_ID_BYTES) : null
+  const id = values instanceof Map ? bytesOfLength((values as Dictionary).get('id'), NODE_ID_BYTES) : null
   if (id === null) return { kind: 'refused', transaction, code: 203 }
   const query = readQueryArguments(textOf(message.get('q')), values as Dictionary)
   if (typeof query === 'number') return { kind: 'refused', transaction, code: query }
@@ -114,7 +114,7 @@ function readQuery(message: Dictionary, transaction: Uint8Array): DhtMessage {
  */
 function readQueryArguments(method: string, values: Dictionary): DhtQuery | 203 | 204 {
   if (method === 'ping') return { method }
-  const target = bytesOf(values.get('info_hash') ?? values.get('target'), NODE_ID_BYTES)
+  const target = bytesOfLength(values.get('info_hash') ?? values.get('target'), NODE_ID_BYTES)
   const known = method === 'find_node' || method === 'get_peers' || method === 'announce_peer'
   if (target === null) return known ? 203 : 204
   if (method !== 'announce_peer')
@@ -131,7 +131,7 @@ function readQueryArguments(method: string, values: Dictionary): DhtQuery | 203 
   return { method, target, port, token }
 }
 
-function readWant(value: Bencode | undefined): Want {
+function readWant(value: Bencode | undefined): WantedFamilies {
   if (!Array.isArray(value)) return null
   const families = value.map(textOf)
   const want = { 4: families.includes('n4'), 6: families.includes('n6') }
@@ -141,7 +141,7 @@ function readWant(value: Bencode | undefined): Want {
 function readResponse(message: Dictionary, transaction: Uint8Array): DhtMessage | null {
   const values = message.get('r')
   if (!(values instanceof Map)) return null
-  const id = bytesOf(values.get('id'), NODE_ID_BYTES)
+  const id = bytesOfLength(values.get('id'), NODE_ID_BYTES)
   if (id === null) return null
   const token = values.get('token')
   const peers = values.get('values')
@@ -206,7 +206,7 @@ export function writeNodes(nodes: readonly NodeInfo[]): Uint8Array {
 }
 
 /** Our `v` value: a two-letter client ID (BEP 20) and two version bytes. */
-const VERSION = Uint8Array.of(0x53, 0x6b, 0, 3)
+const CLIENT_VERSION = Uint8Array.of(0x53, 0x6b, 0, 3)
 
 export function encodeQuery(
   transaction: Uint8Array,
@@ -225,7 +225,14 @@ export function encodeQuery(
     const { want } = query
     if (want !== null) a.want = [...(want[4] ? ['n4'] : []), ...(want[6] ? ['n6'] : [])]
   }
-  return encode({ a, q: query.method, ...(readOnly ? { ro: 1 } : {}), t: transaction, v: VERSION, y: 'q' })
+  return encode({
+    a,
+    q: query.method,
+    ...(readOnly ? { ro: 1 } : {}),
+    t: transaction,
+    v: CLIENT_VERSION,
+    y: 'q',
+  })
 }
 
 /**
@@ -248,7 +255,7 @@ export function encodeDhtResponse(
         values: values.length > 0 ? values : undefined,
       },
       t: transaction,
-      v: VERSION,
+      v: CLIENT_VERSION,
       y: 'r',
     })
   const bare = encodeWith([])
@@ -259,7 +266,7 @@ export function encodeDhtResponse(
   return encodeWith(peers.slice(0, fit).map(endpointBytes))
 }
 
-const REASONS = { 203: 'protocol error', 204: 'method unknown' } as const
+const ERROR_MESSAGES = { 203: 'protocol error', 204: 'method unknown' } as const
 
 export const encodeDhtError = (transaction: Uint8Array, code: 203 | 204): Uint8Array =>
-  encode({ e: [code, REASONS[code]], t: transaction, v: VERSION, y: 'e' })
+  encode({ e: [code, ERROR_MESSAGES[code]], t: transaction, v: CLIENT_VERSION, y: 'e' })

@@ -8,7 +8,7 @@ import { decodePeers, encodePeers, type Peer } from './compact.ts'
 import { METAINFO_LIMITS } from './contents.ts'
 
 /** Our extended message IDs. 0 is the handshake. */
-export const EXTENDED = { handshake: 0, metadata: 1, pex: 2 } as const
+export const EXTENDED_MESSAGE_ID = { handshake: 0, metadata: 1, pex: 2 } as const
 
 /** Maximum length of an agent name in UTF-8 bytes. */
 export const MAX_AGENT_NAME_BYTES = 63
@@ -18,7 +18,7 @@ export const MAX_METADATA_BYTES = METAINFO_LIMITS.bytes
 export const METADATA_PART_BYTES = 16 * 1024
 /** Maximum number of peers per address family in a PEX message, sent or received (BEP 11 specifies 50). */
 const MAX_PEX_PEERS = 50
-const LIMITS = { depth: 8, bytes: 1024 * 1024, values: 10_000 }
+const BENCODE_LIMITS = { depth: 8, bytes: 1024 * 1024, values: 10_000 }
 
 export type ExtendedHandshake = {
   /** The sender's message IDs for these extensions, or 0 if unsupported. */
@@ -43,7 +43,7 @@ export type ExtendedHandshake = {
 /** Returns the body of an extended handshake, starting with the extended message ID. */
 export function encodeExtendedHandshake(fields: ExtendedHandshake): Uint8Array {
   const known = { lt_donthave: undefined, ut_metadata: fields.metadata, ut_pex: fields.pex }
-  return withNumber(EXTENDED.handshake, {
+  return encodeWithMessageId(EXTENDED_MESSAGE_ID.handshake, {
     m: Object.fromEntries(Object.entries(known).filter(([, number]) => number !== undefined && number > 0)),
     v: fields.client || undefined,
     skep_name: fields.name || undefined,
@@ -59,7 +59,7 @@ const addressBytes = (text: string): Uint8Array | null => parseIPv4(text) ?? par
 
 /** Decodes the bytes after the extended message ID. Returns null if they are not a dictionary. */
 export function decodeExtendedHandshake(body: Uint8Array): ExtendedHandshake | null {
-  const decoded = decode(body, LIMITS)
+  const decoded = decode(body, BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const fields: ReadonlyMap<string, Bencode> = decoded.value
   const m = fields.get('m')
@@ -104,7 +104,7 @@ const METADATA_KINDS = ['request', 'data', 'reject'] as const
 
 /** Encodes a metadata message. `number` is the receiver's message ID for `ut_metadata`. */
 export function encodeMetadata(number: number, message: MetadataMessage): Uint8Array {
-  const head = withNumber(number, {
+  const head = encodeWithMessageId(number, {
     msg_type: METADATA_KINDS.indexOf(message.kind),
     piece: message.part,
     total_size: message.kind === 'data' ? message.totalBytes : undefined,
@@ -121,7 +121,7 @@ export function decodeMetadata(body: Uint8Array): MetadataMessage | null {
   // The piece data follows the dictionary directly. A regex finds the end, since all values are integers.
   const head = /^d(?:\d{1,3}:[a-z_]{1,32}i-?\d{1,20}e){1,8}e/.exec(latin1(body.subarray(0, 512)))
   if (head === null) return null
-  const decoded = decode(body.subarray(0, head[0].length), LIMITS)
+  const decoded = decode(body.subarray(0, head[0].length), BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const fields: ReadonlyMap<string, Bencode> = decoded.value
   const [type, part] = [fields.get('msg_type'), fields.get('piece')]
@@ -144,7 +144,7 @@ export function encodePex(number: number, added: readonly PexPeer[], dropped: re
   const flags = (peers: readonly PexPeer[]): Uint8Array =>
     Uint8Array.from(peers, ({ seeder }) => (seeder ? 0x02 : 0))
   const droppedPeers = dropped.map((peer) => ({ ...peer, seeder: false }))
-  return withNumber(number, {
+  return encodeWithMessageId(number, {
     added: encodePeers(peersOfFamily(added, 4), 4),
     'added.f': flags(peersOfFamily(added, 4)),
     added6: encodePeers(peersOfFamily(added, 6), 6),
@@ -156,7 +156,7 @@ export function encodePex(number: number, added: readonly PexPeer[], dropped: re
 
 /** Returns the added peers, or null if the message is malformed. Dropped peers are ignored. */
 export function decodePex(body: Uint8Array): PexPeer[] | null {
-  const decoded = decode(body, LIMITS)
+  const decoded = decode(body, BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const fields: ReadonlyMap<string, Bencode> = decoded.value
   return ([4, 6] as const).flatMap((family) => {
@@ -170,7 +170,7 @@ export function decodePex(body: Uint8Array): PexPeer[] | null {
   })
 }
 
-function withNumber(number: number, dictionary: Encodable): Uint8Array {
+function encodeWithMessageId(number: number, dictionary: Encodable): Uint8Array {
   const value = encode(dictionary)
   const bytes = new Uint8Array(1 + value.length)
   bytes[0] = number

@@ -16,8 +16,8 @@ const MAX_LABEL_BYTES = 40
 /** The name of a file whose path has only empty components, as in libtorrent. */
 const UNNAMED_FILE = '_'
 
-const strict = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
-const lenient = new TextDecoder('utf-8', { ignoreBOM: true })
+const strictUtf8Decoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true })
+const lenientUtf8Decoder = new TextDecoder('utf-8', { ignoreBOM: true })
 
 export type NameDecoder = {
   /** `name` of an info dictionary; undefined if it is missing or empty. */
@@ -38,10 +38,10 @@ export type NameDecoder = {
 export function nameDecoderFor(encoding: string): NameDecoder {
   let other: TextDecoder | null | undefined
   const textOf = (bytes: Uint8Array): string => {
-    const text = decodeStrictly(strict, bytes)
+    const text = decodeStrictly(strictUtf8Decoder, bytes)
     if (text !== undefined) return text
-    other ??= decoderOf(encoding)
-    return (other === null ? undefined : decodeStrictly(other, bytes)) ?? lenient.decode(bytes)
+    other ??= decoderForEncoding(encoding)
+    return (other === null ? undefined : decodeStrictly(other, bytes)) ?? lenientUtf8Decoder.decode(bytes)
   }
   return {
     torrentName(info) {
@@ -50,9 +50,11 @@ export function nameDecoderFor(encoding: string): NameDecoder {
     },
     filePath(file, field) {
       const path = [file.get('path.utf-8'), file.get('path')].filter(isList).find(({ length }) => length > 0)
-      if (path === undefined) throw invalid(`${field}.path`, file.get('path'), 'a non-empty list of strings')
+      if (path === undefined)
+        throw invalidFieldError(`${field}.path`, file.get('path'), 'a non-empty list of strings')
       const invalidIndex = path.findIndex((component) => !(component instanceof Uint8Array))
-      if (invalidIndex >= 0) throw invalid(`${field}.path[${invalidIndex}]`, path[invalidIndex], 'a string')
+      if (invalidIndex >= 0)
+        throw invalidFieldError(`${field}.path[${invalidIndex}]`, path[invalidIndex], 'a string')
       const components = path.filter(isNonEmptyString).map(textOf)
       return components.length > 0 ? components : [UNNAMED_FILE]
     },
@@ -65,8 +67,11 @@ const isNonEmptyString = (value: Bencode | undefined): value is Uint8Array =>
   value instanceof Uint8Array && value.length > 0
 
 /** The error for a field that is missing or has the wrong type or value. */
-export const invalid = (field: string, value: Bencode | undefined, expected: string): InvalidTorrentError =>
-  new InvalidTorrentError(`${field} is ${describeValue(value)}; expected ${expected}`)
+export const invalidFieldError = (
+  field: string,
+  value: Bencode | undefined,
+  expected: string,
+): InvalidTorrentError => new InvalidTorrentError(`${field} is ${describeValue(value)}; expected ${expected}`)
 
 function describeValue(value: Bencode | undefined): string {
   if (value === undefined) return 'missing'
@@ -83,7 +88,7 @@ function decodeStrictly(decoder: TextDecoder, bytes: Uint8Array): string | undef
   }
 }
 
-function decoderOf(encoding: string): TextDecoder | null {
+function decoderForEncoding(encoding: string): TextDecoder | null {
   try {
     return new TextDecoder(encoding, { fatal: true })
   } catch {
@@ -92,9 +97,9 @@ function decoderOf(encoding: string): TextDecoder | null {
 }
 
 /** Returns the label in a .torrent's `encoding` field, or an empty string. */
-export const encodingOf = (label: Bencode | undefined): string =>
+export const readEncodingLabel = (label: Bencode | undefined): string =>
   label instanceof Uint8Array ? latin1(label.subarray(0, MAX_LABEL_BYTES)) : ''
 
 /** Decodes a UTF-8 string. Returns undefined if it is missing, empty or invalid. */
-export const utf8Of = (bytes: Bencode | undefined): string | undefined =>
-  bytes instanceof Uint8Array && bytes.length > 0 ? decodeStrictly(strict, bytes) : undefined
+export const tryDecodeUtf8 = (bytes: Bencode | undefined): string | undefined =>
+  bytes instanceof Uint8Array && bytes.length > 0 ? decodeStrictly(strictUtf8Decoder, bytes) : undefined

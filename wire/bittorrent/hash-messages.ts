@@ -6,7 +6,7 @@ import { type HashRequest, NODE_BYTES } from './merkle.ts'
 /** The 32-byte pieces root, then base layer, index, length and proof layers as big-endian u32 values. */
 const REQUEST_BYTES = NODE_BYTES + 4 * 4
 
-export type Hashes = {
+export type HashesMessage = {
   readonly request: HashRequest
   /** The concatenated 32-byte hashes. Empty in a request or reject. */
   readonly hashes: Uint8Array
@@ -26,7 +26,7 @@ export function encodeHashes(request: HashRequest, hashes: Uint8Array = new Uint
 /**
  * Returns null if the body is too short or ends with a partial hash. The result contains views into `body`.
  */
-export function decodeHashes(body: Uint8Array): Hashes | null {
+export function decodeHashes(body: Uint8Array): HashesMessage | null {
   if (body.length < REQUEST_BYTES || (body.length - REQUEST_BYTES) % NODE_BYTES !== 0) return null
   const view = new DataView(body.buffer, body.byteOffset)
   const [baseLayer, index, length, proofLayers] = [0, 1, 2, 3].map((i) => view.getUint32(NODE_BYTES + 4 * i))

@@ -16,8 +16,8 @@ export const LSD_PORT = 6771
 
 /** Maximum message size in bytes: the Ethernet MTU minus the IPv6 and UDP headers. */
 export const MAX_LSD_BYTES = 1452
-const FIRST_LINE = /^BT-SEARCH \* HTTP\/1\.[01]$/
-const LINE = /^([A-Za-z][A-Za-z0-9-]*):[ \t]*(.*?)[ \t]*$/
+const REQUEST_LINE_PATTERN = /^BT-SEARCH \* HTTP\/1\.[01]$/
+const HEADER_LINE_PATTERN = /^([A-Za-z][A-Za-z0-9-]*):[ \t]*(.*?)[ \t]*$/
 
 export type LocalAnnounce = {
   /** 1 to 65535. */
@@ -48,12 +48,12 @@ export function decodeLocalAnnounce(bytes: Uint8Array): LocalAnnounce | null {
   const end = text.indexOf('\r\n\r\n')
   if (end < 0 || text.slice(end).trim() !== '') return null
   const [first, ...lines] = text.slice(0, end).split('\r\n')
-  if (!FIRST_LINE.test(first!)) return null
+  if (!REQUEST_LINE_PATTERN.test(first!)) return null
   let port = 0
   let cookie = ''
   const hashes = new Set<string>()
   for (const line of lines) {
-    const found = LINE.exec(line)
+    const found = HEADER_LINE_PATTERN.exec(line)
     if (found === null) return null
     const [, name, value] = found as unknown as [string, string, string]
     switch (name.toLowerCase()) {
@@ -70,8 +70,8 @@ export function decodeLocalAnnounce(bytes: Uint8Array): LocalAnnounce | null {
     }
   }
   if (port === 0 || hashes.size === 0) return null
-  return { port, infoHashes: Array.from(hashes, bytesOf), cookie }
+  return { port, infoHashes: Array.from(hashes, infoHashFromHex), cookie }
 }
 
-const bytesOf = (hex: string): Uint8Array =>
+const infoHashFromHex = (hex: string): Uint8Array =>
   Uint8Array.from({ length: 20 }, (_, i) => Number.parseInt(hex.slice(2 * i, 2 * i + 2), 16))

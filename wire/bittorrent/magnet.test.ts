@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { type Magnet, magnetLink, readMagnet } from './magnet.ts'
 
-const V1 = 'c12fe1c06bba254a9dc9f519b335aa7c1367a88a'
-const V2 = `${V1}${'7'.repeat(24)}`
+const V1_INFO_HASH = 'c12fe1c06bba254a9dc9f519b335aa7c1367a88a'
+const V2_INFO_HASH = `${V1_INFO_HASH}${'7'.repeat(24)}`
 
 function parseValid(link: string): Magnet {
   const read = readMagnet(link)
@@ -16,12 +16,12 @@ function parseValid(link: string): Magnet {
 
 test('parses all supported parameters', () => {
   const link =
-    `magnet:?xt=urn:btih:${V1}&xt=urn:btmh:1220${V2}&dn=C%2B%2B+notes%20%C3%A9&xl=20005` +
+    `magnet:?xt=urn:btih:${V1_INFO_HASH}&xt=urn:btmh:1220${V2_INFO_HASH}&dn=C%2B%2B+notes%20%C3%A9&xl=20005` +
     '&tr=udp%3A%2F%2Ft.example%3A6969%2Fannounce&tr=http://u.example/a+b?key=1%262&tr=udp%3A%2F%2Ft.example%3A6969%2Fannounce' +
     '&xs=https%3A%2F%2Fw.example%2Fa.torrent' +
     '&ws=https%3A%2F%2Fw.example%2F&x.pe=10.0.0.1:6881&x.pe=[2001:db8::1]:1&x.pe=seed.example:80&so=0,2,4-7'
   const { infoHashV1, infoHashV2, ...fields } = parseValid(link)
-  assert.deepEqual([infoHashV1?.toHex(), infoHashV2?.toHex()], [V1, V2])
+  assert.deepEqual([infoHashV1?.toHex(), infoHashV2?.toHex()], [V1_INFO_HASH, V2_INFO_HASH])
   assert.deepEqual(fields, {
     name: 'C++ notes é',
     sizeBytes: 20_005,
@@ -43,14 +43,17 @@ test('parses all supported parameters', () => {
 
 test('accepts uppercase, base32, numbered and escaped variants', () => {
   for (const link of [
-    `MAGNET:?xt=urn:btih:${V1.toUpperCase()}`,
+    `MAGNET:?xt=urn:btih:${V1_INFO_HASH.toUpperCase()}`,
     'magnet:?xt=urn:btih:YEX6DQDLXISUVHOJ6UM3GNNKPQJWPKEK',
-    `magnet:?xt.1=urn:btih:${V1}&xt.2=urn:ed2k:354b15e68fb8f36d7cd88ff94116cdc1`,
-    `magnet:?dn=a&amp;xt=urn:btih:${V1}&amp;tr=x`,
-    `magnet:?xt=urn%3Abtih%3A${V1}&xt=urn:btih:${V1}`,
+    `magnet:?xt.1=urn:btih:${V1_INFO_HASH}&xt.2=urn:ed2k:354b15e68fb8f36d7cd88ff94116cdc1`,
+    `magnet:?dn=a&amp;xt=urn:btih:${V1_INFO_HASH}&amp;tr=x`,
+    `magnet:?xt=urn%3Abtih%3A${V1_INFO_HASH}&xt=urn:btih:${V1_INFO_HASH}`,
   ])
-    assert.equal(parseValid(link).infoHashV1?.toHex(), V1, link)
-  assert.deepEqual(parseValid(`magnet:?tr.1=a:1&tr.2=b:1&xt=urn:btmh:1220${V2}`).trackers, ['a:1', 'b:1'])
+    assert.equal(parseValid(link).infoHashV1?.toHex(), V1_INFO_HASH, link)
+  assert.deepEqual(parseValid(`magnet:?tr.1=a:1&tr.2=b:1&xt=urn:btmh:1220${V2_INFO_HASH}`).trackers, [
+    'a:1',
+    'b:1',
+  ])
 })
 
 test('rejects a link that does not name exactly one torrent, with the reason', () => {
@@ -58,9 +61,9 @@ test('rejects a link that does not name exactly one torrent, with the reason', (
     ['http://x', /does not start with/],
     ['magnet:?dn=x', /"xt" is missing/],
     ['magnet:?xt=urn:btih:zz', /"xt" is "urn:btih:zz"; expected .* 40 hex/],
-    [`magnet:?xt=urn:btmh:1114${V1}`, /"xt" is "urn:btmh:1114.*; expected .*urn:btmh:1220/],
-    [`magnet:?xt=urn:btih:${V1}&xt=urn:btih:${'0'.repeat(40)}`, /different torrents/],
-    [`magnet:?xt=urn:btih:${V1}&dn=${'a'.repeat(70_000)}`, /characters/],
+    [`magnet:?xt=urn:btmh:1114${V1_INFO_HASH}`, /"xt" is "urn:btmh:1114.*; expected .*urn:btmh:1220/],
+    [`magnet:?xt=urn:btih:${V1_INFO_HASH}&xt=urn:btih:${'0'.repeat(40)}`, /different torrents/],
+    [`magnet:?xt=urn:btih:${V1_INFO_HASH}&dn=${'a'.repeat(70_000)}`, /characters/],
   ] as const) {
     const read = readMagnet(link)
     assert(!read.ok && reason.test(read.reason), JSON.stringify(read))
@@ -69,7 +72,7 @@ test('rejects a link that does not name exactly one torrent, with the reason', (
 
 test('ignores invalid optional parameters', () => {
   const { peers, files, sizeBytes, name } = parseValid(
-    `magnet:?xt=urn:btih:${V1}&x.pe=a&x.pe=a:0&x.pe=a:65536&x.pe=[1:2]:3&x.pe=a/b:1&so=3-1,x&xl=-1&dn=%ff`,
+    `magnet:?xt=urn:btih:${V1_INFO_HASH}&x.pe=a&x.pe=a:0&x.pe=a:65536&x.pe=[1:2]:3&x.pe=a/b:1&so=3-1,x&xl=-1&dn=%ff`,
   )
   assert.deepEqual([peers, files, sizeBytes, name], [[], null, null, '\ufffd'])
 })

@@ -2,7 +2,7 @@
 // selection. Rejects a link that is too long or does not name exactly one torrent.
 
 import { parseIPv6 } from '../net/ip.ts'
-import { quote } from './bencode.ts'
+import { quoteForError } from './bencode.ts'
 
 export type Magnet = {
   /** 20 bytes, or null for a v2-only torrent. */
@@ -25,16 +25,16 @@ export type Magnet = {
   readonly files: readonly (readonly [first: number, last: number])[] | null
 }
 
-export type ReadMagnet =
+export type ReadMagnetResult =
   | { readonly ok: true; readonly magnet: Magnet }
   | { readonly ok: false; readonly reason: string }
 
 /** Maximum link length in characters. */
 const MAX_LINK_LENGTH = 64 * 1024
 /** Maximum number of trackers, peers, web seeds and file ranges, each. */
-const MAX_ENTRIES = 256
+const MAX_LIST_ENTRIES = 256
 const MAX_PORT = 65_535
-const DEFAULTS = {
+const EMPTY_MAGNET_FIELDS = {
   name: '',
   sizeBytes: null,
   trackers: [],
@@ -53,7 +53,7 @@ export const displayName = (name: string): string => name.slice(0, MAX_DISPLAY_N
 /** Formats a magnet link, omitting empty fields. */
 export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & Partial<Magnet>): string {
   const { infoHashV1, infoHashV2, name, sizeBytes, trackers, peers, webSeeds, exactSources, files } = {
-    ...DEFAULTS,
+    ...EMPTY_MAGNET_FIELDS,
     ...magnet,
   }
   const members = [
@@ -77,38 +77,40 @@ export function magnetLink(magnet: Pick<Magnet, 'infoHashV1' | 'infoHashV2'> & P
 }
 
 /** Parses a magnet link. Never throws. */
-export function readMagnet(link: string): ReadMagnet {
-  const failure = (reason: string): ReadMagnet => ({ ok: false, reason })
+export function readMagnet(link: string): ReadMagnetResult {
+  const failure = (reason: string): ReadMagnetResult => ({ ok: false, reason })
   if (link.length > MAX_LINK_LENGTH)
     return failure(`the link has ${link.length} characters; the limit is ${MAX_LINK_LENGTH}`)
   if (!/^magnet:\?/i.test(link)) return failure('the link does not start with "magnet:?"')
   // Links copied from HTML source may still be escaped.
   const query = link.slice('magnet:?'.length).replaceAll('&amp;', '&')
-  const topics = valuesOf(new URLSearchParams(query), 'xt')
-  const hashes = topics.map(hashOf).filter((hash) => hash !== null)
+  const topics = parameterValues(new URLSearchParams(query), 'xt')
+  const hashes = topics.map(parseExactTopic).filter((hash) => hash !== null)
   const [first, second] = [20, 32].map((length) => hashes.filter((hash) => hash.length === length))
   if (hashes.length === 0)
-    return failure(`"xt" is ${topics.length === 0 ? 'missing' : quote(topics[0]!)}; expected ${XT_FORMATS}`)
+    return failure(
+      `"xt" is ${topics.length === 0 ? 'missing' : quoteForError(topics[0]!)}; expected ${XT_FORMATS}`,
+    )
   if ([first!, second!].some(([one, ...more]) => more.some((hash) => hash.toHex() !== one!.toHex())))
     return failure('the "xt" parameters name different torrents; use one link for each')
   return {
     ok: true,
-    magnet: { infoHashV1: first![0] ?? null, infoHashV2: second![0] ?? null, ...optionalFields(query) },
+    magnet: { infoHashV1: first![0] ?? null, infoHashV2: second![0] ?? null, ...parseOptionalFields(query) },
   }
 }
 
-function optionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'> {
+function parseOptionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'> {
   // A plus sign means a space in the name, but is literal in a URL.
   const [params, urls] = [new URLSearchParams(query), new URLSearchParams(query.replaceAll('+', '%2B'))]
   const size = params.get('xl') ?? ''
   const wanted = params.get('so')
   const distinct = (key: string): string[] =>
-    [...new Set(valuesOf(urls, key))].filter((url) => url !== '').slice(0, MAX_ENTRIES)
+    [...new Set(parameterValues(urls, key))].filter((url) => url !== '').slice(0, MAX_LIST_ENTRIES)
   return {
     name: params.get('dn') ?? '',
     sizeBytes: /^\d{1,15}$/.test(size) ? Number(size) : null,
     trackers: distinct('tr'),
-    peers: peersOf(distinct('x.pe')),
+    peers: parsePeers(distinct('x.pe')),
     webSeeds: distinct('ws'),
     exactSources: distinct('xs'),
     files: wanted === null ? null : fileRangesOf(wanted),
@@ -116,11 +118,11 @@ function optionalFields(query: string): Omit<Magnet, 'infoHashV1' | 'infoHashV2'
 }
 
 /** Returns all values of a parameter, including numbered ones such as `tr.1`. */
-const valuesOf = (members: URLSearchParams, key: string): string[] =>
+const parameterValues = (members: URLSearchParams, key: string): string[] =>
   [...members].filter(([name]) => name.replace(/\.\d+$/, '').toLowerCase() === key).map(([, value]) => value)
 
 /** Returns the 20- or 32-byte hash in an `xt` value, or null if it is invalid or not a BitTorrent hash. */
-function hashOf(topic: string): Uint8Array | null {
+function parseExactTopic(topic: string): Uint8Array | null {
   const [, kind, hash] = /^urn:(btih|btmh):(\w+)$/i.exec(topic) ?? []
   if (kind === undefined) return null
   if (kind.toLowerCase() === 'btmh')
@@ -138,16 +140,16 @@ export function hexOfBase32(text: string): string {
 }
 
 /** Parses peers and removes duplicates, even if their ports are spelled differently. */
-const peersOf = (texts: readonly string[]): Magnet['peers'] => [
+const parsePeers = (texts: readonly string[]): Magnet['peers'] => [
   ...new Map(
     texts
-      .map(peerOf)
+      .map(parsePeer)
       .filter((peer) => peer !== null)
       .map((peer) => [`${peer.address} ${peer.port}`, peer]),
   ).values(),
 ]
 
-function peerOf(text: string): { address: string; port: number } | null {
+function parsePeer(text: string): { address: string; port: number } | null {
   const [, inner, host, digits] = /^(?:\[([0-9a-f:.]+)\]|([^\s:/[\]]+)):(\d{1,5})$/i.exec(text) ?? []
   const port = Number(digits)
   if (digits === undefined || port === 0 || port > MAX_PORT) return null
@@ -159,7 +161,7 @@ function peerOf(text: string): { address: string; port: number } | null {
 function fileRangesOf(text: string): Magnet['files'] {
   const ranges = text
     .split(',')
-    .slice(0, MAX_ENTRIES)
+    .slice(0, MAX_LIST_ENTRIES)
     .map((range) => /^(\d{1,9})(?:-(\d{1,9}))?$/.exec(range))
     .filter((range) => range !== null)
     .map(([, first, last]) => [Number(first), Number(last ?? first)] as const)

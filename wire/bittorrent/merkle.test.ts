@@ -7,17 +7,17 @@ import { test } from 'node:test'
 import { latin1 } from './bencode.ts'
 import type { Hash } from './contents.ts'
 import {
+  buildHashesResponse,
+  buildLayersFrom,
   type HashRequest,
-  hashesFor,
-  heightOf,
   isValidHashRequest,
   LEAF_BYTES,
-  layersFrom,
   leavesOf,
   merkleRoot,
   NODE_BYTES,
+  treeHeightFor,
+  treeWidthFor,
   verifyProof,
-  widthOf,
 } from './merkle.ts'
 import { readMetainfo } from './metainfo.ts'
 
@@ -25,9 +25,9 @@ const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
 const sha256 = (...parts: Uint8Array[]) => createHash('sha256').update(Buffer.concat(parts)).digest()
 
 /** Builds every layer in full, leaves first, directly from the definition in BEP 52. */
-function slowTree(leaves: Buffer[]): Buffer[][] {
+function buildReferenceTree(leaves: Buffer[]): Buffer[][] {
   const layers = [[...leaves]]
-  while (layers[0]!.length < widthOf(leaves.length)) layers[0]!.push(Buffer.alloc(NODE_BYTES))
+  while (layers[0]!.length < treeWidthFor(leaves.length)) layers[0]!.push(Buffer.alloc(NODE_BYTES))
   while (layers.at(-1)!.length > 1) {
     const below = layers.at(-1)!
     layers.push(below.filter((_, i) => i % 2 === 0).map((left, i) => sha256(left, below[2 * i + 1]!)))
@@ -35,23 +35,24 @@ function slowTree(leaves: Buffer[]): Buffer[][] {
   return layers
 }
 
-const leaves = (count: number) => Array.from({ length: count }, (_, i) => sha256(Buffer.from([i, i >> 8])))
+const makeLeaves = (count: number) =>
+  Array.from({ length: count }, (_, i) => sha256(Buffer.from([i, i >> 8])))
 
 test('roots and responses to all valid hash requests match the naive tree', () => {
   for (const count of [1, 2, 3, 5, 8, 11, 33]) {
-    const tree = slowTree(leaves(count))
-    const nodes = Buffer.concat(leaves(count))
+    const tree = buildReferenceTree(makeLeaves(count))
+    const nodes = Buffer.concat(makeLeaves(count))
     const root = tree.at(-1)![0]!
     const fileBytes = count * LEAF_BYTES - 1
-    assert(root.equals(merkleRoot(nodes, widthOf(count), hash)))
-    const height = heightOf(widthOf(count))
+    assert(root.equals(merkleRoot(nodes, treeWidthFor(count), hash)))
+    const height = treeHeightFor(treeWidthFor(count))
     for (let baseLayer = 0; baseLayer < height; baseLayer++)
       for (let length = 2; length <= 2 ** (height - baseLayer); length *= 2)
         for (let index = 0; index < 2 ** (height - baseLayer); index += length)
           for (let proofLayers = 0; proofLayers < height - baseLayer; proofLayers++) {
             const request: HashRequest = { piecesRoot: root, baseLayer, index, length, proofLayers }
             assert(isValidHashRequest(request, fileBytes))
-            const response = hashesFor(request, layersFrom(nodes, 0, fileBytes, hash), 0, hash)
+            const response = buildHashesResponse(request, buildLayersFrom(nodes, 0, fileBytes, hash), 0, hash)
             assert.deepEqual(
               Buffer.from(response.subarray(0, length * NODE_BYTES)),
               Buffer.concat(tree[baseLayer]!.slice(index, index + length)),
@@ -67,13 +68,18 @@ test('roots and responses to all valid hash requests match the naive tree', () =
 
 test('a response built from the piece layer equals one built from the leaves', () => {
   const count = 21
-  const tree = slowTree(leaves(count))
+  const tree = buildReferenceTree(makeLeaves(count))
   const pieces = Buffer.concat(tree[2]!.slice(0, Math.ceil(count / 4)))
   const request = { piecesRoot: tree.at(-1)![0]!, baseLayer: 2, index: 4, length: 4, proofLayers: 2 }
   assert(tree.at(-1)![0]!.equals(merkleRoot(pieces, 8, hash, 2)))
   assert.deepEqual(
-    hashesFor(request, layersFrom(pieces, 2, count * LEAF_BYTES, hash), 2, hash),
-    hashesFor(request, layersFrom(Buffer.concat(leaves(count)), 0, count * LEAF_BYTES, hash), 0, hash),
+    buildHashesResponse(request, buildLayersFrom(pieces, 2, count * LEAF_BYTES, hash), 2, hash),
+    buildHashesResponse(
+      request,
+      buildLayersFrom(Buffer.concat(makeLeaves(count)), 0, count * LEAF_BYTES, hash),
+      0,
+      hash,
+    ),
   )
 })
 

@@ -8,7 +8,7 @@ export const LEAF_BYTES = 16 * 1024
 /** Size of a node: a SHA-256 hash. */
 export const NODE_BYTES = 32
 /** Maximum number of hashes per message, as in libtorrent. It covers the blocks of a 128 MiB piece. */
-const MAX_HASHES = 8192
+const MAX_HASHES_PER_MESSAGE = 8192
 
 /** A `hash request` (BEP 52). */
 export type HashRequest = {
@@ -27,18 +27,18 @@ export type HashRequest = {
 }
 
 /** Returns the leaf count of the smallest tree that holds `count` leaves. */
-export const widthOf = (count: number): number => (count <= 1 ? 1 : 2 ** Math.ceil(Math.log2(count)))
+export const treeWidthFor = (count: number): number => (count <= 1 ? 1 : 2 ** Math.ceil(Math.log2(count)))
 /** Returns the number of layers above the leaves in a tree of the given width. */
-export const heightOf = (width: number): number => Math.log2(width)
+export const treeHeightFor = (width: number): number => Math.log2(width)
 
 /** Cached roots of all-zero subtrees, by height. */
-const empty: Uint8Array[] = [new Uint8Array(NODE_BYTES)]
+const emptyRootByHeight: Uint8Array[] = [new Uint8Array(NODE_BYTES)]
 function emptyRoot(height: number, hash: Hash): Uint8Array {
-  while (empty.length <= height) {
-    const below = empty.at(-1)!
-    empty.push(hashPair(below, below, hash))
+  while (emptyRootByHeight.length <= height) {
+    const below = emptyRootByHeight.at(-1)!
+    emptyRootByHeight.push(hashPair(below, below, hash))
   }
-  return empty[height]!
+  return emptyRootByHeight[height]!
 }
 
 function hashPair(left: Uint8Array, right: Uint8Array, hash: Hash): Uint8Array {
@@ -77,12 +77,12 @@ export function leavesOf(bytes: Uint8Array, hash: Hash): Uint8Array {
 /** True if the request is valid for a file of this size. Its numbers are untrusted u32 values. */
 export function isValidHashRequest(request: HashRequest, fileBytes: number): boolean {
   const { baseLayer, index, length, proofLayers } = request
-  const height = heightOf(widthOf(Math.ceil(fileBytes / LEAF_BYTES)))
+  const height = treeHeightFor(treeWidthFor(Math.ceil(fileBytes / LEAF_BYTES)))
   const layerWidth = 2 ** (height - baseLayer)
   return (
     baseLayer < height &&
     length >= 2 &&
-    length <= MAX_HASHES &&
+    length <= MAX_HASHES_PER_MESSAGE &&
     (length & (length - 1)) === 0 &&
     index % length === 0 &&
     index + length <= layerWidth &&
@@ -91,8 +91,8 @@ export function isValidHashRequest(request: HashRequest, fileBytes: number): boo
 }
 
 /** Returns the number of uncle hashes in the proof for a request. */
-export const unclesOf = ({ length, proofLayers }: HashRequest): number =>
-  Math.max(0, proofLayers - heightOf(length) + 1)
+export const uncleHashCount = ({ length, proofLayers }: HashRequest): number =>
+  Math.max(0, proofLayers - treeHeightFor(length) + 1)
 
 /**
  * Computes the node that a response implies, with its position in the tree. `hashes` holds the base hashes
@@ -104,10 +104,10 @@ export function verifyProof(
   hash: Hash,
 ): { readonly node: Uint8Array; readonly layer: number; readonly index: number } | null {
   const { length, baseLayer } = request
-  const uncles = unclesOf(request)
+  const uncles = uncleHashCount(request)
   if (hashes.length !== (length + uncles) * NODE_BYTES) return null
   let node = merkleRoot(hashes.subarray(0, length * NODE_BYTES), length, hash, baseLayer)
-  let layer = baseLayer + heightOf(length)
+  let layer = baseLayer + treeHeightFor(length)
   let index = request.index / length
   for (let i = 0; i < uncles; i++) {
     const uncle = hashes.subarray((length + i) * NODE_BYTES, (length + i + 1) * NODE_BYTES)
@@ -122,9 +122,14 @@ export function verifyProof(
  * Returns the layers from `layer` up to just below the root. `nodes` is the starting layer without padding.
  * Costs about one SHA-256 per node.
  */
-export function layersFrom(nodes: Uint8Array, layer: number, fileBytes: number, hash: Hash): Uint8Array[] {
+export function buildLayersFrom(
+  nodes: Uint8Array,
+  layer: number,
+  fileBytes: number,
+  hash: Hash,
+): Uint8Array[] {
   const rows = [nodes]
-  const height = heightOf(widthOf(Math.ceil(fileBytes / LEAF_BYTES)))
+  const height = treeHeightFor(treeWidthFor(Math.ceil(fileBytes / LEAF_BYTES)))
   for (let at = layer; at < height - 1; at++) rows.push(parentLayer(rows.at(-1)!, at, hash))
   return rows
 }
@@ -133,26 +138,32 @@ export function layersFrom(nodes: Uint8Array, layer: number, fileBytes: number, 
  * Builds the response to a valid request. `rows` comes from `layersFrom` and starts at `layer`, which must
  * not be above the request's base layer.
  */
-export function hashesFor(
+export function buildHashesResponse(
   request: HashRequest,
   rows: readonly Uint8Array[],
   layer: number,
   hash: Hash,
 ): Uint8Array {
   const { baseLayer, length, index } = request
-  const response = new Uint8Array((length + unclesOf(request)) * NODE_BYTES)
-  fill(response, rows[baseLayer - layer]!, index, length, emptyRoot(baseLayer, hash))
-  let at = baseLayer + heightOf(length)
+  const response = new Uint8Array((length + uncleHashCount(request)) * NODE_BYTES)
+  copyNodesPadded(response, rows[baseLayer - layer]!, index, length, emptyRoot(baseLayer, hash))
+  let at = baseLayer + treeHeightFor(length)
   let node = index / length
   for (let to = length * NODE_BYTES; to < response.length; to += NODE_BYTES) {
-    fill(response.subarray(to), rows[at - layer]!, node ^ 1, 1, emptyRoot(at, hash))
+    copyNodesPadded(response.subarray(to), rows[at - layer]!, node ^ 1, 1, emptyRoot(at, hash))
     node >>>= 1
     at++
   }
   return response
 }
 
-function fill(to: Uint8Array, row: Uint8Array, index: number, count: number, rest: Uint8Array): void {
+function copyNodesPadded(
+  to: Uint8Array,
+  row: Uint8Array,
+  index: number,
+  count: number,
+  rest: Uint8Array,
+): void {
   for (let i = 0; i < count; i++) {
     const at = (index + i) * NODE_BYTES
     to.set(at < row.length ? row.subarray(at, at + NODE_BYTES) : rest, i * NODE_BYTES)

@@ -10,7 +10,7 @@ import type { Hash } from './contents.ts'
 import { type Metainfo, readMetainfo, swarmHashes } from './metainfo.ts'
 
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
-const hex = (bytes: Uint8Array | null) => (bytes === null ? null : Buffer.from(bytes).toString('hex'))
+const toHex = (bytes: Uint8Array | null) => (bytes === null ? null : Buffer.from(bytes).toString('hex'))
 
 function parseValid(bytes: Uint8Array): Metainfo {
   const read = readMetainfo(bytes, hash)
@@ -18,19 +18,19 @@ function parseValid(bytes: Uint8Array): Metainfo {
   return read.metainfo
 }
 
-const PIECE = 16_384
-const pieces = (count: number) => new Uint8Array(20 * count)
-const info = (more: Record<string, Encodable | undefined> = {}) => ({
+const PIECE_BYTES = 16_384
+const zeroPieceHashes = (count: number) => new Uint8Array(20 * count)
+const makeInfoDictionary = (more: Record<string, Encodable | undefined> = {}) => ({
   length: 5,
   name: 'a',
-  'piece length': PIECE,
-  pieces: pieces(1),
+  'piece length': PIECE_BYTES,
+  pieces: zeroPieceHashes(1),
   ...more,
 })
-const torrent = (
+const makeTorrentFile = (
   more: Record<string, Encodable | undefined> = {},
   topLevel: Record<string, Encodable> = {},
-) => encode({ info: info(more), ...topLevel })
+) => encode({ info: makeInfoDictionary(more), ...topLevel })
 
 /**
  * Infohashes that libtorrent 2.1.1 reports for torrents that it created from files of 20,000, 5 and 0 bytes.
@@ -48,18 +48,18 @@ const FIXTURES = [
 for (const [name, v1, v2, isPrivate] of FIXTURES)
   test(`libtorrent's ${name} torrent has the expected infohashes, size and trackers`, () => {
     const read = parseValid(readFileSync(new URL(`../testdata/metainfo/${name}.torrent`, import.meta.url)))
-    assert.deepEqual([hex(read.infoHashV1), hex(read.infoHashV2)], [v1, v2])
+    assert.deepEqual([toHex(read.infoHashV1), toHex(read.infoHashV2)], [v1, v2])
     const { name: is, sizeBytes, filesCount, pieceLengthBytes, private: closed, tiers } = read
     assert.deepEqual(
       [is, sizeBytes, filesCount, pieceLengthBytes, closed],
-      ['c', 20_005, 3, PIECE, isPrivate],
+      ['c', 20_005, 3, PIECE_BYTES, isPrivate],
     )
     assert.deepEqual(tiers, [
       ['udp://t.example:6969/announce', 'http://t.example:8168/announce'],
       ['udp://u.example:6969/announce'],
     ])
     assert.deepEqual(
-      swarmHashes(read).map(hex),
+      swarmHashes(read).map(toHex),
       [v1, v2?.slice(0, 40)].filter((one) => one != null),
     )
   })
@@ -70,7 +70,7 @@ test('hashes the original bytes of the info dictionary, not a re-encoding', () =
   const { infoHashV1 } = parseValid(
     Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('8:url-list0:e')]),
   )
-  assert.equal(hex(infoHashV1), createHash('sha1').update(raw).digest('hex'))
+  assert.equal(toHex(infoHashV1), createHash('sha1').update(raw).digest('hex'))
 })
 
 test('file count and size exclude padding for arbitrary file lists', () => {
@@ -88,11 +88,11 @@ test('file count and size exclude padding for arbitrary file lists', () => {
           path: ['x'],
           attr: padding ? 'p' : undefined,
         }))
-        const bytes = torrent({
+        const bytes = makeTorrentFile({
           length: undefined,
           files,
           'piece length': pieceLength,
-          pieces: pieces(Math.ceil(total / pieceLength)),
+          pieces: zeroPieceHashes(Math.ceil(total / pieceLength)),
         })
         if (dataFiles.length === 0) return assert(!readMetainfo(bytes, hash).ok)
         const { filesCount, sizeBytes } = parseValid(bytes)
@@ -108,7 +108,8 @@ test('file count and size exclude padding for arbitrary file lists', () => {
 })
 
 test('decodes names in the declared encoding and never guesses', () => {
-  const name = (more: Record<string, Encodable>, topLevel = {}) => parseValid(torrent(more, topLevel)).name
+  const name = (more: Record<string, Encodable>, topLevel = {}) =>
+    parseValid(makeTorrentFile(more, topLevel)).name
   const cyrillic = Uint8Array.of(0xcc, 0xe8, 0xf0)
   assert.equal(name({ name: cyrillic }, { encoding: 'windows-1251' }), 'Мир')
   assert.equal(name({ name: cyrillic, 'name.utf-8': 'Мир' }), 'Мир')
@@ -117,10 +118,10 @@ test('decodes names in the declared encoding and never guesses', () => {
 })
 
 test('treats any nonzero `private` as true, skips invalid tiers and falls back to `announce`', () => {
-  assert.equal(parseValid(torrent({ private: 0 })).private, false)
-  assert.equal(parseValid(torrent({ private: 1 })).private, true)
-  assert.equal(parseValid(torrent({ private: 2 })).private, true)
-  const tiers = (topLevel: Record<string, Encodable>) => parseValid(torrent({}, topLevel)).tiers
+  assert.equal(parseValid(makeTorrentFile({ private: 0 })).private, false)
+  assert.equal(parseValid(makeTorrentFile({ private: 1 })).private, true)
+  assert.equal(parseValid(makeTorrentFile({ private: 2 })).private, true)
+  const tiers = (topLevel: Record<string, Encodable>) => parseValid(makeTorrentFile({}, topLevel)).tiers
   assert.deepEqual(tiers({}), [])
   assert.deepEqual(tiers({ announce: 'http://a/' }), [['http://a/']])
   assert.deepEqual(tiers({ announce: 'http://a/', 'announce-list': [['http://b/', 7], [], 'c'] }), [
@@ -131,36 +132,48 @@ test('treats any nonzero `private` as true, skips invalid tiers and falls back t
   assert.equal(tiers({ 'announce-list': many }).length, 256)
 })
 
-const v2 = (tree: Encodable, more = {}) =>
-  torrent({ length: undefined, pieces: undefined, 'meta version': 2, 'file tree': tree, ...more })
-const leaf = { '': { length: 5, 'pieces root': new Uint8Array(32) } }
+const makeV2Torrent = (tree: Encodable, more = {}) =>
+  makeTorrentFile({ length: undefined, pieces: undefined, 'meta version': 2, 'file tree': tree, ...more })
+const fileTreeLeaf = { '': { length: 5, 'pieces root': new Uint8Array(32) } }
 const invalidInputs: readonly (readonly [string, Uint8Array, RegExp])[] = [
   ['an HTML page', Buffer.from('<html>'), /^invalid bencode at byte 0: expected a dictionary, found "<"/],
-  ['a truncated file', torrent().subarray(0, 40), /at byte 28: .* may be truncated/],
+  ['a truncated file', makeTorrentFile().subarray(0, 40), /at byte 28: .* may be truncated/],
   ['no info', encode({ announce: 'x' }), /^info is missing/],
-  ['no pieces', torrent({ pieces: undefined }), /^info.pieces is missing/],
-  ['no files', torrent({ files: [] }), /no files/],
+  ['no pieces', makeTorrentFile({ pieces: undefined }), /^info.pieces is missing/],
+  ['no files', makeTorrentFile({ files: [] }), /no files/],
   [
     'fewer pieces than the size needs',
-    torrent({ length: PIECE + 1 }),
+    makeTorrentFile({ length: PIECE_BYTES + 1 }),
     /^info.pieces is a string of 20 bytes; expected a string of 40 bytes/,
   ],
-  ['a piece length of zero', torrent({ 'piece length': 0 }), /^info.piece length is 0/],
-  ['a negative length', torrent({ length: -1 }), /^info.length is -1; expected/],
+  ['a piece length of zero', makeTorrentFile({ 'piece length': 0 }), /^info.piece length is 0/],
+  ['a negative length', makeTorrentFile({ length: -1 }), /^info.length is -1; expected/],
   [
     'a length above the largest safe integer',
-    torrent({ length: 2n ** 60n }),
+    makeTorrentFile({ length: 2n ** 60n }),
     /^info.length is 1152921504606846976; expected/,
   ],
-  ['version 3', v2({ a: leaf }, { 'meta version': 3 }), /^info.meta version is 3; expected 1 or 2/],
-  ['version 2 without a tree', v2('x'), /^info.file tree is a string/],
-  ['version 2 with an invalid piece length', v2({ a: leaf }, { 'piece length': 20_000 }), /power of two/],
-  ['a file that is a folder, too', v2({ a: { ...leaf, b: leaf } }), /\["a"\] is both a file and a directory/],
-  ['a file that has no name', v2(leaf), /entry with an empty name/],
-  ['a file without its root', v2({ a: { '': { length: 5 } } }), /pieces root/],
+  [
+    'version 3',
+    makeV2Torrent({ a: fileTreeLeaf }, { 'meta version': 3 }),
+    /^info.meta version is 3; expected 1 or 2/,
+  ],
+  ['version 2 without a tree', makeV2Torrent('x'), /^info.file tree is a string/],
+  [
+    'version 2 with an invalid piece length',
+    makeV2Torrent({ a: fileTreeLeaf }, { 'piece length': 20_000 }),
+    /power of two/,
+  ],
+  [
+    'a file that is a folder, too',
+    makeV2Torrent({ a: { ...fileTreeLeaf, b: fileTreeLeaf } }),
+    /\["a"\] is both a file and a directory/,
+  ],
+  ['a file that has no name', makeV2Torrent(fileTreeLeaf), /entry with an empty name/],
+  ['a file without its root', makeV2Torrent({ a: { '': { length: 5 } } }), /pieces root/],
   [
     'a fractional length',
-    Buffer.from(Buffer.from(torrent()).toString().replace('i5e', 'i5.5e')),
+    Buffer.from(Buffer.from(makeTorrentFile()).toString().replace('i5e', 'i5.5e')),
     /^info.length is 5.5/,
   ],
 ]
@@ -172,13 +185,13 @@ for (const [name, bytes, reason] of invalidInputs)
   })
 
 test('accepts nested directories up to the depth limit', () => {
-  const deep = (depth: number): Encodable => (depth === 0 ? leaf : { f: deep(depth - 1) })
-  assert.equal(parseValid(v2({ a: deep(90) })).filesCount, 1)
-  assert(!readMetainfo(v2({ a: deep(100) }), hash).ok)
+  const deep = (depth: number): Encodable => (depth === 0 ? fileTreeLeaf : { f: deep(depth - 1) })
+  assert.equal(parseValid(makeV2Torrent({ a: deep(90) })).filesCount, 1)
+  assert(!readMetainfo(makeV2Torrent({ a: deep(100) }), hash).ok)
 })
 
 test('trailing bytes and duplicate keys leave the info-hash as it is', () => {
-  const raw = Buffer.concat([encode(info()).subarray(0, -1), Buffer.from('4:name1:be')])
+  const raw = Buffer.concat([encode(makeInfoDictionary()).subarray(0, -1), Buffer.from('4:name1:be')])
   const { infoHashV1, name } = parseValid(
     Buffer.concat([Buffer.from('d4:info'), raw, Buffer.from('4:infodee\n')]),
   )
@@ -186,7 +199,7 @@ test('trailing bytes and duplicate keys leave the info-hash as it is', () => {
 })
 
 test('URLs are trimmed, and `announce` is used if `announce-list` has no usable URL', () => {
-  const read = (topLevel: Record<string, Encodable>) => parseValid(torrent({}, topLevel))
+  const read = (topLevel: Record<string, Encodable>) => parseValid(makeTorrentFile({}, topLevel))
   const url = 'http://a/announce'
   for (const announce of [` ${url}`, `\t${url}\r\n`, `${url}\0`, `\ufeff${url}`])
     assert.deepEqual(read({ announce, 'announce-list': [[' ']] }).tiers, [[url]])

@@ -1,9 +1,16 @@
 // Parses a .torrent file (BEP 3, 12, 19, 27, 47, 52): its contents, infohashes, trackers and other sources.
 // Infohashes are computed from the original bytes. contents.ts validates the info dictionary.
 
-import { type Bencode, decodeMembers, describeError, latin1, type Member } from './bencode.ts'
+import { type Bencode, type DictionaryMember, decodeMembers, describeError, latin1 } from './bencode.ts'
 import { type Contents, contentsOf, type Hash, METAINFO_LIMITS, sizeOf } from './contents.ts'
-import { encodingOf, InvalidTorrentError, invalid, isDictionary, isList, utf8Of } from './file-names.ts'
+import {
+  InvalidTorrentError,
+  invalidFieldError,
+  isDictionary,
+  isList,
+  readEncodingLabel,
+  tryDecodeUtf8,
+} from './file-names.ts'
 import { INFO_HASH_BYTES } from './info-hash.ts'
 import { magnetLink, readMagnet } from './magnet.ts'
 
@@ -25,7 +32,7 @@ export type Metainfo = Contents & {
   readonly pieceLayers: ReadonlyMap<string, Uint8Array>
 }
 
-export type ReadMetainfo =
+export type ReadMetainfoResult =
   | { readonly ok: true; readonly metainfo: Metainfo }
   | { readonly ok: false; readonly reason: string }
 
@@ -34,11 +41,11 @@ const MAX_URLS = 256
 const MAX_URL_BYTES = 4096
 
 /** Parses a .torrent file. Never throws. The result contains views into `bytes`. */
-export function readMetainfo(bytes: Uint8Array, hash: Hash, limits = METAINFO_LIMITS): ReadMetainfo {
+export function readMetainfo(bytes: Uint8Array, hash: Hash, limits = METAINFO_LIMITS): ReadMetainfoResult {
   const decoded = decodeMembers(bytes, limits)
   if (!decoded.ok) return { ok: false, reason: describeError(decoded) }
   try {
-    return { ok: true, metainfo: read(decoded.value, hash) }
+    return { ok: true, metainfo: parseMetainfoMembers(decoded.value, hash) }
   } catch (error) {
     if (error instanceof InvalidTorrentError) return { ok: false, reason: error.message }
     throw error
@@ -54,7 +61,7 @@ export function readMagnetStub(bytes: Uint8Array): string | null {
   const decoded = decodeMembers(bytes, METAINFO_LIMITS)
   if (!decoded.ok || decoded.value.has('info')) return null
   const member = (key: string): Bencode | undefined => decoded.value.get(key)?.value
-  const uri = readMagnet(utf8Of(member('magnet-uri')) ?? '')
+  const uri = readMagnet(tryDecodeUtf8(member('magnet-uri')) ?? '')
   if (uri.ok) return magnetLink({ ...uri.magnet, peers: [] })
   const stub = member('magnet-info')
   if (!isDictionary(stub)) return null
@@ -63,8 +70,8 @@ export function readMagnetStub(bytes: Uint8Array): string | null {
   return magnetLink({
     infoHashV1,
     infoHashV2: null,
-    name: utf8Of(stub.get('display-name')) ?? '',
-    trackers: tiersOf(member('announce-list'), member('announce')).flat(),
+    name: tryDecodeUtf8(stub.get('display-name')) ?? '',
+    trackers: readTrackerTiers(member('announce-list'), member('announce')).flat(),
     webSeeds: webSeedsOf(member('url-list')),
   })
 }
@@ -79,35 +86,36 @@ export const swarmHashes = ({
 }: Pick<Contents, 'infoHashV1' | 'infoHashV2'>): Uint8Array[] =>
   [infoHashV1, infoHashV2?.subarray(0, INFO_HASH_BYTES)].filter((one) => one != null)
 
-function read(members: ReadonlyMap<string, Member>, hash: Hash): Metainfo {
+function parseMetainfoMembers(members: ReadonlyMap<string, DictionaryMember>, hash: Hash): Metainfo {
   const info = members.get('info')
-  if (info === undefined || !isDictionary(info.value)) throw invalid('info', info?.value, 'a dictionary')
+  if (info === undefined || !isDictionary(info.value))
+    throw invalidFieldError('info', info?.value, 'a dictionary')
   const [list, single] = [members.get('announce-list')?.value, members.get('announce')?.value]
-  const contents = contentsOf(info.value, info.raw, hash, encodingOf(members.get('encoding')?.value))
+  const contents = contentsOf(info.value, info.raw, hash, readEncodingLabel(members.get('encoding')?.value))
   return {
     ...contents,
     ...sizeOf(contents),
-    tiers: tiersOf(list, single),
+    tiers: readTrackerTiers(list, single),
     webSeeds: webSeedsOf(members.get('url-list')?.value),
-    nodes: nodesOf(members.get('nodes')?.value),
-    pieceLayers: layersOf(members.get('piece layers')?.value),
+    nodes: readDhtNodes(members.get('nodes')?.value),
+    pieceLayers: readPieceLayers(members.get('piece layers')?.value),
   }
 }
 
 /** Trims whitespace and control characters, and percent-encodes bytes that are not UTF-8. */
-function urlOf(value: Bencode | undefined): string | undefined {
+function readUrl(value: Bencode | undefined): string | undefined {
   if (!(value instanceof Uint8Array) || value.length > MAX_URL_BYTES) return undefined
   const isVisible = (byte: number): boolean => byte > 0x20
   const bytes = value.subarray(value.findIndex(isVisible), value.findLastIndex(isVisible) + 1)
   const escaped = (byte: string): string => `%${byte.charCodeAt(0).toString(16).toUpperCase()}`
-  return (utf8Of(bytes) ?? latin1(bytes).replace(/[\x80-\xff]/g, escaped)).trim() || undefined
+  return (tryDecodeUtf8(bytes) ?? latin1(bytes).replace(/[\x80-\xff]/g, escaped)).trim() || undefined
 }
 
-function tiersOf(list: Bencode | undefined, single: Bencode | undefined): string[][] {
+function readTrackerTiers(list: Bencode | undefined, single: Bencode | undefined): string[][] {
   let remaining = MAX_URLS
   const urls = (tier: Bencode): string[] => {
     const taken = (isList(tier) ? tier : [])
-      .map(urlOf)
+      .map(readUrl)
       .filter((url) => url !== undefined)
       .slice(0, remaining)
     remaining -= taken.length
@@ -115,7 +123,7 @@ function tiersOf(list: Bencode | undefined, single: Bencode | undefined): string
   }
   const tiers = (isList(list) ? list : []).map(urls).filter((tier) => tier.length > 0)
   // BEP 12: the list replaces `announce`. libtorrent and Transmission require one usable URL in it for that.
-  const fallback = tiers.flat().some((url) => /^(https?|udp):\/\//i.test(url)) ? undefined : urlOf(single)
+  const fallback = tiers.flat().some((url) => /^(https?|udp):\/\//i.test(url)) ? undefined : readUrl(single)
   return fallback === undefined || tiers.flat().includes(fallback) ? tiers : [[fallback], ...tiers]
 }
 
@@ -123,20 +131,20 @@ function tiersOf(list: Bencode | undefined, single: Bencode | undefined): string
 const webSeedsOf = (field: Bencode | undefined): string[] =>
   (field === undefined ? [] : isList(field) ? field : [field])
     .slice(0, MAX_URLS)
-    .map(urlOf)
+    .map(readUrl)
     .filter((url) => url !== undefined)
 
 /** A list of `[host, port]` pairs. Invalid entries are ignored. */
-const nodesOf = (list: Bencode | undefined): Metainfo['nodes'] =>
+const readDhtNodes = (list: Bencode | undefined): Metainfo['nodes'] =>
   (isList(list) ? list : []).slice(0, MAX_URLS).flatMap((node) => {
     const [name, port] = isList(node) ? node : []
-    const host = name === undefined ? undefined : urlOf(name)?.replace(/^\[(.*)\]$/, '$1')
+    const host = name === undefined ? undefined : readUrl(name)?.replace(/^\[(.*)\]$/, '$1')
     return host && typeof port === 'number' && Number.isInteger(port) && port > 0 && port <= 65_535
       ? [{ host, port }]
       : []
   })
 
-const layersOf = (field: Bencode | undefined): ReadonlyMap<string, Uint8Array> =>
+const readPieceLayers = (field: Bencode | undefined): ReadonlyMap<string, Uint8Array> =>
   new Map(
     isDictionary(field)
       ? [...field].filter((layer): layer is [string, Uint8Array] => layer[1] instanceof Uint8Array)

@@ -7,8 +7,8 @@ import {
   decodeHandshake,
   encodeBlockHead,
   encodeHandshake,
-  encodeLong,
-  encodeShort,
+  encodeLongMessage,
+  encodeShortMessage,
   isHandshakePrefix,
   MESSAGE,
   PeerDecoder,
@@ -35,38 +35,38 @@ function decodeAll(chunks: readonly Uint8Array[], piecesCount: number | null = 1
   return lines
 }
 
-const short = (kind: number, ...numbers: number[]): Uint8Array => {
+const shortMessage = (kind: number, ...numbers: number[]): Uint8Array => {
   const bytes = new Uint8Array(17)
-  return bytes.slice(0, encodeShort(bytes, 0, kind, ...numbers))
+  return bytes.slice(0, encodeShortMessage(bytes, 0, kind, ...numbers))
 }
 
-const block = (piece: number, begin: number, bytes: readonly number[]): Uint8Array => {
+const pieceMessage = (piece: number, begin: number, bytes: readonly number[]): Uint8Array => {
   const message = new Uint8Array(13 + bytes.length)
   message.set(bytes, encodeBlockHead(message, 0, piece, begin, bytes.length))
   return message
 }
 
 test('encodes messages as specified in BEP 3, 5 and 6', () => {
-  assert.deepEqual([...short(MESSAGE.unchoke)], [0, 0, 0, 1, 1])
-  assert.deepEqual([...short(MESSAGE.have, 0xfffe)], [0, 0, 0, 5, 4, 0, 0, 0xff, 0xfe])
+  assert.deepEqual([...shortMessage(MESSAGE.unchoke)], [0, 0, 0, 1, 1])
+  assert.deepEqual([...shortMessage(MESSAGE.have, 0xfffe)], [0, 0, 0, 5, 4, 0, 0, 0xff, 0xfe])
   assert.deepEqual(
-    [...short(MESSAGE.request, 1, 0x4000, 0x4000)],
+    [...shortMessage(MESSAGE.request, 1, 0x4000, 0x4000)],
     [0, 0, 0, 13, 6, 0, 0, 0, 1, 0, 0, 0x40, 0, 0, 0, 0x40, 0],
   )
-  assert.deepEqual([...short(MESSAGE.port, 6881)], [0, 0, 0, 3, 9, 0x1a, 0xe1])
-  assert.deepEqual([...block(2, 3, [7])], [0, 0, 0, 10, 7, 0, 0, 0, 2, 0, 0, 0, 3, 7])
+  assert.deepEqual([...shortMessage(MESSAGE.port, 6881)], [0, 0, 0, 3, 9, 0x1a, 0xe1])
+  assert.deepEqual([...pieceMessage(2, 3, [7])], [0, 0, 0, 10, 7, 0, 0, 0, 2, 0, 0, 0, 3, 7])
 })
 
 test('decodes a stream identically however it is split into chunks', () => {
   const parts = [
-    encodeLong(MESSAGE.bitfield, new Uint8Array(13).fill(5)),
-    short(MESSAGE.unchoke),
+    encodeLongMessage(MESSAGE.bitfield, new Uint8Array(13).fill(5)),
+    shortMessage(MESSAGE.unchoke),
     new Uint8Array(4),
-    short(MESSAGE.request, 0xffffffff, 2, 3),
+    shortMessage(MESSAGE.request, 0xffffffff, 2, 3),
     Uint8Array.of(0, 0, 0, 3, 200, 1, 2),
-    block(9, 16384, [1, 2, 3, 4, 5]),
-    encodeLong(MESSAGE.extended, Uint8Array.of(0, 1, 2)),
-    short(MESSAGE.haveAll),
+    pieceMessage(9, 16384, [1, 2, 3, 4, 5]),
+    encodeLongMessage(MESSAGE.extended, Uint8Array.of(0, 1, 2)),
+    shortMessage(MESSAGE.haveAll),
   ]
   const stream = new Uint8Array(Buffer.concat(parts))
   const message = decodeAll([stream])
@@ -130,7 +130,7 @@ test('a stopped decoder emits no further messages, even from the current chunk',
     },
     1,
   )
-  const both = Buffer.concat([short(MESSAGE.choke), short(MESSAGE.unchoke)])
+  const both = Buffer.concat([shortMessage(MESSAGE.choke), shortMessage(MESSAGE.unchoke)])
   decoder.feed(both, 0, both.length)
   assert.deepEqual(kinds, [MESSAGE.choke])
 })

@@ -6,7 +6,7 @@
 
 /** 1 + 19 bytes of protocol name, 8 reserved bytes, the infohash and the peer ID. */
 export const HANDSHAKE_BYTES = 68
-const PROTOCOL = Uint8Array.from('\x13BitTorrent protocol', (letter) => letter.charCodeAt(0))
+const PROTOCOL_HEADER = Uint8Array.from('\x13BitTorrent protocol', (letter) => letter.charCodeAt(0))
 const INFO_HASH_OFFSET = 28
 const PEER_ID_OFFSET = 48
 
@@ -37,7 +37,7 @@ export type Handshake = {
 
 export function encodeHandshake(hello: Handshake): Uint8Array {
   const bytes = new Uint8Array(HANDSHAKE_BYTES)
-  bytes.set(PROTOCOL)
+  bytes.set(PROTOCOL_HEADER)
   if (hello.extended) bytes[25] = 0x10
   bytes[27] = (hello.dht ? 0x01 : 0) | (hello.fast ? 0x04 : 0) | (hello.v2 ? 0x10 : 0)
   bytes.set(hello.infoHash.subarray(0, 20), INFO_HASH_OFFSET)
@@ -47,8 +47,8 @@ export function encodeHandshake(hello: Handshake): Uint8Array {
 
 /** True if `bytes` could be the start of a plaintext handshake. Anything else may be an encrypted one. */
 export function isHandshakePrefix(bytes: Uint8Array): boolean {
-  const length = Math.min(bytes.length, PROTOCOL.length)
-  for (let i = 0; i < length; i++) if (bytes[i] !== PROTOCOL[i]) return false
+  const length = Math.min(bytes.length, PROTOCOL_HEADER.length)
+  for (let i = 0; i < length; i++) if (bytes[i] !== PROTOCOL_HEADER[i]) return false
   return true
 }
 
@@ -92,16 +92,16 @@ export const MESSAGE = {
   hashReject: 23,
 } as const
 
-const UNKNOWN = -1
+const UNKNOWN_LENGTH = -1
 const VARIABLE_LENGTH = -2
 /** The required length prefix for each message ID, counting the ID byte. */
-const LENGTHS = new Int32Array(256).fill(UNKNOWN)
-for (const kind of [0, 1, 2, 3, 14, 15]) LENGTHS[kind] = 1
-for (const kind of [4, 13, 17]) LENGTHS[kind] = 5
-for (const kind of [6, 8, 16]) LENGTHS[kind] = 13
-for (const kind of [5, 7, 20, 22]) LENGTHS[kind] = VARIABLE_LENGTH
-for (const kind of [21, 23]) LENGTHS[kind] = 49
-LENGTHS[MESSAGE.port] = 3
+const LENGTH_BY_MESSAGE_ID = new Int32Array(256).fill(UNKNOWN_LENGTH)
+for (const kind of [0, 1, 2, 3, 14, 15]) LENGTH_BY_MESSAGE_ID[kind] = 1
+for (const kind of [4, 13, 17]) LENGTH_BY_MESSAGE_ID[kind] = 5
+for (const kind of [6, 8, 16]) LENGTH_BY_MESSAGE_ID[kind] = 13
+for (const kind of [5, 7, 20, 22]) LENGTH_BY_MESSAGE_ID[kind] = VARIABLE_LENGTH
+for (const kind of [21, 23]) LENGTH_BY_MESSAGE_ID[kind] = 49
+LENGTH_BY_MESSAGE_ID[MESSAGE.port] = 3
 
 /** Maximum number of bytes that `encodeShort` writes. */
 export const MAX_SHORT_MESSAGE_BYTES = 17
@@ -119,7 +119,7 @@ const readU32 = (bytes: Uint8Array, at: number): number =>
   ((bytes[at]! << 24) | (bytes[at + 1]! << 16) | (bytes[at + 2]! << 8) | bytes[at + 3]!) >>> 0
 
 /** Writes a fixed-size message with integer fields at `at`. Returns the offset after it. */
-export function encodeShort(
+export function encodeShortMessage(
   into: Uint8Array,
   at: number,
   kind: number,
@@ -127,7 +127,7 @@ export function encodeShort(
   second = 0,
   third = 0,
 ): number {
-  const length = LENGTHS[kind]!
+  const length = LENGTH_BY_MESSAGE_ID[kind]!
   writeU32(into, at, length)
   into[at + 4] = kind
   if (length === 3) {
@@ -158,7 +158,7 @@ export function encodeBlockHead(
 }
 
 /** Encodes a message with a byte payload: bitfield, extended (starting with the extended ID) or hashes. */
-export function encodeLong(kind: number, body: Uint8Array): Uint8Array {
+export function encodeLongMessage(kind: number, body: Uint8Array): Uint8Array {
   const bytes = new Uint8Array(5 + body.length)
   writeU32(bytes, 0, 1 + body.length)
   bytes[4] = kind
@@ -179,7 +179,7 @@ export type PeerMessages = {
   onBlockEnd(): void
 }
 
-const EMPTY = new Uint8Array(0)
+const EMPTY_BYTES = new Uint8Array(0)
 
 /** Decodes one connection's incoming stream after the handshake. */
 export class PeerDecoder {
@@ -187,7 +187,7 @@ export class PeerDecoder {
   private maxBitfieldBytes = MAX_EARLY_BITFIELD_BYTES
   private maxMessageBytes = MAX_EARLY_BITFIELD_BYTES + 1
   /** Buffer for an incomplete message. */
-  private buffered = EMPTY
+  private partialMessage = EMPTY_BYTES
   private bufferedBytes = 0
   private blockBytesLeft = 0
   /** Remaining bytes of an unknown message that is being skipped. */
@@ -253,30 +253,30 @@ export class PeerDecoder {
   private bufferPartial(bytes: Uint8Array, from: number, to: number): number {
     let at = from
     for (;;) {
-      const needed = this.bytesNeeded(this.buffered, 0, this.bufferedBytes)
+      const needed = this.bytesNeeded(this.partialMessage, 0, this.bufferedBytes)
       if (this.error !== null) return to
       if (needed <= this.bufferedBytes) break
       if (at === to) return at
       const more = Math.min(needed - this.bufferedBytes, to - at)
-      this.grow(this.bufferedBytes + more)
-      this.buffered.set(bytes.subarray(at, at + more), this.bufferedBytes)
+      this.growBuffer(this.bufferedBytes + more)
+      this.partialMessage.set(bytes.subarray(at, at + more), this.bufferedBytes)
       this.bufferedBytes += more
       at += more
     }
-    const message = this.buffered
+    const message = this.partialMessage
     this.bufferedBytes = 0
     // Large messages are rare, so do not keep their buffer.
-    if (message.length > 64) this.buffered = EMPTY
+    if (message.length > 64) this.partialMessage = EMPTY_BYTES
     this.dispatch(message, 0)
     return at
   }
 
   /** Grows the buffer by the data received, never by the untrusted length prefix. */
-  private grow(bytes: number): void {
-    if (bytes <= this.buffered.length) return
-    const larger = new Uint8Array(Math.max(32, bytes, this.buffered.length * 2))
-    larger.set(this.buffered.subarray(0, this.bufferedBytes))
-    this.buffered = larger
+  private growBuffer(bytes: number): void {
+    if (bytes <= this.partialMessage.length) return
+    const larger = new Uint8Array(Math.max(32, bytes, this.partialMessage.length * 2))
+    larger.set(this.partialMessage.subarray(0, this.bufferedBytes))
+    this.partialMessage = larger
   }
 
   /** Returns the number of bytes needed to dispatch the message at `at`, judging by the `available` bytes. */
@@ -287,8 +287,8 @@ export class PeerDecoder {
     if (length > this.maxMessageBytes) return this.fail(`invalid message length: ${length} bytes`)
     if (available < 5) return 5
     const kind = bytes[at + 4]!
-    const exact = LENGTHS[kind]!
-    if (exact === UNKNOWN) return 5
+    const exact = LENGTH_BY_MESSAGE_ID[kind]!
+    if (exact === UNKNOWN_LENGTH) return 5
     if (exact !== VARIABLE_LENGTH)
       return length === exact
         ? 4 + length
@@ -316,11 +316,11 @@ export class PeerDecoder {
     const length = readU32(bytes, at)
     if (length === 0) return
     const kind = bytes[at + 4]!
-    const exact = LENGTHS[kind]!
+    const exact = LENGTH_BY_MESSAGE_ID[kind]!
     if (kind === MESSAGE.piece) {
       this.blockBytesLeft = length - 9
       this.listener.onBlockStart(readU32(bytes, at + 5), readU32(bytes, at + 9), length - 9)
-    } else if (exact === UNKNOWN) this.skipBytesLeft = length - 1
+    } else if (exact === UNKNOWN_LENGTH) this.skipBytesLeft = length - 1
     else if (exact === VARIABLE_LENGTH || exact === 49)
       this.listener.onLongMessage(kind, bytes.subarray(at + 5, at + 4 + length))
     else if (exact === 3) this.listener.onShortMessage(kind, (bytes[at + 5]! << 8) | bytes[at + 6]!, 0, 0)

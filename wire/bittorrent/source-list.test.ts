@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { linkLabel, splitLinks } from './source-list.ts'
 
-const HASH = 'ab'.repeat(20)
-const MAGNET = `magnet:?xt=urn:btih:${HASH}`
+const INFO_HASH_HEX = 'ab'.repeat(20)
+const MAGNET = `magnet:?xt=urn:btih:${INFO_HASH_HEX}`
 
 test('entries are separated by line breaks, and links also by spaces', () => {
-  const entries = [`${MAGNET}&dn=a b`, 'https://a.example/x', HASH, HASH, 'my file.torrent']
+  const entries = [`${MAGNET}&dn=a b`, 'https://a.example/x', INFO_HASH_HEX, INFO_HASH_HEX, 'my file.torrent']
   for (const lineBreak of ['\n', '\r\n', '\r', ' \n\n# comment\n\t'])
     assert.deepEqual(splitLinks(`\ufeff${entries.join(lineBreak)}${lineBreak}`), entries)
   assert.deepEqual(splitLinks(entries.slice(0, 4).join(' ')), entries.slice(0, 4))

@@ -1,7 +1,7 @@
 // Splits a pasted list of torrent sources into its entries. Runs in browsers, too.
 
-const BEFORE_LINK = /(?<!\s)\s+(?=magnet:|https?:\/\/)/i
-const INFO_HASH = /^([0-9a-f]{40}|[a-z2-7]{32})$/i
+const WHITESPACE_BEFORE_LINK = /(?<!\s)\s+(?=magnet:|https?:\/\/)/i
+const INFO_HASH_PATTERN = /^([0-9a-f]{40}|[a-z2-7]{32})$/i
 
 /**
  * Returns the trimmed entries of `text` without validating them. Each line is an entry, and a line can hold
@@ -13,16 +13,18 @@ export function splitLinks(text: string): string[] {
     .split(/[\r\n]+/)
     .map((line) => line.trim())
     .filter((line) => line !== '' && !line.startsWith('#'))
-    .flatMap((line) => line.split(BEFORE_LINK))
+    .flatMap((line) => line.split(WHITESPACE_BEFORE_LINK))
     .flatMap((entry) => {
       const words = entry.split(/\s+/)
-      return words.slice(1).every((word) => INFO_HASH.test(word)) && isLink(words[0]!) ? words : [entry]
+      return words.slice(1).every((word) => INFO_HASH_PATTERN.test(word)) && isLink(words[0]!)
+        ? words
+        : [entry]
     })
 }
 
 /** Whether `entry` has the form of a magnet link, an HTTP URL or an info-hash. */
 export const isLink = (entry: string): boolean =>
-  /^(magnet:|https?:\/\/)/i.test(entry) || INFO_HASH.test(entry)
+  /^(magnet:|https?:\/\/)/i.test(entry) || INFO_HASH_PATTERN.test(entry)
 
 /** A short form of a link for error messages, without credentials, trackers or a URL's query. */
 export const linkLabel = (link: string): string =>

@@ -7,15 +7,15 @@ import { ristretto255, ristretto255_hasher } from '@noble/curves/ed25519.js'
 import { sha512 } from '@noble/hashes/sha2.js'
 import { concatBytes, randomBytes } from '@noble/hashes/utils.js'
 
-const NAME = 'CPaceRistretto255'
+const DOMAIN_SEPARATOR = 'CPaceRistretto255'
 /** SHA-512 block size in bytes. The password is padded to fill the first block. */
-const BLOCK_BYTES = 128
+const SHA512_BLOCK_BYTES = 128
 /** Size of each side's public share. */
-export const SHARE_BYTES = 32
-export const SESSION_BYTES = 16
+export const PUBLIC_SHARE_BYTES = 32
+export const SESSION_ID_BYTES = 16
 
 const { Point } = ristretto255
-const utf8 = (text: string): Uint8Array => new TextEncoder().encode(text)
+const encodeUtf8 = (text: string): Uint8Array => new TextEncoder().encode(text)
 
 /**
  * Concatenates the parts, each with a length prefix (`lv_cat` in the draft). No part may exceed 127 bytes.
@@ -43,39 +43,39 @@ export type Session = {
 }
 
 /** Starts an exchange. `random` is 64 bytes and is passed only by tests. */
-export function share(
+export function startExchange(
   { password, channel, session, isInitiator, associatedData }: Session,
   random: Uint8Array = randomBytes(64),
 ): CpaceExchange {
-  const known = lengthPrefixed(utf8(NAME), utf8(password))
-  const padding = new Uint8Array(Math.max(0, BLOCK_BYTES - 1 - known.length))
+  const known = lengthPrefixed(encodeUtf8(DOMAIN_SEPARATOR), encodeUtf8(password))
+  const padding = new Uint8Array(Math.max(0, SHA512_BLOCK_BYTES - 1 - known.length))
   const start = sha512(concatBytes(known, lengthPrefixed(padding, channel, session)))
-  const secret = scalarOf(random)
+  const secret = reduceToScalar(random)
   const ownShare = ristretto255_hasher.deriveToCurve!(start).multiply(secret).toBytes()
   return {
     share: ownShare,
     finish(peerShare) {
-      const point = pointOf(peerShare)
+      const point = decodePoint(peerShare)
       if (point === null) return null
       const common = point.multiply(secret).toBytes()
       const [first, second] = isInitiator ? [ownShare, peerShare] : [peerShare, ownShare]
       const transcript = [
         first,
-        utf8(associatedData?.initiator ?? ''),
+        encodeUtf8(associatedData?.initiator ?? ''),
         second,
-        utf8(associatedData?.responder ?? ''),
+        encodeUtf8(associatedData?.responder ?? ''),
       ]
-      return sha512(lengthPrefixed(utf8(`${NAME}_ISK`), session, common, ...transcript))
+      return sha512(lengthPrefixed(encodeUtf8(`${DOMAIN_SEPARATOR}_ISK`), session, common, ...transcript))
     },
   }
 }
 
 /** Reduces 512 bits to a scalar, so that the bias and the probability of zero are negligible. */
-const scalarOf = (bytes: Uint8Array): bigint =>
+const reduceToScalar = (bytes: Uint8Array): bigint =>
   Point.Fn.create(bytes.reduceRight((sum, byte) => (sum << 8n) | BigInt(byte), 0n))
 
 /** Decodes a group element. Returns null if it is invalid or the identity. */
-function pointOf(bytes: Uint8Array): InstanceType<typeof Point> | null {
+function decodePoint(bytes: Uint8Array): InstanceType<typeof Point> | null {
   try {
     const point = Point.fromBytes(bytes)
     return point.is0() ? null : point

@@ -14,29 +14,29 @@ export type Hkdf = (
 export const MIN_NETWORK_KEY_LENGTH = 32
 export const MAX_NETWORK_KEY_LENGTH = 4096
 const TOKEN_BYTES = 32
-const NAME_BYTES = 12
+const KEY_ID_BYTES = 12
 
 /**
  * Returns the control API's admin token, sent as `authorization: Bearer TOKEN`. It is 32 bytes in unpadded
  * base64url. `networkKey` must have no surrounding whitespace.
  */
 export const controlToken = (networkKey: string, hkdf: Hkdf): string =>
-  tokenOf(networkKey, hkdf, 'skep control api v1')
+  deriveToken(networkKey, hkdf, 'skep control api v1')
 
 /** Returns the read-only token for listing swarms and their peers. */
 export const listingToken = (networkKey: string, hkdf: Hkdf): string =>
-  tokenOf(networkKey, hkdf, 'skep reading swarms v1')
+  deriveToken(networkKey, hkdf, 'skep reading swarms v1')
 
-const tokenOf = (networkKey: string, hkdf: Hkdf, label: string): string =>
-  btoa(String.fromCharCode(...bytes(hkdf('sha256', networkKey, '', label, TOKEN_BYTES))))
+const deriveToken = (networkKey: string, hkdf: Hkdf, label: string): string =>
+  btoa(String.fromCharCode(...toUint8Array(hkdf('sha256', networkKey, '', label, TOKEN_BYTES))))
     .replaceAll('+', '-')
     .replaceAll('/', '_')
     .replaceAll('=', '')
 
 /** Returns the key's ID: 12 derived bytes in hex, which reveal nothing about the key. */
 export const networkKeyId = (networkKey: string, hkdf: Hkdf): string =>
-  Array.from(bytes(hkdf('sha256', networkKey, '', 'skep replica key name v1', NAME_BYTES)), (byte) =>
+  Array.from(toUint8Array(hkdf('sha256', networkKey, '', 'skep replica key name v1', KEY_ID_BYTES)), (byte) =>
     byte.toString(16).padStart(2, '0'),
   ).join('')
 
-const bytes = (derived: ArrayBuffer | Uint8Array): Uint8Array => new Uint8Array(derived)
+const toUint8Array = (derived: ArrayBuffer | Uint8Array): Uint8Array => new Uint8Array(derived)

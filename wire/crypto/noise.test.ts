@@ -2,13 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { share } from './cpace.ts'
+import { startExchange } from './cpace.ts'
 import { newSecret, noiseInitiate, noiseRespond, publicKeyOf } from './noise.ts'
 
-const hex = (text: string): Uint8Array => Uint8Array.fromHex(text.replaceAll(/\s/g, ''))
+const fromHex = (text: string): Uint8Array => Uint8Array.fromHex(text.replaceAll(/\s/g, ''))
 
 test('Noise_NK_25519_ChaChaPoly_SHA256 matches the cacophony test vector', () => {
-  const secret = hex('4a3acbfdb163dec651dfa3194dece676d437029c62a408b4c5ea9114246e4893')
+  const secret = fromHex('4a3acbfdb163dec651dfa3194dece676d437029c62a408b4c5ea9114246e4893')
   const messages = [
     [
       '4c756477696720766f6e204d69736573',
@@ -28,12 +28,12 @@ test('Noise_NK_25519_ChaChaPoly_SHA256 matches the cacophony test vector', () =>
       '457567656e2042f6686d20766f6e2042617765726b',
       '047e80e060b7bb08b53c5a23dfe9920cae135b9d1dc6302fc475003062723700366346ac9d',
     ],
-  ].map(([payload, sealed]) => ({ payload: hex(payload!), sealed: hex(sealed!) }))
+  ].map(([payload, sealed]) => ({ payload: fromHex(payload!), sealed: fromHex(sealed!) }))
   const [first, second, ...later] = messages
-  const ephemeral = hex('893e28b9dc6ca8d611ab664754b8ceb7bac5117349a4439a6b0569da977c464a')
+  const ephemeral = fromHex('893e28b9dc6ca8d611ab664754b8ceb7bac5117349a4439a6b0569da977c464a')
   const initiator = noiseInitiate(publicKeyOf(secret), 'John Galt', first!.payload, ephemeral)
   assert.deepEqual(initiator.message, first!.sealed)
-  const responderCipher = hex('bbdb4cdbd309f1a1f2e1456967fe288cadd6f712d65dc7b7793d5e63da6b375b')
+  const responderCipher = fromHex('bbdb4cdbd309f1a1f2e1456967fe288cadd6f712d65dc7b7793d5e63da6b375b')
   const responder = noiseRespond(secret, 'John Galt', initiator.message, second!.payload, responderCipher)!
   assert.deepEqual(responder.payload, first!.payload)
   assert.deepEqual(responder.message, second!.sealed)
@@ -69,21 +69,21 @@ test('rejects a wrong key, a wrong prologue, an invalid key and a modified messa
 test("CPace matches the draft's ristretto255 test vector", () => {
   const session = {
     password: 'Password',
-    channel: hex('0b415f696e69746961746f720b425f726573706f6e646572'),
-    session: hex('7e4b4791d6a8ef019b936c79fb7f2c57'),
+    channel: fromHex('0b415f696e69746961746f720b425f726573706f6e646572'),
+    session: fromHex('7e4b4791d6a8ef019b936c79fb7f2c57'),
     associatedData: { initiator: 'ADa', responder: 'ADb' },
   }
-  const first = share(
+  const first = startExchange(
     { ...session, isInitiator: true },
-    hex('da3d23700a9e5699258aef94dc060dfda5ebb61f02a5ea77fad53f4ff0976d08'),
+    fromHex('da3d23700a9e5699258aef94dc060dfda5ebb61f02a5ea77fad53f4ff0976d08'),
   )
-  const second = share(
+  const second = startExchange(
     { ...session, isInitiator: false },
-    hex('d2316b454718c35362d83d69df6320f38578ed5984651435e2949762d900b80d'),
+    fromHex('d2316b454718c35362d83d69df6320f38578ed5984651435e2949762d900b80d'),
   )
-  assert.deepEqual(first.share, hex('d6bac480f2c386c394efc7c47adb9925dcd2630b64f240c50f8d0eec482b9157'))
-  assert.deepEqual(second.share, hex('3ea7e0b19560d7c0b0f5734f63b955286dfa8232b5ebe63324e2d9e7433f7258'))
-  const secret = hex(
+  assert.deepEqual(first.share, fromHex('d6bac480f2c386c394efc7c47adb9925dcd2630b64f240c50f8d0eec482b9157'))
+  assert.deepEqual(second.share, fromHex('3ea7e0b19560d7c0b0f5734f63b955286dfa8232b5ebe63324e2d9e7433f7258'))
+  const secret = fromHex(
     `b69effbf61b51d56401c0f65601abe428de8206feaaf0e32198896dcae7b35cd
      2b38950a39dfd5d4a79164614c2984f7daa460b588c1e80c3fa2068af7900447`,
   )
@@ -91,6 +91,6 @@ test("CPace matches the draft's ristretto255 test vector", () => {
   assert.deepEqual(second.finish(first.share), secret)
   assert.equal(first.finish(new Uint8Array(32)), null, 'the neutral element')
   assert.equal(first.finish(new Uint8Array(32).fill(255)), null, 'an invalid point')
-  const responderCipher = share({ ...session, password: 'password', isInitiator: false })
+  const responderCipher = startExchange({ ...session, password: 'password', isInitiator: false })
   assert.notDeepEqual(first.finish(responderCipher.share), responderCipher.finish(first.share))
 })

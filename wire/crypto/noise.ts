@@ -9,38 +9,38 @@ import { sha256 } from '@noble/hashes/sha2.js'
 import { concatBytes } from '@noble/hashes/utils.js'
 
 /** The name has exactly 32 bytes, so it is the initial hash value itself (section 5.2). */
-const NAME = 'Noise_NK_25519_ChaChaPoly_SHA256'
+const PROTOCOL_NAME = 'Noise_NK_25519_ChaChaPoly_SHA256'
 /** Size of public and private keys in bytes. */
 export const KEY_BYTES = 32
 const TAG_BYTES = 16
 /** Size of a handshake message without a payload. */
 const HANDSHAKE_BYTES = KEY_BYTES + TAG_BYTES
-const EMPTY = new Uint8Array(0)
+const EMPTY_BYTES = new Uint8Array(0)
 
 /** CipherState for one direction: a key and a nonce counter. */
 class Cipher {
   private readonly key: Uint8Array
-  private counter = 0n
+  private nonceCounter = 0n
 
   constructor(key: Uint8Array) {
     this.key = key
   }
 
-  private nonce(): Uint8Array {
+  private nextNonce(): Uint8Array {
     const nonce = new Uint8Array(12)
-    new DataView(nonce.buffer).setBigUint64(4, this.counter++, true)
+    new DataView(nonce.buffer).setBigUint64(4, this.nonceCounter++, true)
     return nonce
   }
 
-  seal(plaintext: Uint8Array, data: Uint8Array = EMPTY): Uint8Array {
-    return chacha20poly1305(this.key, this.nonce(), data).encrypt(plaintext)
+  seal(plaintext: Uint8Array, data: Uint8Array = EMPTY_BYTES): Uint8Array {
+    return chacha20poly1305(this.key, this.nextNonce(), data).encrypt(plaintext)
   }
 
   /** Decrypts the next message. Returns null if authentication fails. */
-  open(sealed: Uint8Array, data: Uint8Array = EMPTY): Uint8Array | null {
+  open(sealed: Uint8Array, data: Uint8Array = EMPTY_BYTES): Uint8Array | null {
     if (sealed.length < TAG_BYTES) return null
     try {
-      return chacha20poly1305(this.key, this.nonce(), data).decrypt(sealed)
+      return chacha20poly1305(this.key, this.nextNonce(), data).decrypt(sealed)
     } catch {
       return null
     }
@@ -50,7 +50,7 @@ class Cipher {
 export type Ciphers = { readonly out: Cipher; readonly in: Cipher }
 
 /** Derives both directions' ciphers from a shared secret. `first` is true for the initiator. */
-export function ciphersOf(secret: Uint8Array, salt: Uint8Array, first: boolean): Ciphers {
+export function deriveCiphers(secret: Uint8Array, salt: Uint8Array, first: boolean): Ciphers {
   const keys = hkdf(sha256, secret, salt, undefined, 2 * KEY_BYTES)
   const [initiatorCipher, responderCipher] = [
     new Cipher(keys.slice(0, KEY_BYTES)),
@@ -64,17 +64,17 @@ export const publicKeyOf = (secret: Uint8Array): Uint8Array => x25519.getPublicK
 
 /** SymmetricState (section 5.2). */
 class SymmetricState {
-  hash: Uint8Array = new TextEncoder().encode(NAME)
-  private chain = this.hash
-  private cipher = new Cipher(EMPTY)
+  handshakeHash: Uint8Array = new TextEncoder().encode(PROTOCOL_NAME)
+  private chainingKey = this.handshakeHash
+  private cipher = new Cipher(EMPTY_BYTES)
 
   constructor(prologue: string, responder: Uint8Array) {
-    this.mix(new TextEncoder().encode(prologue))
-    this.mix(responder)
+    this.mixHash(new TextEncoder().encode(prologue))
+    this.mixHash(responder)
   }
 
-  mix(data: Uint8Array): void {
-    this.hash = sha256(concatBytes(this.hash, data))
+  mixHash(data: Uint8Array): void {
+    this.handshakeHash = sha256(concatBytes(this.handshakeHash, data))
   }
 
   /** Mixes in a Diffie-Hellman result. Throws if the public key is invalid. */
@@ -82,28 +82,28 @@ class SymmetricState {
     const keys = hkdf(
       sha256,
       x25519.getSharedSecret(secret, responderCipher),
-      this.chain,
+      this.chainingKey,
       undefined,
       2 * KEY_BYTES,
     )
-    this.chain = keys.slice(0, KEY_BYTES)
+    this.chainingKey = keys.slice(0, KEY_BYTES)
     this.cipher = new Cipher(keys.slice(KEY_BYTES))
   }
 
   seal(plaintext: Uint8Array): Uint8Array {
-    const sealed = this.cipher.seal(plaintext, this.hash)
-    this.mix(sealed)
+    const sealed = this.cipher.seal(plaintext, this.handshakeHash)
+    this.mixHash(sealed)
     return sealed
   }
 
   open(sealed: Uint8Array): Uint8Array | null {
-    const plaintext = this.cipher.open(sealed, this.hash)
-    this.mix(sealed)
+    const plaintext = this.cipher.open(sealed, this.handshakeHash)
+    this.mixHash(sealed)
     return plaintext
   }
 
   split(first: boolean): Ciphers {
-    return ciphersOf(EMPTY, this.chain, first)
+    return deriveCiphers(EMPTY_BYTES, this.chainingKey, first)
   }
 }
 
@@ -117,12 +117,12 @@ export type InitiatorHandshake = {
 export function noiseInitiate(
   responder: Uint8Array,
   prologue: string,
-  payload: Uint8Array = EMPTY,
+  payload: Uint8Array = EMPTY_BYTES,
   ephemeral: Uint8Array = newSecret(),
 ): InitiatorHandshake {
   const state = new SymmetricState(prologue, responder)
   const ephemeralPublic = publicKeyOf(ephemeral)
-  state.mix(ephemeralPublic)
+  state.mixHash(ephemeralPublic)
   state.mixKey(ephemeral, responder)
   const message = concatBytes(ephemeralPublic, state.seal(payload))
   return {
@@ -130,7 +130,7 @@ export function noiseInitiate(
     finish(noiseRespond) {
       if (noiseRespond.length < HANDSHAKE_BYTES) return null
       const peerEphemeral = noiseRespond.slice(0, KEY_BYTES)
-      state.mix(peerEphemeral)
+      state.mixHash(peerEphemeral)
       try {
         state.mixKey(ephemeral, peerEphemeral)
       } catch {
@@ -158,13 +158,13 @@ export function noiseRespond(
   secret: Uint8Array,
   prologue: string,
   initiatorMessage: Uint8Array,
-  payload: Uint8Array = EMPTY,
+  payload: Uint8Array = EMPTY_BYTES,
   ephemeral: Uint8Array = newSecret(),
 ): ResponderHandshakeResult | null {
   if (initiatorMessage.length < HANDSHAKE_BYTES) return null
   const state = new SymmetricState(prologue, publicKeyOf(secret))
   const peerEphemeral = initiatorMessage.slice(0, KEY_BYTES)
-  state.mix(peerEphemeral)
+  state.mixHash(peerEphemeral)
   try {
     state.mixKey(secret, peerEphemeral)
   } catch {
@@ -173,7 +173,7 @@ export function noiseRespond(
   const plaintext = state.open(initiatorMessage.slice(KEY_BYTES))
   if (plaintext === null) return null
   const ephemeralPublic = publicKeyOf(ephemeral)
-  state.mix(ephemeralPublic)
+  state.mixHash(ephemeralPublic)
   state.mixKey(ephemeral, peerEphemeral)
   const message = concatBytes(ephemeralPublic, state.seal(payload))
   return { message, ciphers: state.split(false), payload: plaintext }

@@ -2,17 +2,17 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { ciphersOf } from './noise.ts'
+import { deriveCiphers } from './noise.ts'
 import { CLOSE_ABNORMAL, EncryptedChannel, WINDOW_BYTES } from './secure-channel.ts'
 
 /** Creates both ends. Records queue in `up` and `down` until `carry` delivers them. */
-function pair(maxMessageBytes = 1 << 20) {
+function createChannelPair(maxMessageBytes = 1 << 20) {
   const [up, down]: [Uint8Array[], Uint8Array[]] = [[], []]
   const received: string[] = []
   const ended: [number, string][] = []
   const end = (first: boolean, queue: Uint8Array[]): EncryptedChannel =>
     new EncryptedChannel({
-      ciphers: ciphersOf(new Uint8Array(32).fill(7), new Uint8Array(32), first),
+      ciphers: deriveCiphers(new Uint8Array(32).fill(7), new Uint8Array(32), first),
       maxMessageBytes,
       send: (record) => queue.push(record),
       onMessage: (text) => received.push(text),
@@ -29,7 +29,7 @@ function pair(maxMessageBytes = 1 << 20) {
 }
 
 test('delivers a long message intact while limiting the bytes in flight to the window', () => {
-  const { webUi, up, received, carry } = pair()
+  const { webUi, up, received, carry } = createChannelPair()
   const text = 'añ😀'.repeat(50_000)
   webUi.send(text)
   webUi.send('')
@@ -50,7 +50,7 @@ test('closes the channel when a record is dropped, replayed, modified or reorder
     (up) => up.reverse(),
   ]
   for (const change of tamper) {
-    const { webUi, up, received, ended, carry } = pair()
+    const { webUi, up, received, ended, carry } = createChannelPair()
     webUi.send('one')
     webUi.send('two')
     change(up)
@@ -61,14 +61,14 @@ test('closes the channel when a record is dropped, replayed, modified or reorder
 })
 
 test('delivers the close code and reason, and closes on an oversized message', () => {
-  const first = pair()
+  const first = createChannelPair()
   first.agent.close(4401, 'revoked')
   first.carry()
   assert.deepEqual(first.ended, [
     [4401, 'revoked'],
     [4401, 'revoked'],
   ])
-  const second = pair(1000)
+  const second = createChannelPair(1000)
   second.webUi.send('x'.repeat(2000))
   second.carry()
   assert.equal(second.ended[0]![0], 1009)

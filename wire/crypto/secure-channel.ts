@@ -10,17 +10,17 @@
 
 import type { Ciphers } from './noise.ts'
 
-const PART = 0
-const LAST = 1
-const ACK = 2
+const FRAGMENT_RECORD = 0
+const LAST_FRAGMENT_RECORD = 1
+const ACK_RECORD = 2
 const CLOSE_RECORD = 3
 /** Maximum fragment size in bytes. */
-const PART_BYTES = 16 * 1024
+const MAX_FRAGMENT_BYTES = 16 * 1024
 /** Flow control window: the unacknowledged bytes at which sending pauses. */
 export const WINDOW_BYTES = 64 * 1024
 /** An acknowledgment is sent after this many bytes. */
 const ACK_INTERVAL_BYTES = WINDOW_BYTES / 4
-const TWO_32 = 2 ** 32
+const UINT32_MODULUS = 2 ** 32
 /** Close code for an abnormal closure (RFC 6455, section 7.4.1). */
 export const CLOSE_ABNORMAL = 1006
 
@@ -39,48 +39,50 @@ export type EncryptedChannelOptions = {
 }
 
 export class EncryptedChannel {
-  private readonly o: EncryptedChannelOptions
-  private readonly waiting: Uint8Array[] = []
+  private readonly options: EncryptedChannelOptions
+  private readonly sendQueue: Uint8Array[] = []
   private queuedBytes = 0
-  private sent = 0
-  private acked = 0
-  private parts: Uint8Array[] = []
+  private sentBytes = 0
+  private ackedBytes = 0
+  private receivedFragments: Uint8Array[] = []
   private partBytes = 0
-  private received = 0
+  private receivedBytes = 0
   private lastAckSent = 0
   private isClosed = false
 
   constructor(options: EncryptedChannelOptions) {
-    this.o = options
+    this.options = options
   }
 
   /** Number of bytes that are queued or unacknowledged. */
   get bufferedAmount(): number {
-    return this.queuedBytes + this.sent - this.acked
+    return this.queuedBytes + this.sentBytes - this.ackedBytes
   }
 
   send(text: string): void {
     if (this.isClosed) return
     const bytes = new TextEncoder().encode(text)
-    for (let at = 0; at === 0 || at < bytes.length; at += PART_BYTES) {
-      const part = bytes.subarray(at, at + PART_BYTES)
-      this.waiting.push(record(at + PART_BYTES < bytes.length ? PART : LAST, part))
+    for (let at = 0; at === 0 || at < bytes.length; at += MAX_FRAGMENT_BYTES) {
+      const part = bytes.subarray(at, at + MAX_FRAGMENT_BYTES)
+      this.sendQueue.push(
+        encodeRecord(at + MAX_FRAGMENT_BYTES < bytes.length ? FRAGMENT_RECORD : LAST_FRAGMENT_RECORD, part),
+      )
       this.queuedBytes += part.length
     }
     this.sendQueued()
   }
 
   private sendQueued(): void {
-    while (this.waiting.length > 0 && this.sent - this.acked < WINDOW_BYTES) {
-      const next = this.waiting.shift()!
+    while (this.sendQueue.length > 0 && this.sentBytes - this.ackedBytes < WINDOW_BYTES) {
+      const next = this.sendQueue.shift()!
       this.queuedBytes -= next.length - 1
-      this.sent += next.length - 1
+      this.sentBytes += next.length - 1
       this.sendRecord(next)
     }
   }
 
   private sendRecord(plaintext: Uint8Array): void {
-    this.o.send(this.o.ciphers.out.seal(plaintext))
+    this.options.send(this.options.ciphers.out.seal(plaintext))
   }
 
   /** Sends a close record and discards queued messages. */
@@ -90,7 +92,7 @@ export class EncryptedChannel {
     const body = new Uint8Array(2 + text.length)
     new DataView(body.buffer).setUint16(0, code)
     body.set(text, 2)
-    this.sendRecord(record(CLOSE_RECORD, body))
+    this.sendRecord(encodeRecord(CLOSE_RECORD, body))
     this.end(code, reason)
   }
 
@@ -102,28 +104,30 @@ export class EncryptedChannel {
   private end(code: number, reason: string): void {
     if (this.isClosed) return
     this.isClosed = true
-    this.waiting.length = 0
-    this.parts = []
-    this.o.onClose(code, reason)
+    this.sendQueue.length = 0
+    this.receivedFragments = []
+    this.options.onClose(code, reason)
   }
 
   receive(sealed: Uint8Array): void {
     if (this.isClosed) return
-    const plaintext = this.o.ciphers.in.open(sealed)
+    const plaintext = this.options.ciphers.in.open(sealed)
     if (plaintext === null || plaintext.length === 0) {
       this.abort()
       return
     }
     const body = plaintext.subarray(1)
     const numbers = new DataView(plaintext.buffer, plaintext.byteOffset + 1, body.length)
-    if (plaintext[0] === PART || plaintext[0] === LAST) this.receivePart(body, plaintext[0] === LAST)
-    else if (plaintext[0] === ACK && body.length === 4) {
-      const more = (numbers.getUint32(0) - (this.acked % TWO_32) + TWO_32) % TWO_32
-      if (more > this.sent - this.acked) {
+    if (plaintext[0] === FRAGMENT_RECORD || plaintext[0] === LAST_FRAGMENT_RECORD)
+      this.receivePart(body, plaintext[0] === LAST_FRAGMENT_RECORD)
+    else if (plaintext[0] === ACK_RECORD && body.length === 4) {
+      const more =
+        (numbers.getUint32(0) - (this.ackedBytes % UINT32_MODULUS) + UINT32_MODULUS) % UINT32_MODULUS
+      if (more > this.sentBytes - this.ackedBytes) {
         this.abort()
         return
       }
-      this.acked += more
+      this.ackedBytes += more
       this.sendQueued()
     } else if (plaintext[0] === CLOSE_RECORD && body.length >= 2)
       this.end(numbers.getUint16(0), new TextDecoder().decode(body.subarray(2)))
@@ -131,29 +135,30 @@ export class EncryptedChannel {
   }
 
   private receivePart(part: Uint8Array, isLast: boolean): void {
-    this.parts.push(part)
+    this.receivedFragments.push(part)
     this.partBytes += part.length
-    if (this.partBytes > this.o.maxMessageBytes) {
+    if (this.partBytes > this.options.maxMessageBytes) {
       this.close(1009, 'the message is too large')
       return
     }
-    this.received += part.length
-    if (this.received - this.lastAckSent >= ACK_INTERVAL_BYTES) {
-      this.lastAckSent = this.received
+    this.receivedBytes += part.length
+    if (this.receivedBytes - this.lastAckSent >= ACK_INTERVAL_BYTES) {
+      this.lastAckSent = this.receivedBytes
       const body = new Uint8Array(4)
-      new DataView(body.buffer).setUint32(0, this.received % TWO_32)
-      this.sendRecord(record(ACK, body))
+      new DataView(body.buffer).setUint32(0, this.receivedBytes % UINT32_MODULUS)
+      this.sendRecord(encodeRecord(ACK_RECORD, body))
     }
     if (!isLast) return
     const decoder = new TextDecoder()
-    const text = this.parts.map((part) => decoder.decode(part, { stream: true })).join('') + decoder.decode()
-    this.parts = []
+    const text =
+      this.receivedFragments.map((part) => decoder.decode(part, { stream: true })).join('') + decoder.decode()
+    this.receivedFragments = []
     this.partBytes = 0
-    this.o.onMessage(text)
+    this.options.onMessage(text)
   }
 }
 
-function record(kind: number, body: Uint8Array): Uint8Array {
+function encodeRecord(kind: number, body: Uint8Array): Uint8Array {
   const plaintext = new Uint8Array(1 + body.length)
   plaintext[0] = kind
   plaintext.set(body, 1)

@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import {
-  callData,
   clientKeyLine,
   type Hmac,
   readClientKey,
+  signedCallData,
   signedHeaders,
   signedTarget,
   signedUrlData,
@@ -15,7 +15,7 @@ import {
 
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 const KEY = { name: 'ci.builds', number: 0x1_0002, secret: new Uint8Array(32).fill(7) }
-const mac = (data: string | Uint8Array) =>
+const expectedSignature = (data: string | Uint8Array) =>
   createHmac('sha256', KEY.secret).update(data).digest().subarray(0, 16).toString('base64url')
 
 test('a client key round-trips through its one-line format, even with dots in its name', () => {
@@ -28,14 +28,17 @@ test('a client key round-trips through its one-line format, even with dots in it
 
 test("signs a whole UDP announce and preserves the URL's query", () => {
   const announce = new Uint8Array(98).fill(3)
-  assert.equal(signedUrlData(KEY, announce, '/announce', hmac), `/announce?k=65538.${mac(announce)}`)
-  assert.equal(signedUrlData(KEY, announce, '/a?b=c', hmac), `/a?b=c&k=65538.${mac(announce)}`)
+  assert.equal(
+    signedUrlData(KEY, announce, '/announce', hmac),
+    `/announce?k=65538.${expectedSignature(announce)}`,
+  )
+  assert.equal(signedUrlData(KEY, announce, '/a?b=c', hmac), `/a?b=c&k=65538.${expectedSignature(announce)}`)
 })
 
 test("signs an HTTP request's path and query up to the `mac` parameter", () => {
   const signing = { hmac, atSeconds: 1_700_000_000, nonce: 'abcdefghijklmnop' }
   const signed = '/announce?port=1&k=65538&at=1700000000&nonce=abcdefghijklmnop'
-  assert.equal(signedTarget(KEY, '/announce?port=1', signing), `${signed}&mac=${mac(signed)}`)
+  assert.equal(signedTarget(KEY, '/announce?port=1', signing), `${signed}&mac=${expectedSignature(signed)}`)
 })
 
 test("signs an API call's path, time, nonce and body", () => {
@@ -43,7 +46,7 @@ test("signs an API call's path, time, nonce and body", () => {
   const path = '/skep.tracker.v1.Tracker/Publish'
   const headers = signedHeaders(KEY, path, body, { hmac, atSeconds: 9, nonce: 'n'.repeat(16) })
   const data = Buffer.concat([Buffer.from(`POST ${path}\n9\n${'n'.repeat(16)}\n`), body])
-  assert.deepEqual(Buffer.from(callData(path, 9, 'n'.repeat(16), body)), data)
+  assert.deepEqual(Buffer.from(signedCallData(path, 9, 'n'.repeat(16), body)), data)
   const expected = { 'skep-key': '65538', 'skep-time': '9', 'skep-nonce': 'n'.repeat(16) }
-  assert.deepEqual(headers, { ...expected, 'skep-signature': mac(data) })
+  assert.deepEqual(headers, { ...expected, 'skep-signature': expectedSignature(data) })
 })

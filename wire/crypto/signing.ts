@@ -24,7 +24,7 @@ export type ClientKey = {
 }
 
 /** Per-request signing parameters. */
-export type Signing = {
+export type SigningParams = {
   readonly hmac: Hmac
   /** Unix time in seconds. */
   readonly atSeconds: number
@@ -55,14 +55,18 @@ export function readClientKey(text: string): ClientKey | null {
  */
 export function signedUrlData(key: ClientKey, announce: Uint8Array, target: string, hmac: Hmac): string {
   const mark = target.includes('?') ? '&' : '?'
-  return `${target}${mark}k=${key.number}.${signature(key.secret, announce, hmac)}`
+  return `${target}${mark}k=${key.number}.${computeSignature(key.secret, announce, hmac)}`
 }
 
 /** Returns an HTTP request's path and query with the signature appended. */
-export function signedTarget(key: ClientKey, target: string, { hmac, atSeconds, nonce }: Signing): string {
+export function signedTarget(
+  key: ClientKey,
+  target: string,
+  { hmac, atSeconds, nonce }: SigningParams,
+): string {
   const mark = target.includes('?') ? '&' : '?'
   const signed = `${target}${mark}k=${key.number}&at=${atSeconds}&nonce=${nonce}`
-  return `${signed}&mac=${signature(key.secret, latin1(signed), hmac)}`
+  return `${signed}&mac=${computeSignature(key.secret, encodeLatin1(signed), hmac)}`
 }
 
 /**
@@ -73,13 +77,13 @@ export function signedHeaders(
   key: ClientKey,
   path: string,
   body: Uint8Array,
-  { hmac, atSeconds, nonce }: Signing,
+  { hmac, atSeconds, nonce }: SigningParams,
 ): Record<string, string> {
   return {
     [KEY_HEADER]: String(key.number),
     [TIME_HEADER]: String(atSeconds),
     [NONCE_HEADER]: nonce,
-    [SIGNATURE_HEADER]: signature(key.secret, callData(path, atSeconds, nonce, body), hmac),
+    [SIGNATURE_HEADER]: computeSignature(key.secret, signedCallData(path, atSeconds, nonce, body), hmac),
   }
 }
 
@@ -87,19 +91,20 @@ export function signedHeaders(
  * Returns the signed data of an API call: one line each for `POST PATH`, the time and the nonce, followed by
  * the body.
  */
-export function callData(path: string, atSeconds: number, nonce: string, body: Uint8Array): Uint8Array {
-  const head = latin1(`POST ${path}\n${atSeconds}\n${nonce}\n`)
+export function signedCallData(path: string, atSeconds: number, nonce: string, body: Uint8Array): Uint8Array {
+  const head = encodeLatin1(`POST ${path}\n${atSeconds}\n${nonce}\n`)
   const data = new Uint8Array(head.length + body.length)
   data.set(head)
   data.set(body, head.length)
   return data
 }
 
-const signature = (secret: Uint8Array, data: Uint8Array, hmac: Hmac): string =>
+const computeSignature = (secret: Uint8Array, data: Uint8Array, hmac: Hmac): string =>
   toBase64Url(hmac(secret, data).subarray(0, SIGNATURE_BYTES))
 
 /** Encodes text as Latin-1. */
-const latin1 = (text: string): Uint8Array => Uint8Array.from(text, (character) => character.charCodeAt(0))
+const encodeLatin1 = (text: string): Uint8Array =>
+  Uint8Array.from(text, (character) => character.charCodeAt(0))
 
 const toBase64Url = (bytes: Uint8Array): string =>
   bytes.toBase64({ alphabet: 'base64url', omitPadding: true })

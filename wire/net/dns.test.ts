@@ -5,12 +5,12 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { type DnsRecord, decodeDns, encodeDns, escapeLabel, labelsOf, sameName } from './dns.ts'
 
-const hex = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text.replaceAll(/\s+/g, ''), 'hex'))
-const nothing = { questions: [], answers: [], authorities: [], additionals: [] }
+const fromHex = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text.replaceAll(/\s+/g, ''), 'hex'))
+const EMPTY_SECTIONS = { questions: [], answers: [], authorities: [], additionals: [] }
 
 test("decodes a question's unicast-response bit and a compressed name", () => {
   // _skep._tcp.local PTR with class 0x8001, then an ANY question whose name points into the first.
-  const query = hex(`0000 0000 0002 0000 0000 0000
+  const query = fromHex(`0000 0000 0002 0000 0000 0000
     05 5f736b6570 04 5f746370 05 6c6f63616c 00 000c 8001
     02 6f6b c012 00ff 0001`)
   assert.deepEqual(decodeDns(query)?.questions, [
@@ -21,12 +21,12 @@ test("decodes a question's unicast-response bit and a compressed name", () => {
 
 test('rejects looping, forward and out-of-bounds names, invalid UTF-8 and error codes', () => {
   const head = '0000 0000 0001 0000 0000 0000'
-  assert.equal(decodeDns(hex(`${head} c00c 000c 0001`)), null, 'to itself')
-  assert.equal(decodeDns(hex(`${head} 01 61 c00c 000c 0001`)), null, 'to its own start')
-  assert.equal(decodeDns(hex(`${head} c010 000c 0001 00`)), null, 'forward')
-  assert.equal(decodeDns(hex(`${head} 3f 61`)), null, 'out of the message')
-  assert.equal(decodeDns(hex(`${head} 01 ff 00 000c 0001`)), null, 'invalid UTF-8')
-  assert.equal(decodeDns(hex('0000 0003 0000 0000 0000 0000')), null, 'an error code')
+  assert.equal(decodeDns(fromHex(`${head} c00c 000c 0001`)), null, 'to itself')
+  assert.equal(decodeDns(fromHex(`${head} 01 61 c00c 000c 0001`)), null, 'to its own start')
+  assert.equal(decodeDns(fromHex(`${head} c010 000c 0001 00`)), null, 'forward')
+  assert.equal(decodeDns(fromHex(`${head} 3f 61`)), null, 'out of the message')
+  assert.equal(decodeDns(fromHex(`${head} 01 ff 00 000c 0001`)), null, 'invalid UTF-8')
+  assert.equal(decodeDns(fromHex('0000 0003 0000 0000 0000 0000')), null, 'an error code')
 })
 
 test('preserves a dot inside a label and ignores only ASCII case', () => {
@@ -79,11 +79,11 @@ test('encodes an NSEC type bitmap as in RFC 4034', () => {
     ttlSeconds: 120,
     flush: true,
   }
-  const copy = encodeDns({ ...nothing, id: 0, response: true, truncated: false, answers: [nsec] })
+  const copy = encodeDns({ ...EMPTY_SECTIONS, id: 0, response: true, truncated: false, answers: [nsec] })
   const data = '01 61 05 6c6f63616c 00 00 04 40000008'
   assert.ok(
     Buffer.from(copy)
       .toString('hex')
-      .endsWith(hex(data).reduce((all, b) => all + b.toString(16).padStart(2, '0'), '')),
+      .endsWith(fromHex(data).reduce((all, b) => all + b.toString(16).padStart(2, '0'), '')),
   )
 })

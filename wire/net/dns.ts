@@ -52,7 +52,7 @@ export type DnsMessage = {
   readonly additionals: readonly DnsRecord[]
 }
 
-const NUMBERS: Readonly<Record<string, number>> = {
+const TYPE_NUMBER_BY_NAME: Readonly<Record<string, number>> = {
   A: 1,
   PTR: 12,
   TXT: 16,
@@ -61,12 +61,14 @@ const NUMBERS: Readonly<Record<string, number>> = {
   NSEC: 47,
   ANY: 255,
 }
-const NAMES = new Map(Object.entries(NUMBERS).map(([name, number]) => [number, name]))
-const INTERNET = 1
-const TOP_BIT = 0x8000
-const RESPONSE = 0x8000
-const AUTHORITATIVE = 0x0400
-const TRUNCATED = 0x0200
+const TYPE_NAME_BY_NUMBER = new Map(
+  Object.entries(TYPE_NUMBER_BY_NAME).map(([name, number]) => [number, name]),
+)
+const CLASS_IN = 1
+const UNICAST_OR_FLUSH_BIT = 0x8000
+const FLAG_RESPONSE = 0x8000
+const FLAG_AUTHORITATIVE = 0x0400
+const FLAG_TRUNCATED = 0x0200
 /** Mask of the opcode and response code. */
 const OPCODE_RCODE_MASK = 0x780f
 
@@ -90,13 +92,13 @@ export const labelsOf = (name: string): string[] =>
 
 /** Compares names, ignoring the case of ASCII letters. */
 export const sameName = (a: string, b: string): boolean =>
-  a.length === b.length && (a === b || fold(a) === fold(b))
-const fold = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
+  a.length === b.length && (a === b || foldAsciiCase(a) === foldAsciiCase(b))
+const foldAsciiCase = (name: string): string => name.replace(/[A-Z]/g, (letter) => letter.toLowerCase())
 
 class MalformedMessageError extends Error {}
 
 class Reader {
-  at = 0
+  offset = 0
   private readonly bytes: Uint8Array
   private readonly view: DataView
 
@@ -106,9 +108,9 @@ class Reader {
   }
 
   private advance(count: number): number {
-    const from = this.at
+    const from = this.offset
     if (from + count > this.bytes.length) throw new MalformedMessageError()
-    this.at += count
+    this.offset += count
     return from
   }
 
@@ -120,7 +122,7 @@ class Reader {
     return this.view.getUint32(this.advance(4))
   }
 
-  take(count: number): Uint8Array {
+  readBytes(count: number): Uint8Array {
     const from = this.advance(count)
     return this.bytes.subarray(from, from + count)
   }
@@ -132,7 +134,7 @@ class Reader {
   name(): string {
     const labels: string[] = []
     let total = 1
-    let at = this.at
+    let at = this.offset
     let first = at
     let end = -1
     for (;;) {
@@ -152,7 +154,7 @@ class Reader {
       if (total > MAX_NAME_BYTES) throw new MalformedMessageError()
       labels.push(escapeLabel(decoder.decode(this.bytes.subarray(at - length, at))))
     }
-    this.at = end < 0 ? at : end
+    this.offset = end < 0 ? at : end
     return labels.join('.')
   }
 }
@@ -170,8 +172,8 @@ export function decodeDns(bytes: Uint8Array): DnsMessage | null {
     const readMany = <T>(count: number, readOne: () => T): T[] => Array.from({ length: count }, readOne)
     return {
       id,
-      response: (flags & RESPONSE) !== 0,
-      truncated: (flags & TRUNCATED) !== 0,
+      response: (flags & FLAG_RESPONSE) !== 0,
+      truncated: (flags & FLAG_TRUNCATED) !== 0,
       questions: readMany(counts[0], () => readQuestion(reader)),
       answers: readMany(counts[1], () => readRecord(reader)),
       authorities: readMany(counts[2], () => readRecord(reader)),
@@ -184,39 +186,39 @@ export function decodeDns(bytes: Uint8Array): DnsMessage | null {
   }
 }
 
-const typeName = (number: number): string => NAMES.get(number) ?? String(number)
+const typeName = (number: number): string => TYPE_NAME_BY_NUMBER.get(number) ?? String(number)
 
 function readQuestion(reader: Reader): Question {
   const name = reader.name()
   const type = typeName(reader.uint16())
-  return { name, type, unicast: (reader.uint16() & TOP_BIT) !== 0 }
+  return { name, type, unicast: (reader.uint16() & UNICAST_OR_FLUSH_BIT) !== 0 }
 }
 
 function readRecord(reader: Reader): DnsRecord {
   const name = reader.name()
   const number = reader.uint16()
-  const flush = (reader.uint16() & TOP_BIT) !== 0
+  const flush = (reader.uint16() & UNICAST_OR_FLUSH_BIT) !== 0
   const ttlSeconds = reader.uint32()
   const length = reader.uint16()
-  const end = reader.at + length
-  const data = readData(reader, number, length)
+  const end = reader.offset + length
+  const data = readRecordData(reader, number, length)
   // Skip any record data that was not parsed.
-  if (reader.at > end) throw new MalformedMessageError()
-  reader.take(end - reader.at)
+  if (reader.offset > end) throw new MalformedMessageError()
+  reader.readBytes(end - reader.offset)
   return { name, ttlSeconds, flush, ...data }
 }
 
-function readData(reader: Reader, number: number, length: number): RecordData {
+function readRecordData(reader: Reader, number: number, length: number): RecordData {
   switch (typeName(number)) {
     case 'PTR':
       return { type: 'PTR', target: reader.name() }
     case 'SRV': {
-      reader.take(4)
+      reader.readBytes(4)
       const port = reader.uint16()
       return { type: 'SRV', port, target: reader.name() }
     }
     case 'TXT': {
-      const bytes = reader.take(length)
+      const bytes = reader.readBytes(length)
       const strings: string[] = []
       for (let at = 0; at < bytes.length; at += 1 + bytes[at]!) {
         if (at + 1 + bytes[at]! > bytes.length) throw new MalformedMessageError()
@@ -226,10 +228,10 @@ function readData(reader: Reader, number: number, length: number): RecordData {
     }
     case 'A':
       if (length !== 4) throw new MalformedMessageError()
-      return { type: 'A', address: formatIPv4(reader.take(4)) }
+      return { type: 'A', address: formatIPv4(reader.readBytes(4)) }
     case 'AAAA':
       if (length !== 16) throw new MalformedMessageError()
-      return { type: 'AAAA', address: formatIPv6(reader.take(16)) }
+      return { type: 'AAAA', address: formatIPv6(reader.readBytes(16)) }
     default:
       return { type: 'OTHER', number }
   }
@@ -253,7 +255,7 @@ class Writer {
   name(name: string, compress: boolean): void {
     const labels = labelsOf(name)
     for (let i = 0; i < labels.length; i++) {
-      const rest = fold(labels.slice(i).map(escapeLabel).join('.'))
+      const rest = foldAsciiCase(labels.slice(i).map(escapeLabel).join('.'))
       const before = this.nameOffsets.get(rest)
       if (compress && before !== undefined) {
         this.uint16(0xc000 | before)
@@ -277,21 +279,23 @@ export function encodeDns(message: DnsMessage): Uint8Array {
   const { questions, answers, authorities, additionals } = message
   const writer = new Writer()
   writer.uint16(message.id)
-  writer.uint16((message.response ? RESPONSE | AUTHORITATIVE : 0) | (message.truncated ? TRUNCATED : 0))
+  writer.uint16(
+    (message.response ? FLAG_RESPONSE | FLAG_AUTHORITATIVE : 0) | (message.truncated ? FLAG_TRUNCATED : 0),
+  )
   for (const part of [questions, answers, authorities, additionals]) writer.uint16(part.length)
   for (const { name, type, unicast } of questions) {
     writer.name(name, true)
-    writer.uint16(NUMBERS[type] ?? Number(type))
-    writer.uint16(INTERNET | (unicast ? TOP_BIT : 0))
+    writer.uint16(TYPE_NUMBER_BY_NAME[type] ?? Number(type))
+    writer.uint16(CLASS_IN | (unicast ? UNICAST_OR_FLUSH_BIT : 0))
   }
   for (const record of [...answers, ...authorities, ...additionals]) {
     writer.name(record.name, true)
-    writer.uint16(record.type === 'OTHER' ? record.number : NUMBERS[record.type]!)
-    writer.uint16(INTERNET | (record.flush ? TOP_BIT : 0))
+    writer.uint16(record.type === 'OTHER' ? record.number : TYPE_NUMBER_BY_NAME[record.type]!)
+    writer.uint16(CLASS_IN | (record.flush ? UNICAST_OR_FLUSH_BIT : 0))
     writer.uint32(record.ttlSeconds)
     const at = writer.bytes.length
     writer.uint16(0)
-    writeData(writer, record)
+    writeRecordData(writer, record)
     const length = writer.bytes.length - at - 2
     writer.bytes[at] = length >>> 8
     writer.bytes[at + 1] = length & 0xff
@@ -300,7 +304,7 @@ export function encodeDns(message: DnsMessage): Uint8Array {
 }
 
 /** Only PTR data uses name compression, because some decoders do not support it in other records. */
-function writeData(writer: Writer, record: DnsRecord): void {
+function writeRecordData(writer: Writer, record: DnsRecord): void {
   switch (record.type) {
     case 'PTR':
       writer.name(record.target, true)
@@ -327,7 +331,7 @@ function writeData(writer: Writer, record: DnsRecord): void {
     }
     case 'NSEC': {
       writer.name(record.name, false)
-      const numbers = record.types.map((type) => NUMBERS[type]!)
+      const numbers = record.types.map((type) => TYPE_NUMBER_BY_NAME[type]!)
       const map = new Uint8Array((Math.max(...numbers) >>> 3) + 1)
       for (const number of numbers) map[number >>> 3]! |= 0x80 >>> (number & 7)
       writer.bytes.push(0, map.length, ...map)
@@ -339,10 +343,10 @@ function writeData(writer: Writer, record: DnsRecord): void {
  * Returns a record's type and uncompressed data for probe tie-breaking, in which the lexicographically later
  * record wins (RFC 6762 section 8.2).
  */
-export function orderOf(record: DnsRecord): Uint8Array {
+export function tieBreakBytes(record: DnsRecord): Uint8Array {
   const writer = new Writer()
-  writer.uint16(record.type === 'OTHER' ? record.number : NUMBERS[record.type]!)
+  writer.uint16(record.type === 'OTHER' ? record.number : TYPE_NUMBER_BY_NAME[record.type]!)
   if (record.type === 'PTR') writer.name(record.target, false)
-  else writeData(writer, record)
+  else writeRecordData(writer, record)
   return Uint8Array.from(writer.bytes)
 }

@@ -1,8 +1,8 @@
 // Converts IP addresses between text and bytes, without node:net. Rejects zone IDs (fe80::1%eth0), prefixes,
 // host names, and octal or short IPv4 forms.
 
-const DOT = 0x2e
-const ZERO = 0x30
+const DOT_CHAR_CODE = 0x2e
+const ZERO_CHAR_CODE = 0x30
 
 /**
  * Parses a dotted-decimal address to four bytes, or returns null. Leading zeros are rejected because some
@@ -15,12 +15,12 @@ export function parseIPv4(text: string): Uint8Array | null {
   let value = 0
   for (let i = 0; i < text.length; i++) {
     const code = text.charCodeAt(i)
-    if (code === DOT && digits > 0 && at < 3) {
+    if (code === DOT_CHAR_CODE && digits > 0 && at < 3) {
       bytes[at++] = value
       digits = value = 0
-    } else if (code < ZERO || code > ZERO + 9 || (digits > 0 && value === 0)) return null
+    } else if (code < ZERO_CHAR_CODE || code > ZERO_CHAR_CODE + 9 || (digits > 0 && value === 0)) return null
     else {
-      value = value * 10 + code - ZERO
+      value = value * 10 + code - ZERO_CHAR_CODE
       digits++
       if (value > 255) return null
     }
@@ -44,8 +44,8 @@ export function parseIPv6(text: string): Uint8Array | null {
   }
   const halves = rest.split('::')
   if (halves.length > 2) return null
-  const left = groups(halves[0]!)
-  const right = halves.length === 2 ? groups(halves[1]!) : []
+  const left = parseHexGroups(halves[0]!)
+  const right = halves.length === 2 ? parseHexGroups(halves[1]!) : []
   if (left === null || right === null) return null
   const missing = 8 - left.length - right.length
   if (halves.length === 2 ? missing < 1 : missing !== 0) return null
@@ -59,7 +59,7 @@ export function parseIPv6(text: string): Uint8Array | null {
   return bytes
 }
 
-function groups(text: string): number[] | null {
+function parseHexGroups(text: string): number[] | null {
   if (text === '') return []
   const parts = text.split(':')
   if (!parts.every((part) => /^[0-9a-fA-F]{1,4}$/.test(part))) return null

@@ -6,7 +6,7 @@ import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from './ip.ts'
 
 const NETWORK_BYTES = 20
 /** Prefix length of the IPv4-mapped range. */
-const MAPPED = 96
+const IPV4_MAPPED_PREFIX_BITS = 96
 
 /** Parses `192.0.2.0/24`, `2001:db8::/32` or a bare address. Returns null if the text is invalid. */
 export function parseNetwork(text: string): Uint8Array | null {
@@ -14,7 +14,7 @@ export function parseNetwork(text: string): Uint8Array | null {
   const ipv4 = parseIPv4(address)
   const raw = ipv4 ?? parseIPv6(address)
   if (raw === null || more.length > 0 || (bits !== undefined && !/^\d{1,3}$/.test(bits))) return null
-  const before = ipv4 === null ? 0 : MAPPED
+  const before = ipv4 === null ? 0 : IPV4_MAPPED_PREFIX_BITS
   const prefix = before + (bits === undefined ? raw.length * 8 : Number(bits))
   if (prefix <= before || prefix > 128) return null
   const out = new Uint8Array(NETWORK_BYTES)
@@ -25,16 +25,16 @@ export function parseNetwork(text: string): Uint8Array | null {
     const prefixBits = Math.min(8, Math.max(0, prefix - i * 8))
     out[4 + i]! &= 0xff00 >> prefixBits
   }
-  return prefix === MAPPED && isMapped(out) ? null : out
+  return prefix === IPV4_MAPPED_PREFIX_BITS && isIPv4Mapped(out) ? null : out
 }
 
 /** True for an IPv4-mapped address. */
-const isMapped = (bytes: Uint8Array): boolean =>
+const isIPv4Mapped = (bytes: Uint8Array): boolean =>
   bytes.subarray(4, 16).every((byte, i) => byte === (i < 10 ? 0 : 0xff))
 
 export function formatNetwork(bytes: Uint8Array): string {
   const prefix = bytes[3]!
-  return prefix > MAPPED && isMapped(bytes)
-    ? `${formatIPv4(bytes, 16)}/${prefix - MAPPED}`
+  return prefix > IPV4_MAPPED_PREFIX_BITS && isIPv4Mapped(bytes)
+    ? `${formatIPv4(bytes, 16)}/${prefix - IPV4_MAPPED_PREFIX_BITS}`
     : `${formatIPv6(bytes, 4)}/${prefix}`
 }

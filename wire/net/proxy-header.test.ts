@@ -19,12 +19,12 @@ import {
   writeSpp,
 } from './proxy-header.ts'
 
-const hex = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text.replaceAll(/\s+/g, ''), 'hex'))
+const fromHex = (text: string): Uint8Array => Uint8Array.from(Buffer.from(text.replaceAll(/\s+/g, ''), 'hex'))
 const SIGNATURE = '0d0a0d0a000d0a515549540a'
-const text = (h: ProxyHeader, at: number): string =>
+const formatAddressAt = (h: ProxyHeader, at: number): string =>
   isMapped(h.addresses, at) ? formatIPv4(h.addresses, at + 12) : formatIPv6(h.addresses, at)
 /** Parses a header at a nonzero offset in a larger buffer and summarizes it in one line. */
-const read = (bytes: Uint8Array): string => {
+const parseAndSummarize = (bytes: Uint8Array): string => {
   const around = new Uint8Array(bytes.length + 20).fill(0xaa)
   around.set(bytes, 7)
   const h = new ProxyHeader()
@@ -32,56 +32,56 @@ const read = (bytes: Uint8Array): string => {
   if (length === 0) return 'none'
   if (h.kind === LOCAL) return `${length} local`
   const kind = h.kind === PROXY ? 'proxy' : h.kind === SPP ? 'spp' : '?'
-  return `${length} ${kind} ${text(h, 0)} ${h.clientPort} to ${text(h, 16)} ${h.destinationPort}`
+  return `${length} ${kind} ${formatAddressAt(h, 0)} ${h.clientPort} to ${formatAddressAt(h, 16)} ${h.destinationPort}`
 }
 
 test('parses the client and destination of an IPv4 UDP header', () => {
   const head = `${SIGNATURE} 21 12 000c c0000201 cb007105 1ae1 15b4`
-  assert.equal(read(hex(`${head} 00ff`)), '28 proxy 192.0.2.1 6881 to 203.0.113.5 5556')
+  assert.equal(parseAndSummarize(fromHex(`${head} 00ff`)), '28 proxy 192.0.2.1 6881 to 203.0.113.5 5556')
 })
 
 test('parses an IPv6 header and skips unknown TLVs', () => {
   const addresses = '20010db8000000000000000000000001 20010db8000000000000000000000002'
   const head = `${SIGNATURE} 21 22 0024 ${addresses} 1ae1 15b4`
-  assert.equal(read(hex(head)), '52 proxy 2001:db8::1 6881 to 2001:db8::2 5556')
+  assert.equal(parseAndSummarize(fromHex(head)), '52 proxy 2001:db8::1 6881 to 2001:db8::2 5556')
   const longer = head.replace('0024', '002e')
   assert.equal(
-    read(hex(`${longer} 04 0003 000000 ea 0001 07`)),
+    parseAndSummarize(fromHex(`${longer} 04 0003 000000 ea 0001 07`)),
     '62 proxy 2001:db8::1 6881 to 2001:db8::2 5556',
   )
 })
 
 test('ignores the addresses of a LOCAL header', () => {
-  assert.equal(read(hex(`${SIGNATURE} 20 00 0000`)), '16 local')
-  assert.equal(read(hex(`${SIGNATURE} 20 12 000c c0000201 cb007105 1ae1 15b4`)), '28 local')
+  assert.equal(parseAndSummarize(fromHex(`${SIGNATURE} 20 00 0000`)), '16 local')
+  assert.equal(parseAndSummarize(fromHex(`${SIGNATURE} 20 12 000c c0000201 cb007105 1ae1 15b4`)), '28 local')
 })
 
 test('rejects stream headers, other versions and commands, and truncated headers', () => {
   const rest = '000c c0000201 cb007105 1ae1 15b4'
   for (const head of ['21 11', '21 21', '21 31', '21 00', '21 13', '11 12', '22 12', '31 12'])
-    assert.equal(read(hex(`${SIGNATURE} ${head} ${rest}`)), 'none', head)
-  const whole = hex(`${SIGNATURE} 21 12 ${rest}`)
-  for (let n = 0; n < whole.length; n++) assert.equal(read(whole.subarray(0, n)), 'none')
-  assert.equal(read(hex(`${SIGNATURE} 21 12 000b c0000201 cb007105 1ae1 15`)), 'none')
-  assert.equal(read(hex(`${SIGNATURE} 21 22 000c c0000201 cb007105 1ae1 15b4`)), 'none')
-  assert.equal(read(hex('50524f585920554450342031302e302e302e3120')), 'none')
+    assert.equal(parseAndSummarize(fromHex(`${SIGNATURE} ${head} ${rest}`)), 'none', head)
+  const whole = fromHex(`${SIGNATURE} 21 12 ${rest}`)
+  for (let n = 0; n < whole.length; n++) assert.equal(parseAndSummarize(whole.subarray(0, n)), 'none')
+  assert.equal(parseAndSummarize(fromHex(`${SIGNATURE} 21 12 000b c0000201 cb007105 1ae1 15`)), 'none')
+  assert.equal(parseAndSummarize(fromHex(`${SIGNATURE} 21 22 000c c0000201 cb007105 1ae1 15b4`)), 'none')
+  assert.equal(parseAndSummarize(fromHex('50524f585920554450342031302e302e302e3120')), 'none')
 })
 
 test('rejects a truncated TLV and an arrival time of the wrong length', () => {
   const head = `${SIGNATURE} 21 12`
   const addresses = 'c0000201 cb007105 1ae1 15b4'
-  assert.equal(read(hex(`${head} 000e ${addresses} 04 00`)), 'none')
-  assert.equal(read(hex(`${head} 000f ${addresses} 04 0001`)), 'none')
-  assert.equal(read(hex(`${head} 0013 ${addresses} e5 0004 00000000`)), 'none')
+  assert.equal(parseAndSummarize(fromHex(`${head} 000e ${addresses} 04 00`)), 'none')
+  assert.equal(parseAndSummarize(fromHex(`${head} 000f ${addresses} 04 0001`)), 'none')
+  assert.equal(parseAndSummarize(fromHex(`${head} 0013 ${addresses} e5 0004 00000000`)), 'none')
 })
 
 test('verifies the CRC32C TLV if present', () => {
   // Known CRC-32C values: 32 zero bytes (RFC 3720, B.4) and the standard check string.
   assert.equal(crc32c(new Uint8Array(32), 0, 32, 32), 0x8a9136aa)
   assert.equal(crc32c(new TextEncoder().encode('123456789'), 0, 9, 9), 0xe3069283)
-  const bytes = hex(`${SIGNATURE} 21 12 0013 c0000201 cb007105 1ae1 15b4 03 0004 00000000`)
+  const bytes = fromHex(`${SIGNATURE} 21 12 0013 c0000201 cb007105 1ae1 15b4 03 0004 00000000`)
   new DataView(bytes.buffer).setUint32(31, crc32c(bytes, 0, 35, 31))
-  assert.equal(read(bytes), '35 proxy 192.0.2.1 6881 to 203.0.113.5 5556')
+  assert.equal(parseAndSummarize(bytes), '35 proxy 192.0.2.1 6881 to 203.0.113.5 5556')
   for (let i = 0; i < bytes.length; i++) {
     const broken = bytes.slice()
     broken[i]! ^= 1
@@ -90,17 +90,17 @@ test('verifies the CRC32C TLV if present', () => {
       [12, '35 local'],
       [28, '35 proxy 192.0.2.1 6881 to 203.0.113.5 5556'],
     ])
-    assert.equal(read(broken), without.get(i) ?? 'none', `byte ${i}`)
+    assert.equal(parseAndSummarize(broken), without.get(i) ?? 'none', `byte ${i}`)
   }
 })
 
 test("parses the client and proxy of Cloudflare's 38-byte SPP header", () => {
   const client = '00000000000000000000ffffc0000201'
   assert.equal(
-    read(hex(`56ec ${client} 20010db8000000000000000000000002 1ae1 15b4 00`)),
+    parseAndSummarize(fromHex(`56ec ${client} 20010db8000000000000000000000002 1ae1 15b4 00`)),
     '38 spp 192.0.2.1 6881 to 2001:db8::2 5556',
   )
-  assert.equal(read(hex(`56ec ${client} 20010db8000000000000000000000002 1ae1 15`)), 'none')
+  assert.equal(parseAndSummarize(fromHex(`56ec ${client} 20010db8000000000000000000000002 1ae1 15`)), 'none')
 })
 
 test('only a multicast destination marks a datagram as sent to a group', () => {

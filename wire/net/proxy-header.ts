@@ -24,23 +24,24 @@ const SIGNATURE = Uint8Array.of(0x0d, 0x0a, 0x0d, 0x0a, 0x00, 0x0d, 0x0a, 0x51, 
 const V2_HEAD_BYTES = 16
 const V2_LOCAL = 0x20
 const V2_PROXY = 0x21
-const INET = 0x10
-const INET6 = 0x20
+const FAMILY_INET = 0x10
+const FAMILY_INET6 = 0x20
 const TRANSPORTS = { stream: 1, datagram: 2 } as const
-const INET_BYTES = 12
-const INET6_BYTES = 36
+const INET_ADDRESS_BLOCK_BYTES = 12
+const INET6_ADDRESS_BLOCK_BYTES = 36
 
 const TLV_HEAD_BYTES = 3
 const TLV_CRC32C = 0x03
 /** Custom TLV: the time when the kernel received the datagram, as 8 bytes of CLOCK_MONOTONIC nanoseconds. */
-const TLV_ARRIVED = 0xe5
-const ARRIVED_BYTES = 8
+const TLV_ARRIVAL_TIME = 0xe5
+const ARRIVAL_TIME_BYTES = 8
 
 const SPP_MAGIC_HIGH = 0x56
 const SPP_MAGIC_LOW = 0xec
 export const SPP_BYTES = 38
 /** Maximum size of a header that `writeProxyV2` produces. */
-export const MAX_PROXY_V2_BYTES = V2_HEAD_BYTES + INET6_BYTES + TLV_HEAD_BYTES + ARRIVED_BYTES
+export const MAX_PROXY_V2_BYTES =
+  V2_HEAD_BYTES + INET6_ADDRESS_BLOCK_BYTES + TLV_HEAD_BYTES + ARRIVAL_TIME_BYTES
 
 /** A reusable parser that holds the fields of the last header read. */
 export class ProxyHeader {
@@ -83,9 +84,9 @@ export class ProxyHeader {
     }
     if (command !== V2_PROXY) return 0
     const transport = bytes[at + 13]!
-    const v4 = transport === (INET | this.transport)
-    if (!v4 && transport !== (INET6 | this.transport)) return 0
-    const tlvs = V2_HEAD_BYTES + (v4 ? INET_BYTES : INET6_BYTES)
+    const v4 = transport === (FAMILY_INET | this.transport)
+    if (!v4 && transport !== (FAMILY_INET6 | this.transport)) return 0
+    const tlvs = V2_HEAD_BYTES + (v4 ? INET_ADDRESS_BLOCK_BYTES : INET6_ADDRESS_BLOCK_BYTES)
     if (tlvs > total) return 0
     this.kind = PROXY
     if (v4) {
@@ -125,8 +126,8 @@ export class ProxyHeader {
       const value = next + TLV_HEAD_BYTES
       next = value + length
       if (next > total) return false
-      if (type === TLV_ARRIVED) {
-        if (length !== ARRIVED_BYTES) return false
+      if (type === TLV_ARRIVAL_TIME) {
+        if (length !== ARRIVAL_TIME_BYTES) return false
         this.arrivedMs = readU32(bytes, at + value) * 4294.967296 + readU32(bytes, at + value + 4) / 1e6
       } else if (type === TLV_CRC32C) {
         if (length !== 4 || readU32(bytes, at + value) !== crc32c(bytes, at, total, value)) return false
@@ -181,7 +182,7 @@ export function writeProxyV2(
   const bytes = v4 ? 4 : 16
   for (let i = 0; i < 12; i++) out[at + i] = SIGNATURE[i]!
   out[at + 12] = V2_PROXY
-  out[at + 13] = v4 ? INET | TRANSPORTS.datagram : INET6 | TRANSPORTS.datagram
+  out[at + 13] = v4 ? FAMILY_INET | TRANSPORTS.datagram : FAMILY_INET6 | TRANSPORTS.datagram
   for (let i = 0; i < bytes; i++) {
     out[at + 16 + i] = client[16 - bytes + i]!
     out[at + 16 + bytes + i] = destination[16 - bytes + i]!
@@ -191,8 +192,8 @@ export function writeProxyV2(
   writeU16(out, next + 2, destinationPort)
   next += 4
   if (arrivedMs !== null) {
-    out[next] = TLV_ARRIVED
-    writeU16(out, next + 1, ARRIVED_BYTES)
+    out[next] = TLV_ARRIVAL_TIME
+    writeU16(out, next + 1, ARRIVAL_TIME_BYTES)
     const ns = Math.round(arrivedMs * 1e6)
     const high = Math.floor(ns / 2 ** 32)
     const low = ns - high * 2 ** 32
@@ -200,7 +201,7 @@ export function writeProxyV2(
     writeU16(out, next + 5, high)
     writeU16(out, next + 7, low >>> 16)
     writeU16(out, next + 9, low)
-    next += TLV_HEAD_BYTES + ARRIVED_BYTES
+    next += TLV_HEAD_BYTES + ARRIVAL_TIME_BYTES
   }
   writeU16(out, at + 14, next - at - V2_HEAD_BYTES)
   return next - at
@@ -241,7 +242,7 @@ function writeU16(out: Uint8Array, at: number, value: number): void {
 }
 
 /** Lookup table for reflected CRC-32C (Castagnoli). */
-const CRC = Int32Array.from({ length: 256 }, (_, n) => {
+const CRC32C_TABLE = Int32Array.from({ length: 256 }, (_, n) => {
   let c = n
   for (let k = 0; k < 8; k++) c = c & 1 ? (c >>> 1) ^ 0x82f63b78 : c >>> 1
   return c
@@ -255,7 +256,7 @@ export function crc32c(bytes: Uint8Array, at: number, total: number, hole: numbe
   let c = -1
   for (let i = 0; i < total; i++) {
     const byte = i >= hole && i < hole + 4 ? 0 : bytes[at + i]!
-    c = CRC[(c ^ byte) & 0xff]! ^ (c >>> 8)
+    c = CRC32C_TABLE[(c ^ byte) & 0xff]! ^ (c >>> 8)
   }
   return ~c >>> 0
 }

@@ -5,12 +5,12 @@ import { parseIPv4, parseIPv6 } from './ip.ts'
 /** `never` covers reserved, documentation and invalid addresses, which must not be dialed. */
 export type Scope = 'global' | 'private' | 'link-local' | 'loopback' | 'multicast' | 'never'
 
-type Range = readonly [prefix: string, bits: number, scope: Scope]
+type ScopeRange = readonly [prefix: string, bits: number, scope: Scope]
 
 /**
  * The first match wins, and any other address is global (RFC 6890 and the IANA special-purpose registries).
  */
-const RANGES_4: readonly Range[] = [
+const IPV4_RANGES: readonly ScopeRange[] = [
   ['0.0.0.0', 8, 'never'],
   ['10.0.0.0', 8, 'private'],
   ['100.64.0.0', 10, 'private'],
@@ -28,7 +28,7 @@ const RANGES_4: readonly Range[] = [
 ]
 
 /** The first match wins. Any other address is unallocated and has the scope `never`. */
-const RANGES_6: readonly Range[] = [
+const IPV6_RANGES: readonly ScopeRange[] = [
   ['::1', 128, 'loopback'],
   ['64:ff9b:1::', 48, 'private'],
   ['2001::', 23, 'never'],
@@ -48,17 +48,17 @@ const EMBEDDED_IPV4_RANGES: readonly (readonly [prefix: string, bits: number, at
   ['2002::', 16, 2],
 ]
 
-const bytesOf = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
+const parseIpAddress = (address: string): Uint8Array | null => parseIPv4(address) ?? parseIPv6(address)
 
-const table = <T extends readonly [string, number, unknown]>(
+const parseRangeTable = <T extends readonly [string, number, unknown]>(
   rows: readonly T[],
 ): readonly (readonly [Uint8Array, number, T[2]])[] =>
-  rows.map(([prefix, bits, scope]) => [bytesOf(prefix)!, bits, scope] as const)
-const TABLE_4 = table(RANGES_4)
-const TABLE_6 = table(RANGES_6)
-const EMBEDDED_IPV4_TABLE = table(EMBEDDED_IPV4_RANGES)
+  rows.map(([prefix, bits, scope]) => [parseIpAddress(prefix)!, bits, scope] as const)
+const IPV4_TABLE = parseRangeTable(IPV4_RANGES)
+const IPV6_TABLE = parseRangeTable(IPV6_RANGES)
+const EMBEDDED_IPV4_TABLE = parseRangeTable(EMBEDDED_IPV4_RANGES)
 
-export function within(address: Uint8Array, prefix: Uint8Array, bits: number): boolean {
+export function matchesPrefix(address: Uint8Array, prefix: Uint8Array, bits: number): boolean {
   if (address.length !== prefix.length) return false
   for (let i = 0, bitsLeft = bits; bitsLeft > 0; i++, bitsLeft -= 8)
     if ((address[i]! ^ prefix[i]!) >> (bitsLeft >= 8 ? 0 : 8 - bitsLeft) !== 0) return false
@@ -67,13 +67,14 @@ export function within(address: Uint8Array, prefix: Uint8Array, bits: number): b
 
 /** Returns the scope of an address without brackets or zone ID, or `never` if it is invalid. */
 export function scopeOf(address: string): Scope {
-  const bytes = bytesOf(address)
+  const bytes = parseIpAddress(address)
   return bytes === null ? 'never' : scopeOfBytes(bytes)
 }
 
 export function scopeOfBytes(bytes: Uint8Array): Scope {
-  if (bytes.length === 4) return TABLE_4.find(([p, bits]) => within(bytes, p, bits))?.[2] ?? 'global'
-  const carrier = EMBEDDED_IPV4_TABLE.find(([p, bits]) => within(bytes, p, bits))
+  if (bytes.length === 4)
+    return IPV4_TABLE.find(([p, bits]) => matchesPrefix(bytes, p, bits))?.[2] ?? 'global'
+  const carrier = EMBEDDED_IPV4_TABLE.find(([p, bits]) => matchesPrefix(bytes, p, bits))
   if (carrier !== undefined) return scopeOfBytes(bytes.subarray(carrier[2], carrier[2] + 4))
-  return TABLE_6.find(([p, bits]) => within(bytes, p, bits))?.[2] ?? 'never'
+  return IPV6_TABLE.find(([p, bits]) => matchesPrefix(bytes, p, bits))?.[2] ?? 'never'
 }

@@ -5,19 +5,19 @@ import { globSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { buf, generateArgs } from './generate.ts'
+import { bufGenerateArgs, runBuf } from './generate.ts'
 
-const generatedIn = (folder: string): string[] => globSync('gen/**/*.{js,ts}', { cwd: folder }).sort()
+const listGeneratedFiles = (folder: string): string[] => globSync('gen/**/*.{js,ts}', { cwd: folder }).sort()
 
 test('regenerating the protobuf code produces the committed files', (t) => {
-  const version = buf('--version')
+  const version = runBuf('--version')
   if (version.status !== 0) return t.skip(`buf: npx cannot run it: ${version.error ?? version.stderr}`)
   const output = mkdtempSync(join(tmpdir(), 'skep-proto-'))
   t.after(() => rmSync(output, { recursive: true }))
-  const { status, stderr } = buf(...generateArgs(output))
+  const { status, stderr } = runBuf(...bufGenerateArgs(output))
   assert.equal(status, 0, stderr)
-  assert.deepEqual(generatedIn(output), generatedIn(import.meta.dirname))
-  for (const file of generatedIn(output))
+  assert.deepEqual(listGeneratedFiles(output), listGeneratedFiles(import.meta.dirname))
+  for (const file of listGeneratedFiles(output))
     assert.ok(
       readFileSync(join(output, file)).equals(readFileSync(join(import.meta.dirname, file))),
       `${file} is out of date; run npm run generate -- proto`,

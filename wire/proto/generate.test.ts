@@ -7,12 +7,12 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { Cluster } from './gen/skep/cluster/v1/cluster_pb.js'
 import { Tracker } from './gen/skep/tracker/v1/tracker_pb.js'
-import { sources } from './generate.ts'
+import { computeSourceDigests } from './generate.ts'
 
-const HERE = fileURLToPath(new URL('.', import.meta.url))
+const PROTO_DIR = fileURLToPath(new URL('.', import.meta.url))
 
 test('gen/ was generated from the current .proto files (npm run generate -- proto)', () => {
-  assert.equal(readFileSync(join(HERE, 'gen/SOURCES'), 'utf8'), sources())
+  assert.equal(readFileSync(join(PROTO_DIR, 'gen/SOURCES'), 'utf8'), computeSourceDigests())
 })
 
 for (const [service, name, file] of [
@@ -21,7 +21,7 @@ for (const [service, name, file] of [
 ] as const)
   test(`the generated service ${name} has the name and methods of its .proto file`, () => {
     assert.equal(service.typeName, name)
-    const proto = readFileSync(join(HERE, file), 'utf8')
+    const proto = readFileSync(join(PROTO_DIR, file), 'utf8')
     const named = [...proto.matchAll(/^ {2}rpc (\w+)\(/gm)].map((match) => match[1])
     assert.deepEqual(
       service.methods.map((method) => method.name),

@@ -7,50 +7,50 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { fileURLToPath } from 'node:url'
 
-const HERE = fileURLToPath(new URL('.', import.meta.url))
-const TOOLS = ['-p', '@bufbuild/buf@1.75.0', '-p', '@bufbuild/protoc-gen-es@2.17.0']
+const PROTO_DIR = fileURLToPath(new URL('.', import.meta.url))
+const NPX_PACKAGE_ARGS = ['-p', '@bufbuild/buf@1.75.0', '-p', '@bufbuild/protoc-gen-es@2.17.0']
 
 /** Returns the expected contents of gen/SOURCES: the digests of each .proto file and of buf.gen.yaml. */
-export function sources(): string {
-  const files = readdirSync(HERE, { recursive: true, encoding: 'utf8' })
+export function computeSourceDigests(): string {
+  const files = readdirSync(PROTO_DIR, { recursive: true, encoding: 'utf8' })
     .filter((file) => file.endsWith('.proto') || file === 'buf.gen.yaml')
     .sort()
   return files
     .map(
       (file) =>
         `${createHash('sha256')
-          .update(readFileSync(join(HERE, file)))
+          .update(readFileSync(join(PROTO_DIR, file)))
           .digest('hex')}  ${file}\n`,
     )
     .join('')
 }
 
 /** Runs the pinned version of buf, with protoc-gen-es on its PATH. */
-export const buf = (...args: string[]): SpawnSyncReturns<string> =>
-  spawnSync('npx', ['--yes', ...TOOLS, '--', 'buf', ...args], { encoding: 'utf8' })
+export const runBuf = (...args: string[]): SpawnSyncReturns<string> =>
+  spawnSync('npx', ['--yes', ...NPX_PACKAGE_ARGS, '--', 'buf', ...args], { encoding: 'utf8' })
 
 /**
  * Returns the arguments of buf that write gen/ into the folder `output`. They cover only our own files,
  * because the protovalidate package already ships code for those under buf/.
  */
-export function generateArgs(output: string): string[] {
+export function bufGenerateArgs(output: string): string[] {
   return [
     'generate',
-    HERE,
+    PROTO_DIR,
     '--template',
-    join(HERE, 'buf.gen.yaml'),
+    join(PROTO_DIR, 'buf.gen.yaml'),
     '--path',
-    join(HERE, 'skep'),
+    join(PROTO_DIR, 'skep'),
     '-o',
     output,
   ]
 }
 
 if (import.meta.main) {
-  for (const args of [['lint', HERE], ['format', '-w', HERE], generateArgs(HERE)]) {
-    const { status, stdout, stderr, error } = buf(...args)
+  for (const args of [['lint', PROTO_DIR], ['format', '-w', PROTO_DIR], bufGenerateArgs(PROTO_DIR)]) {
+    const { status, stdout, stderr, error } = runBuf(...args)
     if (status !== 0) throw error ?? new Error(`buf ${args[0]} failed:\n${stdout}${stderr}`)
   }
-  writeFileSync(join(HERE, 'gen/SOURCES'), sources())
-  console.log(`generated ${relative(process.cwd(), join(HERE, 'gen'))}`)
+  writeFileSync(join(PROTO_DIR, 'gen/SOURCES'), computeSourceDigests())
+  console.log(`generated ${relative(process.cwd(), join(PROTO_DIR, 'gen'))}`)
 }

@@ -9,17 +9,17 @@ const SKEP_PASSKEY_IN_QUERY = new RegExp(`^t=(${SKEP_PASSKEY})$`)
 const PASSKEY_IN_PATH = /\/(?:[0-9a-f]{32}|[0-9a-f]{40})(?=\/)/gi
 const PASSKEY_IN_QUERY = /^(passkey|torrent_pass|authkey)=/i
 
-type Parts = { readonly before: string; readonly path: string; readonly params: readonly string[] }
+type UrlParts = { readonly before: string; readonly path: string; readonly params: readonly string[] }
 
 /** Splits a URL without normalizing it. `before` is the scheme, user info, host and port. */
-function partsOf(url: string): Parts | null {
+function splitUrl(url: string): UrlParts | null {
   const [, before, path, query] = /^([a-z]+:\/\/[^/?#]*)([^?#]*)(?:\?([^#]*))?/i.exec(url) ?? []
   return before === undefined ? null : { before, path: path!, params: query?.split('&') ?? [] }
 }
 
 /** Returns the Skep passkey in an announce URL, or null if there is none. */
 export function skepPasskeyOf(url: string): string | null {
-  const parts = partsOf(url)
+  const parts = splitUrl(url)
   if (parts === null) return null
   const queryMatch = parts.params
     .map((member) => SKEP_PASSKEY_IN_QUERY.exec(member))
@@ -28,7 +28,7 @@ export function skepPasskeyOf(url: string): string | null {
 }
 
 /** A scheme, a host and port, and at most the conventional path. */
-const PLAIN_URL = /^[a-z]+:\/\/[^/?#@]+(\/|\/announce(\.php)?\/?)?$/i
+const PLAIN_URL_PATTERN = /^[a-z]+:\/\/[^/?#@]+(\/|\/announce(\.php)?\/?)?$/i
 
 /**
  * Returns the announce URL of a public torrent as others may see it: without a Skep passkey. Returns null if
@@ -36,7 +36,7 @@ const PLAIN_URL = /^[a-z]+:\/\/[^/?#@]+(\/|\/announce(\.php)?\/?)?$/i
  */
 export function shareableUrl(url: string): string | null {
   const open = skepPasskeyOf(url) === null ? url : publicUrl(url)
-  return PLAIN_URL.test(open) ? open : null
+  return PLAIN_URL_PATTERN.test(open) ? open : null
 }
 
 /**
@@ -53,7 +53,7 @@ export function publicUrl(url: string): string {
 }
 
 function withoutSecret(url: string): string {
-  const parts = partsOf(url)
+  const parts = splitUrl(url)
   if (parts === null) return url
   const { before, path, params } = parts
   const remaining = params.filter(

@@ -7,13 +7,13 @@ import {
   DISCOVERY_QUERY,
   DISCOVERY_QUERY_BYTES,
   type Discovered,
+  datagramKindOf,
   decodeDiscovered,
   encodeDiscovered,
   encodeDiscoveryQuery,
-  kindOf,
 } from './discovery.ts'
 
-const FOUND: Discovered = {
+const DISCOVERED_CLUSTER: Discovered = {
   announceList: [['udp://192.0.2.1:6969/announce'], ['http://[2001:db8::1]:8168/announce']],
   cluster: '0123456789abcdef'.repeat(2),
   leader: 'r1',
@@ -23,11 +23,14 @@ const FOUND: Discovered = {
 
 test("a response round-trips with the query's transaction ID", () => {
   const query = encodeDiscoveryQuery(0xfedcba98)
-  assert.deepEqual([kindOf(query, 0, query.length), query.length], [DISCOVERY_QUERY, DISCOVERY_QUERY_BYTES])
+  assert.deepEqual(
+    [datagramKindOf(query, 0, query.length), query.length],
+    [DISCOVERY_QUERY, DISCOVERY_QUERY_BYTES],
+  )
   assert.deepEqual([...query.subarray(0, 12)], [...Buffer.from('skep'), 1, 1, 0, 0, 0xfe, 0xdc, 0xba, 0x98])
-  assert.deepEqual(decodeDiscovered(encodeDiscovered(0xfedcba98, FOUND)), {
+  assert.deepEqual(decodeDiscovered(encodeDiscovered(0xfedcba98, DISCOVERED_CLUSTER)), {
     transaction: 0xfedcba98,
-    found: FOUND,
+    found: DISCOVERED_CLUSTER,
   })
   assert.equal(decodeDiscovered(query), null)
 })
@@ -35,18 +38,18 @@ test("a response round-trips with the query's transaction ID", () => {
 test('a response is never longer than a query, and drops tiers and then members to fit', () => {
   const tiers = Array.from({ length: 60 }, (_, i) => [`udp://[2001:db8::${i}]:6969/announce`])
   const members = Array.from({ length: 40 }, (_, i) => `replica-${i}.${'x'.repeat(40)}`)
-  const many = encodeDiscovered(1, { ...FOUND, announceList: tiers })
+  const many = encodeDiscovered(1, { ...DISCOVERED_CLUSTER, announceList: tiers })
   assert.ok(many.length <= DISCOVERY_QUERY_BYTES && many.length > DISCOVERY_QUERY_BYTES - 60)
   assert.deepEqual(decodeDiscovered(many)?.found.announceList[0], tiers[0])
-  const long = encodeDiscovered(1, { ...FOUND, announceList: tiers, members })
+  const long = encodeDiscovered(1, { ...DISCOVERED_CLUSTER, announceList: tiers, members })
   assert.ok(long.length <= DISCOVERY_QUERY_BYTES)
   assert.equal(decodeDiscovered(long)?.found.announceList.length, 3)
 })
 
 test('rejects a response with an unsafe name or URL', () => {
   const response = (change: object): Uint8Array => {
-    const { announceList, leaderId: _, ...rest } = FOUND
-    const head = encodeDiscovered(1, FOUND).subarray(0, 12)
+    const { announceList, leaderId: _, ...rest } = DISCOVERED_CLUSTER
+    const head = encodeDiscovered(1, DISCOVERED_CLUSTER).subarray(0, 12)
     return Uint8Array.from([...head, ...encode({ 'announce-list': announceList, ...rest, ...change })])
   }
   assert.notEqual(decodeDiscovered(response({ more: 1 })), null)

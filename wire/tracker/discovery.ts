@@ -31,9 +31,9 @@ export const DISCOVERY_PORT = 5556
 export const DISCOVERY_QUERY = 1
 const DISCOVERY_RESPONSE = 2
 /** Messages between a cluster's sidecars (neighbor.ts). */
-export const NEIGHBOR = 3
+export const NEIGHBOR_MESSAGE = 3
 
-export const HEAD_BYTES = 8
+export const HEADER_BYTES = 8
 const BODY_OFFSET = 12
 export const DISCOVERY_QUERY_BYTES = 1200
 /** Member names are dropped before the list shrinks below this many tiers. */
@@ -49,14 +49,14 @@ export type Discovered = {
 }
 
 /** Writes the 8-byte header. */
-export function writeHead(out: Uint8Array, kind: number): void {
+export function writeDiscoveryHeader(out: Uint8Array, kind: number): void {
   out.set([0x73, 0x6b, 0x65, 0x70, 1, kind, 0, 0])
 }
 
 /**
  * Returns the kind of the datagram of `length` bytes at offset `at`, or 0 if its magic or version is wrong.
  */
-export function kindOf(bytes: Uint8Array, at: number, length: number): number {
+export function datagramKindOf(bytes: Uint8Array, at: number, length: number): number {
   const hasMagic =
     length >= BODY_OFFSET &&
     bytes[at] === 0x73 &&
@@ -70,8 +70,8 @@ export function kindOf(bytes: Uint8Array, at: number, length: number): number {
 /** Encodes a query with a 32-bit transaction ID. */
 export function encodeDiscoveryQuery(transaction: number): Uint8Array {
   const out = new Uint8Array(DISCOVERY_QUERY_BYTES)
-  writeHead(out, DISCOVERY_QUERY)
-  new DataView(out.buffer).setUint32(HEAD_BYTES, transaction)
+  writeDiscoveryHeader(out, DISCOVERY_QUERY)
+  new DataView(out.buffer).setUint32(HEADER_BYTES, transaction)
   return out
 }
 
@@ -86,48 +86,50 @@ export function encodeDiscovered(transaction: number, found: Discovered): Uint8A
     if (announceList.length > MIN_TIERS || members.length === 0) announceList = announceList.slice(0, -1)
     else members = members.slice(0, -1)
   const out = new Uint8Array(BODY_OFFSET + body.length)
-  writeHead(out, DISCOVERY_RESPONSE)
-  new DataView(out.buffer).setUint32(HEAD_BYTES, transaction)
+  writeDiscoveryHeader(out, DISCOVERY_RESPONSE)
+  new DataView(out.buffer).setUint32(HEADER_BYTES, transaction)
   out.set(body, BODY_OFFSET)
   return out
 }
 
-const LIMITS = { depth: 4, bytes: DISCOVERY_QUERY_BYTES, values: 500 }
+const BENCODE_LIMITS = { depth: 4, bytes: DISCOVERY_QUERY_BYTES, values: 500 }
 const MAX_ID = 65_535
-const NAME = /^[\w.-]{1,63}$/
-const CLUSTER = /^[0-9a-f]{32}$/
-const URL = /^(udp|https?|wss?):\/\/[\w.:[\]-]{1,100}\/[\w./?=&%-]{0,100}$/
+const NAME_PATTERN = /^[\w.-]{1,63}$/
+const CLUSTER_ID_PATTERN = /^[0-9a-f]{32}$/
+const ANNOUNCE_URL_PATTERN = /^(udp|https?|wss?):\/\/[\w.:[\]-]{1,100}\/[\w./?=&%-]{0,100}$/
 
-export const isName = (text: string): boolean => NAME.test(text)
-export const isClusterId = (text: string): boolean => CLUSTER.test(text)
-export const isAnnounceUrl = (text: string): boolean => URL.test(text)
+export const isValidName = (text: string): boolean => NAME_PATTERN.test(text)
+export const isClusterId = (text: string): boolean => CLUSTER_ID_PATTERN.test(text)
+export const isAnnounceUrl = (text: string): boolean => ANNOUNCE_URL_PATTERN.test(text)
 
 /** Decodes a response. Returns null if it is invalid. */
 export function decodeDiscovered(
   bytes: Uint8Array,
 ): { readonly transaction: number; readonly found: Discovered } | null {
-  if (kindOf(bytes, 0, bytes.length) !== DISCOVERY_RESPONSE) return null
-  const decoded = decode(bytes.subarray(BODY_OFFSET), LIMITS)
+  if (datagramKindOf(bytes, 0, bytes.length) !== DISCOVERY_RESPONSE) return null
+  const decoded = decode(bytes.subarray(BODY_OFFSET), BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const { value } = decoded
-  const cluster = textOf(value.get('cluster'), CLUSTER)
-  const leader = textOf(value.get('leader'), NAME)
+  const cluster = readMatchingText(value.get('cluster'), CLUSTER_ID_PATTERN)
+  const leader = readMatchingText(value.get('leader'), NAME_PATTERN)
   const id = value.get('leader-id')
   const leaderId = typeof id === 'number' && id > 0 && id <= MAX_ID ? id : 0
-  const members = listOf(value.get('members'), (one) => textOf(one, NAME))
-  const announceList = listOf(value.get('announce-list'), (tier) => listOf(tier, (url) => textOf(url, URL)))
+  const members = readList(value.get('members'), (one) => readMatchingText(one, NAME_PATTERN))
+  const announceList = readList(value.get('announce-list'), (tier) =>
+    readList(tier, (url) => readMatchingText(url, ANNOUNCE_URL_PATTERN)),
+  )
   if (cluster === null || leader === null || members === null || announceList === null) return null
-  const transaction = new DataView(bytes.buffer, bytes.byteOffset).getUint32(HEAD_BYTES)
+  const transaction = new DataView(bytes.buffer, bytes.byteOffset).getUint32(HEADER_BYTES)
   return { transaction, found: { announceList, cluster, leader, leaderId, members } }
 }
 
-export const textOf = (value: Bencode | undefined, pattern: RegExp): string | null => {
+export const readMatchingText = (value: Bencode | undefined, pattern: RegExp): string | null => {
   const text = value instanceof Uint8Array ? latin1(value) : ''
   return pattern.test(text) ? text : null
 }
 
 /** Parses each item of a list. Returns null if the value is not a list or any item is invalid. */
-export function listOf<T>(value: Bencode | undefined, read: (item: Bencode) => T | null): T[] | null {
+export function readList<T>(value: Bencode | undefined, read: (item: Bencode) => T | null): T[] | null {
   if (!Array.isArray(value)) return null
   const items = value.map(read)
   return items.some((item) => item === null) ? null : (items as T[])

@@ -20,31 +20,40 @@ import {
   strictScrapeReply,
 } from './http-tracker.ts'
 
-const bytes = (text: string) => Uint8Array.from([...text], (c: string) => c.charCodeAt(0))
-const ip = fc.oneof(
+const latin1Bytes = (text: string) => Uint8Array.from([...text], (c: string) => c.charCodeAt(0))
+const arbitraryIp = fc.oneof(
   fc.ipV4(),
   fc.ipV6().map((text) => formatIPv6(parseIPv6(text)!)),
 )
-const peers = fc.array(fc.record({ address: ip, port: fc.nat({ max: 65535 }) }, { noNullPrototype: true }), {
-  maxLength: 10,
-})
+const arbitraryPeers = fc.array(
+  fc.record({ address: arbitraryIp, port: fc.nat({ max: 65535 }) }, { noNullPrototype: true }),
+  {
+    maxLength: 10,
+  },
+)
 
 test('announce responses round-trip in the compact and dictionary formats', () => {
   fc.assert(
-    fc.property(peers, fc.nat(), fc.nat(), fc.boolean(), (list, complete, intervalSeconds, compact) => {
-      const sorted = compact
-        ? [...list].sort((a, b) => Number(a.address.includes(':')) - Number(b.address.includes(':')))
-        : list
-      const reply: AnnounceReply = {
-        kind: 'announce',
-        intervalSeconds,
-        complete,
-        incomplete: 0,
-        trackerId: 'x',
-        peers: sorted,
-      }
-      assert.deepEqual(decodeAnnounceReply(encodeAnnounceReply(reply, compact)), reply)
-    }),
+    fc.property(
+      arbitraryPeers,
+      fc.nat(),
+      fc.nat(),
+      fc.boolean(),
+      (list, complete, intervalSeconds, compact) => {
+        const sorted = compact
+          ? [...list].sort((a, b) => Number(a.address.includes(':')) - Number(b.address.includes(':')))
+          : list
+        const reply: AnnounceReply = {
+          kind: 'announce',
+          intervalSeconds,
+          complete,
+          incomplete: 0,
+          trackerId: 'x',
+          peers: sorted,
+        }
+        assert.deepEqual(decodeAnnounceReply(encodeAnnounceReply(reply, compact)), reply)
+      },
+    ),
   )
 })
 
@@ -71,7 +80,7 @@ test('scrape responses round-trip for arbitrary infohashes', () => {
 })
 
 test('decodes responses in the forms that other trackers use', () => {
-  const read = (text: string) => decodeAnnounceReply(bytes(text))
+  const read = (text: string) => decodeAnnounceReply(latin1Bytes(text))
   assert.deepEqual(read('d8:intervali1800e5:peers0:e'), {
     kind: 'announce',
     intervalSeconds: 1800,
@@ -101,44 +110,44 @@ test('a response that is not a bencoded dictionary is rejected with the reason',
     ['', 'invalid bencode at byte 0: expected a value, found the end of the input'],
     ['le', 'the response is not a bencoded dictionary'],
   ] as const)
-    assert.deepEqual(decodeAnnounceReply(bytes(text)), { kind: 'malformed', reason })
+    assert.deepEqual(decodeAnnounceReply(latin1Bytes(text)), { kind: 'malformed', reason })
 })
 
-const PEER = 'd2:ip7:1.2.3.44:porti257ee'
-const COMPACT = '\x01\x02\x03\x04\x01\x01'
-const irregular: readonly (readonly [name: string, text: string, intervalSeconds?: number])[] = [
-  ['a trailing newline', `d8:intervali9e5:peers6:${COMPACT}e\n`],
-  ['a duplicate key', `d8:intervali9e8:intervali5e5:peers6:${COMPACT}e`],
-  ['a fractional interval', `d8:intervali9.5e5:peers6:${COMPACT}e`],
-  ['no interval', `d5:peers6:${COMPACT}e`, 1800],
-  ['an interval that is a string', `d8:interval1:95:peers6:${COMPACT}e`, 1800],
-  ['half a peer', `d8:intervali9e5:peers9:${COMPACT}abce`],
-  ['half an IPv6 peer', `d8:intervali9e5:peers6:${COMPACT}6:peers65:abcdee`],
-  ['peers6 as a list', `d8:intervali9e6:peers6l${PEER}ee`],
-  ['a peer without a port', `d8:intervali9e5:peersld2:ip7:4.3.2.1e${PEER}ee`],
-  ['a port beyond 65535', `d8:intervali9e5:peersld2:ip7:4.3.2.14:porti65536ee${PEER}ee`],
-  ['a peer that is not a dictionary', `d8:intervali9e5:peersl0:${PEER}ee`],
-  ['peers6 as a number', `d8:intervali9e5:peers6:${COMPACT}6:peers6i0ee`],
+const BENCODED_PEER = 'd2:ip7:1.2.3.44:porti257ee'
+const COMPACT_PEER = '\x01\x02\x03\x04\x01\x01'
+const irregularResponses: readonly (readonly [name: string, text: string, intervalSeconds?: number])[] = [
+  ['a trailing newline', `d8:intervali9e5:peers6:${COMPACT_PEER}e\n`],
+  ['a duplicate key', `d8:intervali9e8:intervali5e5:peers6:${COMPACT_PEER}e`],
+  ['a fractional interval', `d8:intervali9.5e5:peers6:${COMPACT_PEER}e`],
+  ['no interval', `d5:peers6:${COMPACT_PEER}e`, 1800],
+  ['an interval that is a string', `d8:interval1:95:peers6:${COMPACT_PEER}e`, 1800],
+  ['half a peer', `d8:intervali9e5:peers9:${COMPACT_PEER}abce`],
+  ['half an IPv6 peer', `d8:intervali9e5:peers6:${COMPACT_PEER}6:peers65:abcdee`],
+  ['peers6 as a list', `d8:intervali9e6:peers6l${BENCODED_PEER}ee`],
+  ['a peer without a port', `d8:intervali9e5:peersld2:ip7:4.3.2.1e${BENCODED_PEER}ee`],
+  ['a port beyond 65535', `d8:intervali9e5:peersld2:ip7:4.3.2.14:porti65536ee${BENCODED_PEER}ee`],
+  ['a peer that is not a dictionary', `d8:intervali9e5:peersl0:${BENCODED_PEER}ee`],
+  ['peers6 as a number', `d8:intervali9e5:peers6:${COMPACT_PEER}6:peers6i0ee`],
 ]
-for (const [name, text, intervalSeconds = 9] of irregular)
+for (const [name, text, intervalSeconds = 9] of irregularResponses)
   test(`a response with ${name} yields its valid peer, and fails the strict check`, () => {
     const peers = [{ address: '1.2.3.4', port: 257 }]
-    assert.deepEqual(decodeAnnounceReply(bytes(text)), { kind: 'announce', intervalSeconds, peers })
-    assert.equal(strictAnnounceReply(bytes(text)).kind, 'malformed')
+    assert.deepEqual(decodeAnnounceReply(latin1Bytes(text)), { kind: 'announce', intervalSeconds, peers })
+    assert.equal(strictAnnounceReply(latin1Bytes(text)).kind, 'malformed')
   })
 
 test('an invalid scrape entry is skipped, and fails the strict check', () => {
-  const response = bytes(`d5:filesd3:abcde20:${'a'.repeat(20)}d8:completei1eeee`)
+  const response = latin1Bytes(`d5:filesd3:abcde20:${'a'.repeat(20)}d8:completei1eeee`)
   const files = new Map([['61'.repeat(20), { complete: 1, downloaded: 0, incomplete: 0 }]])
   assert.deepEqual(decodeScrapeReply(response), { kind: 'scrape', files })
   assert.equal(strictScrapeReply(response).kind, 'malformed')
-  assert.equal(decodeScrapeReply(bytes('de')).kind, 'malformed')
+  assert.equal(decodeScrapeReply(latin1Bytes('de')).kind, 'malformed')
 })
 
 test('queries are percent-encoded byte by byte', () => {
-  assert.equal(percentEncode(bytes('aZ0-._~ +&%\x00\xff')), 'aZ0-._~%20%2B%26%25%00%FF')
-  assert.equal(scrapeQuery([bytes('a'), bytes('\xff')]), 'info_hash=a&info_hash=%FF')
-  const id = bytes('x'.repeat(20))
+  assert.equal(percentEncode(latin1Bytes('aZ0-._~ +&%\x00\xff')), 'aZ0-._~%20%2B%26%25%00%FF')
+  assert.equal(scrapeQuery([latin1Bytes('a'), latin1Bytes('\xff')]), 'info_hash=a&info_hash=%FF')
+  const id = latin1Bytes('x'.repeat(20))
   const query = announceQuery({
     infoHash: id,
     peerId: id,

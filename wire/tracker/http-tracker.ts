@@ -11,7 +11,7 @@ import {
   encode,
   latin1,
 } from '../bittorrent/bencode.ts'
-import { completePeers, decodePeers, encodePeers } from '../bittorrent/compact.ts'
+import { decodePeers, encodePeers, trimPartialPeer } from '../bittorrent/compact.ts'
 import { formatIPv4, formatIPv6, parseIPv6 } from '../net/ip.ts'
 
 /** Limits for decoding a response. They easily allow 1,000 peers of each address family. */
@@ -88,16 +88,18 @@ export type ScrapeReply = {
 }
 
 /** A response that could not be parsed. */
-export type NoReply = { readonly kind: 'malformed'; readonly reason: string }
+export type MalformedReply = { readonly kind: 'malformed'; readonly reason: string }
 
-const UNRESERVED = /[A-Za-z0-9._~-]/
+const UNRESERVED_CHARACTER = /[A-Za-z0-9._~-]/
 
 /** Percent-encodes every byte except the unreserved characters of RFC 3986. */
 export function percentEncode(bytes: Uint8Array): string {
   let text = ''
   for (const byte of bytes) {
     const character = String.fromCharCode(byte)
-    text += UNRESERVED.test(character) ? character : `%${byte.toString(16).toUpperCase().padStart(2, '0')}`
+    text += UNRESERVED_CHARACTER.test(character)
+      ? character
+      : `%${byte.toString(16).toUpperCase().padStart(2, '0')}`
   }
   return text
 }
@@ -178,141 +180,144 @@ export function encodeScrapeReply(reply: ScrapeReply): Uint8Array {
   return encode({ files, flags: min === undefined ? undefined : { min_request_interval: min } })
 }
 
-type Members = ReadonlyMap<string, Bencode>
+type ResponseDictionary = ReadonlyMap<string, Bencode>
 
 /**
  * Decodes an announce response. Accepts what libtorrent, Transmission or aria2 accept: irregular bencode,
  * no `interval`, either peer format under `peers` and `peers6`. Invalid peers are skipped. Never throws.
  */
-export const decodeAnnounceReply = (bytes: Uint8Array): AnnounceReply | FailureReply | NoReply =>
+export const decodeAnnounceReply = (bytes: Uint8Array): AnnounceReply | FailureReply | MalformedReply =>
   announceReplyOf(bytes, false)
 
 /** Decodes a scrape response as leniently as `decodeAnnounceReply`. Invalid entries are skipped. */
-export const decodeScrapeReply = (bytes: Uint8Array): ScrapeReply | FailureReply | NoReply =>
+export const decodeScrapeReply = (bytes: Uint8Array): ScrapeReply | FailureReply | MalformedReply =>
   scrapeReplyOf(bytes, false)
 
 /** For checking a tracker: any irregularity makes the response `malformed`. */
 export const strictAnnounceReply: typeof decodeAnnounceReply = (bytes) => announceReplyOf(bytes, true)
 export const strictScrapeReply: typeof decodeScrapeReply = (bytes) => scrapeReplyOf(bytes, true)
 
-const malformed = (reason: string): NoReply => ({ kind: 'malformed', reason })
+const malformedReply = (reason: string): MalformedReply => ({ kind: 'malformed', reason })
 
-function announceReplyOf(bytes: Uint8Array, strict: boolean): AnnounceReply | FailureReply | NoReply {
-  const members = dictionaryOf(bytes, strict)
-  if (!(members instanceof Map)) return members as NoReply
-  const failure = failureOf(members)
+function announceReplyOf(bytes: Uint8Array, strict: boolean): AnnounceReply | FailureReply | MalformedReply {
+  const members = decodeDictionary(bytes, strict)
+  if (!(members instanceof Map)) return members as MalformedReply
+  const failure = readFailure(members)
   if (failure !== null) return failure
   const problems: string[] = []
-  const interval = count(members, 'interval')
+  const interval = readCount(members, 'interval')
   if (interval === undefined) problems.push('"interval" is missing or is not a non-negative integer')
   const intervalSeconds = interval ?? DEFAULT_INTERVAL_SECONDS
-  const peers = [...peersOf(members, 'peers', problems), ...peersOf(members, 'peers6', problems)]
-  if (strict && problems.length > 0) return malformed(problems[0]!)
+  const peers = [...readPeers(members, 'peers', problems), ...readPeers(members, 'peers6', problems)]
+  if (strict && problems.length > 0) return malformedReply(problems[0]!)
   const externalIp = members.get('external ip')
-  return strip({
+  return omitUndefined({
     kind: 'announce',
     intervalSeconds,
-    minIntervalSeconds: count(members, 'min interval'),
-    complete: count(members, 'complete'),
-    incomplete: count(members, 'incomplete'),
-    downloaded: count(members, 'downloaded'),
+    minIntervalSeconds: readCount(members, 'min interval'),
+    complete: readCount(members, 'complete'),
+    incomplete: readCount(members, 'incomplete'),
+    downloaded: readCount(members, 'downloaded'),
     externalIp: externalIp instanceof Uint8Array ? externalIp : undefined,
-    trackerId: text(members, 'tracker id'),
-    warning: text(members, 'warning message'),
+    trackerId: readText(members, 'tracker id'),
+    warning: readText(members, 'warning message'),
     peers,
   })
 }
 
-function scrapeReplyOf(bytes: Uint8Array, strict: boolean): ScrapeReply | FailureReply | NoReply {
-  const members = dictionaryOf(bytes, strict)
-  if (!(members instanceof Map)) return members as NoReply
-  const failure = failureOf(members)
+function scrapeReplyOf(bytes: Uint8Array, strict: boolean): ScrapeReply | FailureReply | MalformedReply {
+  const members = decodeDictionary(bytes, strict)
+  if (!(members instanceof Map)) return members as MalformedReply
+  const failure = readFailure(members)
   if (failure !== null) return failure
   const files = members.get('files')
-  if (!(files instanceof Map)) return malformed('"files" is missing or is not a dictionary')
+  if (!(files instanceof Map)) return malformedReply('"files" is missing or is not a dictionary')
   const counts = new Map<string, ScrapeCounts>()
-  for (const [hash, file] of files as Members) {
+  for (const [hash, file] of files as ResponseDictionary) {
     if (hash.length !== 20 || !(file instanceof Map)) {
-      if (strict) return malformed('"files" has an entry that is not a dictionary under a 20-byte info-hash')
+      if (strict)
+        return malformedReply('"files" has an entry that is not a dictionary under a 20-byte info-hash')
       continue
     }
     counts.set([...hash].map((c) => c.charCodeAt(0).toString(16).padStart(2, '0')).join(''), {
-      complete: count(file, 'complete') ?? 0,
-      downloaded: count(file, 'downloaded') ?? 0,
-      incomplete: count(file, 'incomplete') ?? 0,
+      complete: readCount(file, 'complete') ?? 0,
+      downloaded: readCount(file, 'downloaded') ?? 0,
+      incomplete: readCount(file, 'incomplete') ?? 0,
     })
   }
   const flags = members.get('flags')
-  return strip({
+  return omitUndefined({
     kind: 'scrape',
     files: counts,
-    minRequestIntervalSeconds: flags instanceof Map ? count(flags, 'min_request_interval') : undefined,
+    minRequestIntervalSeconds: flags instanceof Map ? readCount(flags, 'min_request_interval') : undefined,
   })
 }
 
-function dictionaryOf(bytes: Uint8Array, strict: boolean): Members | NoReply {
+function decodeDictionary(bytes: Uint8Array, strict: boolean): ResponseDictionary | MalformedReply {
   const decoded = decode(bytes, { ...REPLY_LIMITS, lenient: !strict })
-  if (!decoded.ok) return malformed(describeError(decoded))
-  if (!(decoded.value instanceof Map)) return malformed('the response is not a bencoded dictionary')
+  if (!decoded.ok) return malformedReply(describeError(decoded))
+  if (!(decoded.value instanceof Map)) return malformedReply('the response is not a bencoded dictionary')
   return decoded.value
 }
 
-function failureOf(members: Members): FailureReply | null {
-  const reason = text(members, 'failure reason')
+function readFailure(members: ResponseDictionary): FailureReply | null {
+  const reason = readText(members, 'failure reason')
   if (reason === undefined) return null
   const retry = members.get('retry in')
   const never = retry instanceof Uint8Array && latin1(retry) === 'never'
-  return strip({
+  return omitUndefined({
     kind: 'failure',
     reason,
-    intervalSeconds: count(members, 'interval'),
+    intervalSeconds: readCount(members, 'interval'),
     retryIn: never ? 'never' : typeof retry === 'number' ? retry : undefined,
   })
 }
 
 /** Returns the valid peers under `key`. Appends to `problems` whatever had to be skipped or tolerated. */
-function peersOf(members: Members, key: 'peers' | 'peers6', problems: string[]): HttpPeer[] {
+function readPeers(members: ResponseDictionary, key: 'peers' | 'peers6', problems: string[]): HttpPeer[] {
   const value = members.get(key)
   if (value === undefined) return []
   if (value instanceof Uint8Array) {
     const family = key === 'peers' ? 4 : 6
-    const completeBytes = completePeers(value, family)
+    const completeBytes = trimPartialPeer(value, family)
     if (completeBytes.length < value.length) problems.push(`"${key}" ends with a truncated peer`)
     return decodePeers(completeBytes, family)!
   }
   if (key === 'peers6' || !Array.isArray(value)) problems.push(`"${key}" is not a compact peer list`)
   if (!Array.isArray(value)) return []
-  const peers = value.map(peerOf).filter((peer) => peer !== null)
+  const peers = value.map(readPeer).filter((peer) => peer !== null)
   if (peers.length < value.length) problems.push(`"${key}" has an entry without a valid "ip" and "port"`)
   return peers
 }
 
-function peerOf(entry: Bencode): HttpPeer | null {
+function readPeer(entry: Bencode): HttpPeer | null {
   if (!(entry instanceof Map)) return null
-  const address = text(entry, 'ip')?.replace(/^\[(.*)\]$/, '$1')
-  const port = count(entry, 'port')
+  const address = readText(entry, 'ip')?.replace(/^\[(.*)\]$/, '$1')
+  const port = readCount(entry, 'port')
   if (address === undefined || port === undefined || port > 65535) return null
   const peerId = entry.get('peer id')
-  return strip({ address, port, peerId: peerId instanceof Uint8Array ? peerId : undefined })
+  return omitUndefined({ address, port, peerId: peerId instanceof Uint8Array ? peerId : undefined })
 }
 
-function count(members: Members, key: string): number | undefined {
+function readCount(members: ResponseDictionary, key: string): number | undefined {
   const value = members.get(key)
   return typeof value === 'number' && value >= 0 ? Math.floor(value) : undefined
 }
 
-const utf8 = new TextDecoder()
+const utf8Decoder = new TextDecoder()
 
-function text(members: Members, key: string): string | undefined {
+function readText(members: ResponseDictionary, key: string): string | undefined {
   const value = members.get(key)
-  return value instanceof Uint8Array ? utf8.decode(value) : undefined
+  return value instanceof Uint8Array ? utf8Decoder.decode(value) : undefined
 }
 
-type Stripped<T> = { [K in keyof T]: Exclude<T[K], undefined> }
+type WithoutUndefined<T> = { [K in keyof T]: Exclude<T[K], undefined> }
 
 /** Removes undefined properties. */
-function strip<T extends object>(value: T): Stripped<T> {
-  return Object.fromEntries(Object.entries(value).filter(([, member]) => member !== undefined)) as Stripped<T>
+function omitUndefined<T extends object>(value: T): WithoutUndefined<T> {
+  return Object.fromEntries(
+    Object.entries(value).filter(([, member]) => member !== undefined),
+  ) as WithoutUndefined<T>
 }
 
 /** Formats a BEP 24 address. Returns null if its length is invalid. */

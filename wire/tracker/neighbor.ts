@@ -24,14 +24,21 @@
 
 import { decode, encode } from '../bittorrent/bencode.ts'
 import { parseIPv4, parseIPv6 } from '../net/ip.ts'
-import { HEAD_BYTES, kindOf, listOf, NEIGHBOR, textOf, writeHead } from './discovery.ts'
+import {
+  datagramKindOf,
+  HEADER_BYTES,
+  NEIGHBOR_MESSAGE,
+  readList,
+  readMatchingText,
+  writeDiscoveryHeader,
+} from './discovery.ts'
 
-const CLUSTER_BYTES = 16
+const CLUSTER_ID_BYTES = 16
 const KEY_ID_OFFSET = 24
 const NONCE_OFFSET = 28
 const COUNTER_OFFSET = 36
 const BODY_OFFSET = 40
-export const SESSION_BYTES = 8
+export const SESSION_ID_BYTES = 8
 const TAG_BYTES = 16
 /** Maximum numbers of sessions and addresses per message. */
 export const MAX_SEEN_SESSIONS = 64
@@ -64,13 +71,13 @@ export type SealingKey = {
 /** Encodes and encrypts a message. `cluster` is the cluster ID as 32 hex digits. */
 export function encodeNeighbor(cluster: string, key: SealingKey, message: NeighborMessage): Uint8Array {
   const head = new Uint8Array(BODY_OFFSET)
-  writeHead(head, NEIGHBOR)
-  head.set(bytesOf(cluster), HEAD_BYTES)
-  head.set(bytesOf(key.name), KEY_ID_OFFSET)
-  head.set(bytesOf(message.session), NONCE_OFFSET)
+  writeDiscoveryHeader(head, NEIGHBOR_MESSAGE)
+  head.set(fromHex(cluster), HEADER_BYTES)
+  head.set(fromHex(key.name), KEY_ID_OFFSET)
+  head.set(fromHex(message.session), NONCE_OFFSET)
   new DataView(head.buffer).setUint32(COUNTER_OFFSET, message.counter)
   const { name, addresses, udpPort, httpPort } = message.neighbor
-  const seenSessions = bytesOf(message.seenSessions.slice(0, MAX_SEEN_SESSIONS).join(''))
+  const seenSessions = fromHex(message.seenSessions.slice(0, MAX_SEEN_SESSIONS).join(''))
   const body = encode({
     addresses: addresses.slice(0, MAX_ADDRESSES),
     heard: seenSessions,
@@ -94,52 +101,52 @@ export type DecodedNeighbor =
   | { readonly kind: 'other-cluster'; readonly cluster: string }
   | { readonly kind: 'invalid' }
 
-const LIMITS = { depth: 3, bytes: 1500, values: 100 }
-const NAME = /^[\w.-]{1,63}$/
+const BENCODE_LIMITS = { depth: 3, bytes: 1500, values: 100 }
+const NAME_PATTERN = /^[\w.-]{1,63}$/
 
 export function decodeNeighbor(
   bytes: Uint8Array,
   cluster: string,
   keys: readonly SealingKey[],
 ): DecodedNeighbor {
-  if (kindOf(bytes, 0, bytes.length) !== NEIGHBOR || bytes.length < BODY_OFFSET + TAG_BYTES)
+  if (datagramKindOf(bytes, 0, bytes.length) !== NEIGHBOR_MESSAGE || bytes.length < BODY_OFFSET + TAG_BYTES)
     return { kind: 'invalid' }
-  const from = hex(bytes, HEAD_BYTES, CLUSTER_BYTES)
+  const from = toHex(bytes, HEADER_BYTES, CLUSTER_ID_BYTES)
   if (from !== cluster) return { kind: 'other-cluster', cluster: from }
-  const keyId = hex(bytes, KEY_ID_OFFSET, NONCE_OFFSET - KEY_ID_OFFSET)
+  const keyId = toHex(bytes, KEY_ID_OFFSET, NONCE_OFFSET - KEY_ID_OFFSET)
   const key = keys.find(({ name }) => name === keyId)
   const head = bytes.subarray(0, BODY_OFFSET)
   const body = key?.open(bytes.subarray(NONCE_OFFSET, BODY_OFFSET), head, bytes.subarray(BODY_OFFSET)) ?? null
   const neighbor = body === null ? null : readBody(body)
   if (neighbor === null) return { kind: 'invalid' }
-  const session = hex(bytes, NONCE_OFFSET, SESSION_BYTES)
+  const session = toHex(bytes, NONCE_OFFSET, SESSION_ID_BYTES)
   const counter = new DataView(bytes.buffer, bytes.byteOffset).getUint32(COUNTER_OFFSET)
   return { kind: 'message', message: { ...neighbor, session, counter } }
 }
 
 function readBody(body: Uint8Array): Pick<NeighborMessage, 'neighbor' | 'seenSessions'> | null {
-  const decoded = decode(body, LIMITS)
+  const decoded = decode(body, BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
   const { value } = decoded
-  const name = textOf(value.get('name'), NAME)
-  const addresses = listOf(value.get('addresses'), (one) => {
-    const text = textOf(one, /^[0-9a-f.:]{2,45}$/)
+  const name = readMatchingText(value.get('name'), NAME_PATTERN)
+  const addresses = readList(value.get('addresses'), (one) => {
+    const text = readMatchingText(one, /^[0-9a-f.:]{2,45}$/)
     return text !== null && (parseIPv4(text) ?? parseIPv6(text)) !== null ? text : null
   })
   const sessionIds = value.get('heard')
   const [udpPort, httpPort] = [value.get('udp'), value.get('http')]
   if (name === null || addresses === null || !isPort(udpPort) || !isPort(httpPort)) return null
-  if (!(sessionIds instanceof Uint8Array) || sessionIds.length % SESSION_BYTES !== 0) return null
-  const sessions = Array.from({ length: sessionIds.length / SESSION_BYTES }, (_, i) =>
-    hex(sessionIds, i * SESSION_BYTES, SESSION_BYTES),
+  if (!(sessionIds instanceof Uint8Array) || sessionIds.length % SESSION_ID_BYTES !== 0) return null
+  const sessions = Array.from({ length: sessionIds.length / SESSION_ID_BYTES }, (_, i) =>
+    toHex(sessionIds, i * SESSION_ID_BYTES, SESSION_ID_BYTES),
   )
   return { neighbor: { name, addresses, udpPort, httpPort }, seenSessions: sessions }
 }
 
 const isPort = (value: unknown): value is number => typeof value === 'number' && value >= 0 && value <= 65_535
 
-const hex = (bytes: Uint8Array, at: number, length: number): string =>
+const toHex = (bytes: Uint8Array, at: number, length: number): string =>
   Array.from(bytes.subarray(at, at + length), (byte) => byte.toString(16).padStart(2, '0')).join('')
 
-const bytesOf = (text: string): Uint8Array =>
+const fromHex = (text: string): Uint8Array =>
   Uint8Array.from({ length: text.length >> 1 }, (_, i) => Number.parseInt(text.slice(2 * i, 2 * i + 2), 16))

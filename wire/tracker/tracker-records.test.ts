@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { applyTrackerRecord, readTrackerRecord, trackerRecord } from './tracker-records.ts'
+import { applyTrackerRecord, formatTrackerRecord, readTrackerRecord } from './tracker-records.ts'
 
 test('parses and formats BEP 34 records', () => {
   const udp = { protocol: 'UDP', port: 1337 }
@@ -17,7 +17,7 @@ test('parses and formats BEP 34 records', () => {
   ] as const)
     assert.deepEqual(readTrackerRecord(['google-site-verification=x', record]), runs, record)
   for (const record of ['BITTORRENT UDP:1337 TCP:80', 'BITTORRENT DENY ALL'])
-    assert.equal(trackerRecord(readTrackerRecord([record])!), record)
+    assert.equal(formatTrackerRecord(readTrackerRecord([record])!), record)
 })
 
 test("rewrites an announce URL according to the host's record", () => {

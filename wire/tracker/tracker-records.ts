@@ -4,7 +4,7 @@
 
 export type TrackerPort = { readonly protocol: 'UDP' | 'TCP'; readonly port: number }
 
-const PORT_ENTRY = /^(UDP|TCP):([1-9]\d{0,4})$/
+const PORT_ENTRY_PATTERN = /^(UDP|TCP):([1-9]\d{0,4})$/
 const MAX_PORT = 65_535
 /** Maximum number of entries per host. Further ones are ignored. */
 const MAX_ENTRIES = 16
@@ -14,13 +14,13 @@ export function readTrackerRecord(records: readonly string[]): readonly TrackerP
   const words = records.map((record) => record.split(' ')).find(([first]) => first === 'BITTORRENT')
   if (words === undefined) return null
   return words
-    .map((word) => PORT_ENTRY.exec(word))
+    .map((word) => PORT_ENTRY_PATTERN.exec(word))
     .filter((found) => found !== null && Number(found[2]) <= MAX_PORT)
     .slice(0, MAX_ENTRIES)
     .map((found) => ({ protocol: found![1] as TrackerPort['protocol'], port: Number(found![2]) }))
 }
 
-export const trackerRecord = (ports: readonly TrackerPort[]): string =>
+export const formatTrackerRecord = (ports: readonly TrackerPort[]): string =>
   [
     'BITTORRENT',
     ...(ports.length === 0 ? ['DENY ALL'] : ports.map((port) => `${port.protocol}:${port.port}`)),

@@ -16,61 +16,75 @@ import {
   type UdpResponse,
 } from './udp-tracker.ts'
 
-const record = <T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> =>
+const arbitraryRecord = <T>(model: { [K in keyof T]: fc.Arbitrary<T[K]> }): fc.Arbitrary<T> =>
   fc.record(model, { noNullPrototype: true }) as fc.Arbitrary<T>
-const u32 = fc.integer({ min: 0, max: 0xffffffff })
-const u64 = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n })
-const bytes20 = fc.uint8Array({ minLength: 20, maxLength: 20 })
-const request: fc.Arbitrary<Request> = fc.oneof(
-  record({ kind: fc.constant('connect' as const), transactionId: u32 }),
-  record({
+const arbitraryUint32 = fc.integer({ min: 0, max: 0xffffffff })
+const arbitraryUint64 = fc.bigInt({ min: 0n, max: 2n ** 64n - 1n })
+const arbitrary20Bytes = fc.uint8Array({ minLength: 20, maxLength: 20 })
+const arbitraryRequest: fc.Arbitrary<Request> = fc.oneof(
+  arbitraryRecord({ kind: fc.constant('connect' as const), transactionId: arbitraryUint32 }),
+  arbitraryRecord({
     kind: fc.constant('announce' as const),
-    connectionId: u64,
-    transactionId: u32,
-    infoHash: bytes20,
-    peerId: bytes20,
-    downloaded: u64,
-    left: u64,
-    uploaded: u64,
-    event: u32,
-    ip: u32,
-    key: u32,
+    connectionId: arbitraryUint64,
+    transactionId: arbitraryUint32,
+    infoHash: arbitrary20Bytes,
+    peerId: arbitrary20Bytes,
+    downloaded: arbitraryUint64,
+    left: arbitraryUint64,
+    uploaded: arbitraryUint64,
+    event: arbitraryUint32,
+    ip: arbitraryUint32,
+    key: arbitraryUint32,
     numWant: fc.integer({ min: -(2 ** 31), max: 2 ** 31 - 1 }),
     port: fc.integer({ min: 0, max: 65535 }),
     urlData: fc.uint8Array({ maxLength: 700 }),
   }),
-  record({
+  arbitraryRecord({
     kind: fc.constant('scrape' as const),
-    connectionId: u64,
-    transactionId: u32,
-    infoHashes: fc.array(bytes20, { minLength: 1, maxLength: 74 }),
+    connectionId: arbitraryUint64,
+    transactionId: arbitraryUint32,
+    infoHashes: fc.array(arbitrary20Bytes, { minLength: 1, maxLength: 74 }),
   }),
 )
-const peers4 = fc.array(record({ address: fc.ipV4(), port: fc.integer({ min: 0, max: 65535 }) }))
-const response: fc.Arbitrary<UdpResponse> = fc.oneof(
-  record({ kind: fc.constant('connect' as const), transactionId: u32, connectionId: u64 }),
-  record({
+const arbitraryIPv4Peers = fc.array(
+  arbitraryRecord({ address: fc.ipV4(), port: fc.integer({ min: 0, max: 65535 }) }),
+)
+const arbitraryResponse: fc.Arbitrary<UdpResponse> = fc.oneof(
+  arbitraryRecord({
+    kind: fc.constant('connect' as const),
+    transactionId: arbitraryUint32,
+    connectionId: arbitraryUint64,
+  }),
+  arbitraryRecord({
     kind: fc.constant('announce' as const),
-    transactionId: u32,
-    intervalSeconds: u32,
-    leechers: u32,
-    seeders: u32,
-    peers: peers4,
+    transactionId: arbitraryUint32,
+    intervalSeconds: arbitraryUint32,
+    leechers: arbitraryUint32,
+    seeders: arbitraryUint32,
+    peers: arbitraryIPv4Peers,
   }),
-  record({
+  arbitraryRecord({
     kind: fc.constant('scrape' as const),
-    transactionId: u32,
-    counts: fc.array(record({ seeders: u32, completed: u32, leechers: u32 })),
+    transactionId: arbitraryUint32,
+    counts: fc.array(
+      arbitraryRecord({ seeders: arbitraryUint32, completed: arbitraryUint32, leechers: arbitraryUint32 }),
+    ),
   }),
-  record({ kind: fc.constant('error' as const), transactionId: u32, message: fc.string() }),
+  arbitraryRecord({
+    kind: fc.constant('error' as const),
+    transactionId: arbitraryUint32,
+    message: fc.string(),
+  }),
 )
 
 test('requests round-trip', () => {
-  fc.assert(fc.property(request, (r) => assert.deepEqual(decodeRequest(encodeRequest(r)), r)))
+  fc.assert(fc.property(arbitraryRequest, (r) => assert.deepEqual(decodeRequest(encodeRequest(r)), r)))
 })
 
 test('responses round-trip', () => {
-  fc.assert(fc.property(response, (a) => assert.deepEqual(decodeUdpResponse(encodeUdpResponse(a, 4), 4), a)))
+  fc.assert(
+    fc.property(arbitraryResponse, (a) => assert.deepEqual(decodeUdpResponse(encodeUdpResponse(a, 4), 4), a)),
+  )
 })
 
 test('compact peers of both families round-trip, in network order', () => {

@@ -16,7 +16,7 @@
 //   scrape    0 action 4, 4 transaction_id 4, 8 (seeders 4, completed 4, leechers 4) each
 //   error     0 action 4, 4 transaction_id 4, 8 message
 
-import { completePeers, decodePeers, encodePeers, type Peer } from '../bittorrent/compact.ts'
+import { decodePeers, encodePeers, type Peer, trimPartialPeer } from '../bittorrent/compact.ts'
 
 export const CONNECT = 0
 export const ANNOUNCE = 1
@@ -29,7 +29,7 @@ export const EVENT_STARTED = 2
 export const EVENT_STOPPED = 3
 
 /** The protocol_id of a connect request. */
-export const MAGIC = 0x41727101980n
+export const PROTOCOL_ID = 0x41727101980n
 
 export const CONNECT_BYTES = 16
 export const ANNOUNCE_BYTES = 98
@@ -90,11 +90,11 @@ export type UdpAnnounceResponse = {
   readonly seeders: number
   readonly peers: readonly Peer[]
 }
-export type Counts = { readonly seeders: number; readonly completed: number; readonly leechers: number }
+export type SwarmCounts = { readonly seeders: number; readonly completed: number; readonly leechers: number }
 export type UdpScrapeResponse = {
   readonly kind: 'scrape'
   readonly transactionId: number
-  readonly counts: readonly Counts[]
+  readonly counts: readonly SwarmCounts[]
 }
 export type UdpErrorResponse = {
   readonly kind: 'error'
@@ -108,7 +108,7 @@ export type UdpDecodeFailure = {
   readonly kind: 'refused'
   readonly reason: 'too short' | 'bad magic' | 'bad action' | 'truncated option' | 'bad length'
 }
-const failure = (reason: UdpDecodeFailure['reason']): UdpDecodeFailure => ({ kind: 'refused', reason })
+const decodeFailure = (reason: UdpDecodeFailure['reason']): UdpDecodeFailure => ({ kind: 'refused', reason })
 
 const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
 
@@ -120,7 +120,7 @@ export function encodeRequest(request: Request): Uint8Array {
   switch (request.kind) {
     case 'connect': {
       const bytes = new Uint8Array(CONNECT_BYTES)
-      viewOf(bytes).setBigUint64(0, MAGIC)
+      viewOf(bytes).setBigUint64(0, PROTOCOL_ID)
       viewOf(bytes).setUint32(12, request.transactionId)
       return bytes
     }
@@ -135,7 +135,7 @@ export function encodeRequest(request: Request): Uint8Array {
       view.setUint32(8, SCRAPE)
       view.setUint32(12, request.transactionId)
       request.infoHashes.forEach((infoHash, i) => {
-        putHash(bytes, SCRAPE_HEAD_BYTES + 20 * i, infoHash)
+        write20Bytes(bytes, SCRAPE_HEAD_BYTES + 20 * i, infoHash)
       })
       return bytes
     }
@@ -149,8 +149,8 @@ function encodeAnnounce(request: AnnounceRequest): Uint8Array {
   view.setBigUint64(0, request.connectionId)
   view.setUint32(8, ANNOUNCE)
   view.setUint32(12, request.transactionId)
-  putHash(bytes, 16, request.infoHash)
-  putHash(bytes, 36, request.peerId)
+  write20Bytes(bytes, 16, request.infoHash)
+  write20Bytes(bytes, 36, request.peerId)
   view.setBigUint64(56, request.downloaded)
   view.setBigUint64(64, request.left)
   view.setBigUint64(72, request.uploaded)
@@ -163,7 +163,7 @@ function encodeAnnounce(request: AnnounceRequest): Uint8Array {
   return bytes
 }
 
-function putHash(bytes: Uint8Array, at: number, hash: Uint8Array): void {
+function write20Bytes(bytes: Uint8Array, at: number, hash: Uint8Array): void {
   if (hash.length !== 20) throw new RangeError(`invalid hash length: ${hash.length} bytes; expected 20`)
   bytes.set(hash, at)
 }
@@ -197,7 +197,7 @@ export function decodeOptions(
     if (type === OPTION_END) break
     if (type === OPTION_NOP) continue
     const length = bytes[at++]
-    if (length === undefined || at + length > bytes.length) return failure('truncated option')
+    if (length === undefined || at + length > bytes.length) return decodeFailure('truncated option')
     if (type === OPTION_URL_DATA) {
       parts.push(bytes.subarray(at, at + length))
       total += length
@@ -215,15 +215,15 @@ export function decodeOptions(
 
 /** Decodes a request. Bytes after a scrape's last whole infohash are ignored. */
 export function decodeRequest(bytes: Uint8Array): Request | UdpDecodeFailure {
-  if (bytes.length < CONNECT_BYTES) return failure('too short')
+  if (bytes.length < CONNECT_BYTES) return decodeFailure('too short')
   const view = viewOf(bytes)
   const connectionId = view.getBigUint64(0)
   const transactionId = view.getUint32(12)
   switch (view.getUint32(8)) {
     case CONNECT:
-      return connectionId === MAGIC ? { kind: 'connect', transactionId } : failure('bad magic')
+      return connectionId === PROTOCOL_ID ? { kind: 'connect', transactionId } : decodeFailure('bad magic')
     case ANNOUNCE: {
-      if (bytes.length < ANNOUNCE_BYTES) return failure('too short')
+      if (bytes.length < ANNOUNCE_BYTES) return decodeFailure('too short')
       const options = decodeOptions(bytes.subarray(ANNOUNCE_BYTES))
       if (options.kind === 'refused') return options
       return {
@@ -247,10 +247,12 @@ export function decodeRequest(bytes: Uint8Array): Request | UdpDecodeFailure {
       const n = Math.min(MAX_SCRAPE_HASHES, Math.floor((bytes.length - SCRAPE_HEAD_BYTES) / 20))
       const infoHashes: Uint8Array[] = []
       for (let i = 0; i < n; i++) infoHashes.push(bytes.slice(16 + 20 * i, 36 + 20 * i))
-      return n === 0 ? failure('too short') : { kind: 'scrape', connectionId, transactionId, infoHashes }
+      return n === 0
+        ? decodeFailure('too short')
+        : { kind: 'scrape', connectionId, transactionId, infoHashes }
     }
     default:
-      return failure('bad action')
+      return decodeFailure('bad action')
   }
 }
 
@@ -307,18 +309,18 @@ export function decodeUdpResponse(
   family: 4 | 6,
   lenient = false,
 ): UdpResponse | UdpDecodeFailure {
-  if (bytes.length < 8) return failure('too short')
+  if (bytes.length < 8) return decodeFailure('too short')
   const view = viewOf(bytes)
   const transactionId = view.getUint32(4)
   switch (view.getUint32(0)) {
     case CONNECT:
-      if (bytes.length < CONNECT_BYTES) return failure('too short')
+      if (bytes.length < CONNECT_BYTES) return decodeFailure('too short')
       return { kind: 'connect', transactionId, connectionId: view.getBigUint64(8) }
     case ANNOUNCE: {
-      if (bytes.length < ANNOUNCE_RESPONSE_BYTES) return failure('too short')
+      if (bytes.length < ANNOUNCE_RESPONSE_BYTES) return decodeFailure('too short')
       const list = bytes.subarray(ANNOUNCE_RESPONSE_BYTES)
-      const peers = decodePeers(lenient ? completePeers(list, family) : list, family)
-      if (peers === null) return failure('bad length')
+      const peers = decodePeers(lenient ? trimPartialPeer(list, family) : list, family)
+      if (peers === null) return decodeFailure('bad length')
       return {
         kind: 'announce',
         transactionId,
@@ -329,8 +331,9 @@ export function decodeUdpResponse(
       }
     }
     case SCRAPE: {
-      if ((bytes.length - SCRAPE_RESPONSE_BYTES) % SCRAPE_ENTRY_BYTES !== 0) return failure('bad length')
-      const counts: Counts[] = []
+      if ((bytes.length - SCRAPE_RESPONSE_BYTES) % SCRAPE_ENTRY_BYTES !== 0)
+        return decodeFailure('bad length')
+      const counts: SwarmCounts[] = []
       for (let at = 8; at < bytes.length; at += SCRAPE_ENTRY_BYTES)
         counts.push({
           seeders: view.getUint32(at),
@@ -342,6 +345,6 @@ export function decodeUdpResponse(
     case ERROR:
       return { kind: 'error', transactionId, message: new TextDecoder().decode(bytes.subarray(8)) }
     default:
-      return failure('bad action')
+      return decodeFailure('bad action')
   }
 }

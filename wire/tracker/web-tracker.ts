@@ -52,7 +52,7 @@ export type WebRequestError = {
   readonly infoHash: string
 }
 
-type Fields = Readonly<Record<string, unknown>>
+type JsonFields = Readonly<Record<string, unknown>>
 
 export function readWebRequest(text: string): WebRequest | WebRequestError {
   let message: unknown
@@ -62,15 +62,15 @@ export function readWebRequest(text: string): WebRequest | WebRequestError {
     return requestError('invalid JSON')
   }
   if (typeof message !== 'object' || message === null) return requestError('the message is not a JSON object')
-  const fields = message as Fields
-  if (fields.action === 'scrape') return scrapeOf(fields)
+  const fields = message as JsonFields
+  if (fields.action === 'scrape') return parseScrape(fields)
   if (fields.action !== 'announce') return requestError('action must be announce or scrape')
   const { info_hash: infoHash, peer_id: peerId } = fields
-  if (!isHash(infoHash)) return requestError('info_hash must have 20 bytes', 'announce')
-  if (!isHash(peerId)) return requestError('peer_id must have 20 bytes', 'announce', infoHash)
+  if (!is20ByteString(infoHash)) return requestError('info_hash must have 20 bytes', 'announce')
+  if (!is20ByteString(peerId)) return requestError('peer_id must have 20 bytes', 'announce', infoHash)
   return fields.answer === undefined || fields.answer === null
-    ? announceOf(fields, infoHash, peerId)
-    : answerOf(fields, infoHash, peerId)
+    ? parseAnnounce(fields, infoHash, peerId)
+    : parseAnswer(fields, infoHash, peerId)
 }
 
 const requestError = (reason: string, action = '', infoHash = ''): WebRequestError => ({
@@ -81,10 +81,10 @@ const requestError = (reason: string, action = '', infoHash = ''): WebRequestErr
 })
 
 /** True for a 20-character Latin-1 string. */
-const isHash = (value: unknown): value is string =>
+const is20ByteString = (value: unknown): value is string =>
   typeof value === 'string' && value.length === 20 && /^[\0-\xff]*$/.test(value)
 
-function announceOf(fields: Fields, infoHash: string, peerId: string): WebRequest {
+function parseAnnounce(fields: JsonFields, infoHash: string, peerId: string): WebRequest {
   const { event, left, offers, numwant, downloaded, uploaded } = fields
   const known = event === 'started' || event === 'stopped' || event === 'completed'
   const offerList = Array.isArray(offers) ? offers : []
@@ -96,37 +96,37 @@ function announceOf(fields: Fields, infoHash: string, peerId: string): WebReques
     event: known ? event : 'none',
     // A client that does not know the size yet (magnet link) sends null.
     seeder: (typeof left === 'number' || typeof left === 'string') && left !== '' && Number(left) === 0,
-    downloadedBytes: bytesOf(downloaded),
-    uploadedBytes: bytesOf(uploaded),
+    downloadedBytes: parseByteCount(downloaded),
+    uploadedBytes: parseByteCount(uploaded),
     offers: offerList.slice(0, maxOffers).flatMap((each: unknown) => {
-      const { offer, offer_id } = (each ?? {}) as Fields
-      return offerOf(offer, 'offer', offer_id) ?? []
+      const { offer, offer_id } = (each ?? {}) as JsonFields
+      return parseOffer(offer, 'offer', offer_id) ?? []
     }),
   }
 }
 
-const bytesOf = (raw: unknown): number =>
+const parseByteCount = (raw: unknown): number =>
   typeof raw === 'number' && Number.isSafeInteger(raw) && raw > 0 ? raw : 0
 
 /** Validates a session description and keeps only its ID and SDP. Returns null if it is invalid. */
-function offerOf(description: unknown, type: string, id: unknown): Offer | null {
-  const raw = (description ?? {}) as Fields
+function parseOffer(description: unknown, type: string, id: unknown): Offer | null {
+  const raw = (description ?? {}) as JsonFields
   if (raw.type !== type || typeof raw.sdp !== 'string' || raw.sdp.length > MAX_SDP_LENGTH) return null
   return typeof id === 'string' && id !== '' && id.length <= MAX_OFFER_ID_LENGTH ? { id, sdp: raw.sdp } : null
 }
 
-function answerOf(fields: Fields, infoHash: string, peerId: string): WebRequest | WebRequestError {
+function parseAnswer(fields: JsonFields, infoHash: string, peerId: string): WebRequest | WebRequestError {
   const { to_peer_id: to } = fields
-  const offer = offerOf(fields.answer, 'answer', fields.offer_id)
-  if (!isHash(to)) return requestError('to_peer_id must have 20 bytes', 'announce', infoHash)
+  const offer = parseOffer(fields.answer, 'answer', fields.offer_id)
+  if (!is20ByteString(to)) return requestError('to_peer_id must have 20 bytes', 'announce', infoHash)
   if (offer === null)
     return requestError('answer must be a WebRTC answer and needs an offer_id', 'announce', infoHash)
   return { kind: 'answer', infoHash, peerId, to, offer }
 }
 
-function scrapeOf({ info_hash: requested }: Fields): WebRequest | WebRequestError {
+function parseScrape({ info_hash: requested }: JsonFields): WebRequest | WebRequestError {
   const infoHashes: unknown[] = Array.isArray(requested) ? requested : [requested]
-  if (infoHashes.length === 0 || !infoHashes.every(isHash))
+  if (infoHashes.length === 0 || !infoHashes.every(is20ByteString))
     return requestError('info_hash must be a 20-byte string or a list of them', 'scrape')
   if (infoHashes.length > MAX_WEB_SCRAPE_HASHES)
     return requestError(`a scrape can have at most ${MAX_WEB_SCRAPE_HASHES} info-hashes`, 'scrape')
@@ -170,7 +170,7 @@ export const failureReply = (reason: string, action: string, infoHash: string): 
   })
 
 /** Encodes a WebRTC offer or answer from `peerId` for forwarding to another browser. */
-export const forwardedSignal = (
+export const encodeForwardedSignal = (
   type: 'offer' | 'answer',
   infoHash: string,
   peerId: string,

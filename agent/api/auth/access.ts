@@ -4,7 +4,7 @@
 
 import { createHmac, randomBytes } from 'node:crypto'
 import { isIP } from 'node:net'
-import { PROTOCOL, tokenProtocol } from '@skep/wire/agent/control-socket.ts'
+import { PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import type { Devices, Principal } from './devices.ts'
 import { secretsEqual } from './secrets.ts'
 
@@ -22,7 +22,7 @@ export type MediaFileRef = { readonly infoHash: string; readonly file: number }
 export class Access {
   private readonly token: string
   private readonly devices: Devices
-  private readonly names: readonly string[]
+  private readonly allowedHostNames: readonly string[]
   /** Generated per process, so media URLs become invalid on restart. */
   private readonly mediaKey = randomBytes(32)
 
@@ -30,7 +30,7 @@ export class Access {
   constructor(token: string, names: readonly string[], devices: Devices) {
     this.token = token
     this.devices = devices
-    this.names = names
+    this.allowedHostNames = names
   }
 
   /**
@@ -48,7 +48,11 @@ export class Access {
   }
 
   private isAllowedHost(name: string): boolean {
-    return isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0 || name === 'localhost' || this.names.includes(name)
+    return (
+      isIP(name.replace(/^\[(.*)\]$/, '$1')) !== 0 ||
+      name === 'localhost' ||
+      this.allowedHostNames.includes(name)
+    )
   }
 
   /**
@@ -57,7 +61,7 @@ export class Access {
    */
   authenticateWebSocket(protocols: string | undefined, expectedProtocol = PROTOCOL): Principal | null {
     const [first, second = '', ...more] = (protocols ?? '').split(',').map((one) => one.trim())
-    const prefix = tokenProtocol('')
+    const prefix = tokenSubprotocol('')
     if (first !== expectedProtocol || more.length > 0 || !second.startsWith(prefix)) return null
     return this.principalOf(second.slice(prefix.length))
   }
@@ -68,7 +72,7 @@ export class Access {
   }
 
   private principalOf(token: string): Principal | null {
-    return secretsEqual(token, this.token) ? LOCAL_USER : this.devices.find(token)
+    return secretsEqual(token, this.token) ? LOCAL_USER : this.devices.findPrincipal(token)
   }
 
   /** Returns the signature for a media URL and its expiry time in Unix milliseconds. */
@@ -78,7 +82,7 @@ export class Access {
     nowMs: number,
   ): { signature: string; expiresAt: number } {
     const expiresAt = nowMs + MEDIA_URL_TTL_MS
-    return { signature: this.signature({ infoHash, file }, expiresAt, principal), expiresAt }
+    return { signature: this.computeSignature({ infoHash, file }, expiresAt, principal), expiresAt }
   }
 
   /**
@@ -93,11 +97,15 @@ export class Access {
   ): Principal | null {
     if (nowMs >= expiresAt) return null
     for (const principal of [LOCAL_USER, ...this.devices.principals()])
-      if (secretsEqual(signature, this.signature(fileRef, expiresAt, principal))) return principal
+      if (secretsEqual(signature, this.computeSignature(fileRef, expiresAt, principal))) return principal
     return null
   }
 
-  private signature({ infoHash, file }: MediaFileRef, expiresAt: number, { device }: Principal): string {
+  private computeSignature(
+    { infoHash, file }: MediaFileRef,
+    expiresAt: number,
+    { device }: Principal,
+  ): string {
     return createHmac('sha256', this.mediaKey)
       .update(JSON.stringify([infoHash, file, expiresAt, device]))
       .digest('base64url')

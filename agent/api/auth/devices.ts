@@ -42,7 +42,7 @@ export type DevicesOptions = {
 
 class Device implements Principal {
   stored: StoredDevice
-  connections = 0
+  openConnectionCount = 0
   savedAt: number
   readonly revocation = new AbortController()
 
@@ -72,7 +72,7 @@ export class Devices {
   }
 
   /** Returns the device that has this token, or null if there is none. */
-  find(token: string): Principal | null {
+  findPrincipal(token: string): Principal | null {
     return this.findByToken(token)
   }
 
@@ -135,7 +135,7 @@ export class Devices {
   trackConnection(principal: Principal, now: () => number): () => void {
     if (!(principal instanceof Device)) return () => {}
     const seen = (change: number): void => {
-      principal.connections += change
+      principal.openConnectionCount += change
       principal.stored = { ...principal.stored, seenAt: now() }
       if (
         principal.stored.seenAt - principal.savedAt < LAST_SEEN_SAVE_INTERVAL_MS ||
@@ -150,7 +150,7 @@ export class Devices {
     return () => seen(-1)
   }
 
-  rows(caller: Principal): DeviceRow[] {
+  listDeviceRows(caller: Principal): DeviceRow[] {
     return [...this.devices.values()].map((device) => {
       const { name, pairedBy, pairedAt, seenAt } = device.stored
       return {
@@ -158,7 +158,7 @@ export class Devices {
         pairedBy,
         pairedAt,
         seenAt,
-        connected: device.connections > 0,
+        connected: device.openConnectionCount > 0,
         current: device === caller,
       }
     })

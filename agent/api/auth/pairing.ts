@@ -3,9 +3,9 @@
 
 import { randomBytes } from 'node:crypto'
 import {
-  CODE_CHARACTERS,
+  createPairingCode,
+  PAIRING_CODE_LENGTH,
   type PairingRefusal,
-  pairingCode,
   readPairingCode,
 } from '@skep/wire/agent/pairing.ts'
 import { secretsEqual } from './secrets.ts'
@@ -13,39 +13,39 @@ import { secretsEqual } from './secrets.ts'
 /** Lifetime of a pairing code, in milliseconds. */
 export const PAIRING_CODE_TTL_MS = 2 * 60_000
 /** A code has 40 bits of entropy, so five guesses succeed with a probability of about 2^-37. */
-const MAX_ATTEMPTS = 5
+const MAX_FAILED_ATTEMPTS = 5
 
 /** `issuedBy` is the device that requested the code, or null for the local user. */
-type Offer = { readonly code: string; readonly issuedBy: string | null; readonly expiresAt: number }
+type IssuedCode = { readonly code: string; readonly issuedBy: string | null; readonly expiresAt: number }
 
 export class Pairing {
-  private offer: Offer | null = null
-  private attempts = 0
-  private used = false
+  private offer: IssuedCode | null = null
+  private failedAttempts = 0
+  private isRedeemed = false
 
   /** Issues a new code and invalidates the previous one. `expiresAt` is in Unix milliseconds. */
-  issueCode(issuedBy: string | null, nowMs: number): Offer {
+  issueCode(issuedBy: string | null, nowMs: number): IssuedCode {
     this.offer = {
-      code: pairingCode(randomBytes(CODE_CHARACTERS)),
+      code: createPairingCode(randomBytes(PAIRING_CODE_LENGTH)),
       issuedBy,
       expiresAt: nowMs + PAIRING_CODE_TTL_MS,
     }
-    this.attempts = 0
-    this.used = false
+    this.failedAttempts = 0
+    this.isRedeemed = false
     return this.offer
   }
 
   redeem(input: string, nowMs: number): { readonly issuedBy: string | null } | PairingRefusal {
     const { offer } = this
     if (offer === null) return 'wrong'
-    if (this.attempts >= MAX_ATTEMPTS) return 'tries'
+    if (this.failedAttempts >= MAX_FAILED_ATTEMPTS) return 'tries'
     if (!secretsEqual(readPairingCode(input) ?? '', offer.code)) {
-      this.attempts++
+      this.failedAttempts++
       return 'wrong'
     }
-    if (this.used) return 'used'
+    if (this.isRedeemed) return 'used'
     if (nowMs >= offer.expiresAt) return 'late'
-    this.used = true
+    this.isRedeemed = true
     return { issuedBy: offer.issuedBy }
   }
 
@@ -56,8 +56,8 @@ export class Pairing {
   currentCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
     const { offer } = this
     if (offer === null) return { refused: 'wrong' }
-    if (this.attempts >= MAX_ATTEMPTS) return { refused: 'tries' }
-    if (this.used) return { refused: 'used' }
+    if (this.failedAttempts >= MAX_FAILED_ATTEMPTS) return { refused: 'tries' }
+    if (this.isRedeemed) return { refused: 'used' }
     return nowMs >= offer.expiresAt ? { refused: 'late' } : { code: offer.code }
   }
 

@@ -4,17 +4,17 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Lookup } from './lookup.ts'
-import { commonBits, isValidNodeId, nodeIdFor } from './node-id.ts'
-import { readSaved, writeSaved } from './persistence.ts'
+import { commonPrefixBits, isValidNodeId, nodeIdFor } from './node-id.ts'
+import { decodeSavedState, encodeSavedState } from './persistence.ts'
 import { QueryRateLimiter } from './rate-limit.ts'
 import { Schedule } from './schedule.ts'
 import { PeerStore } from './store.ts'
 import { Table } from './table.ts'
 import { Tokens } from './tokens.ts'
 
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 const random = new Random(1)
-const hex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, 'hex'))
+const fromHex = (text: string): Uint8Array => new Uint8Array(Buffer.from(text, 'hex'))
 
 test('validates and derives node IDs as in the BEP 42 test vectors', () => {
   const examples = [
@@ -25,10 +25,12 @@ test('validates and derives node IDs as in the BEP 42 test vectors', () => {
     ['43.213.53.83', 'e56f6cbf5b7c4be0237986d5243b87aa6d51305a'],
   ] as const
   for (const [address, id] of examples) {
-    assert.ok(isValidNodeId(address, hex(id)), address)
-    assert.ok(!isValidNodeId('124.31.75.22', hex(id)), address)
+    assert.ok(isValidNodeId(address, fromHex(id)), address)
+    assert.ok(!isValidNodeId('124.31.75.22', fromHex(id)), address)
     // The address and the last byte determine the first 21 bits.
-    assert.ok(commonBits(nodeIdFor(address, hex(`${'00'.repeat(19)}${id.slice(38)}`)), hex(id)) >= 21)
+    assert.ok(
+      commonPrefixBits(nodeIdFor(address, fromHex(`${'00'.repeat(19)}${id.slice(38)}`)), fromHex(id)) >= 21,
+    )
   }
   const address = '2001:db8:85a3::8a2e:370:7334'
   assert.ok(isValidNodeId(address, nodeIdFor(address, random.bytes(20))))
@@ -36,7 +38,7 @@ test('validates and derives node IDs as in the BEP 42 test vectors', () => {
   assert.ok(isValidNodeId('192.168.1.2', new Uint8Array(20)))
 })
 
-const table = () => new Table(new Uint8Array(20))
+const newRoutingTable = () => new Table(new Uint8Array(20))
 /** Returns a node in a local network, where any ID is valid under BEP 42. */
 const makeNode = (i: number, first = 0x80) => {
   const id = random.bytes(20)
@@ -45,7 +47,7 @@ const makeNode = (i: number, first = 0x80) => {
 }
 
 test('a full bucket keeps its nodes and promotes a replacement after two failures', () => {
-  const known = table()
+  const known = newRoutingTable()
   // Eight prefix bits in common, so all nodes fall into one bucket of size eight.
   const nodes = Array.from({ length: 9 }, (_, i) => ({ ...makeNode(i, 0), port: i + 1 }))
   for (const node of nodes) node.id[1] = 0x80
@@ -60,14 +62,14 @@ test('a full bucket keeps its nodes and promotes a replacement after two failure
 })
 
 test('nodes with invalid BEP 42 IDs do not block valid nodes or make a bucket count as full', () => {
-  const known = table()
+  const known = newRoutingTable()
   const bucketOf = (node: ReturnType<typeof makeNode>) => ({ ...node, id: node.id.with(0, 0).with(1, 0x80) })
   for (let i = 0; i < 8; i++) known.recordResponse({ ...bucketOf(makeNode(i)), address: `93.184.${i}.1` }, 0)
   assert.equal(known.size, 8)
   assert.ok(!known.recordQuery({ ...bucketOf(makeNode(9)), address: '93.184.9.1' }, 0))
   assert.ok(known.recordQuery(bucketOf(makeNode(9)), 0))
   // Buckets 0 to 8 are refreshed in order, and again 15 minutes later.
-  for (const now of [0, 15 * MINUTE]) {
+  for (const now of [0, 15 * MINUTE_MS]) {
     assert.deepEqual(
       Array.from({ length: 10 }, () => known.nextBucketToRefresh(now)),
       [0, 1, 2, 3, 4, 5, 6, 7, 8, null],
@@ -81,8 +83,8 @@ test('a lookup skips unresponsive nodes and reaches the eight closest responsive
   const lookup = new Lookup(target, nodes, [])
   const dead = new Set([0, 1, 2, 3, 4, 5])
   const responded: number[] = []
-  for (let now = 0; !lookup.done(now); now += 1000)
-    for (let queried = lookup.next(now); queried !== null; queried = lookup.next(now)) {
+  for (let now = 0; !lookup.isDone(now); now += 1000)
+    for (let queried = lookup.nextToQuery(now); queried !== null; queried = lookup.nextToQuery(now)) {
       const i = queried.id![0]!
       if (dead.has(i)) continue
       responded.push(i)
@@ -92,7 +94,7 @@ test('a lookup skips unresponsive nodes and reaches the eight closest responsive
 })
 
 test('the table holds one node per subnet, and another address cannot take over a known ID', () => {
-  const known = table()
+  const known = newRoutingTable()
   for (let i = 1; i < 20; i++)
     known.recordResponse(
       { id: nodeIdFor(`93.184.216.${i}`, random.bytes(20)), address: `93.184.216.${i}`, port: 1 },
@@ -109,12 +111,12 @@ test('a token is valid for five to ten minutes, and only for its address and inf
   const [hash, other] = [random.bytes(20), random.bytes(20)]
   for (let begin = 0; begin < 10; begin++) {
     const tokens = new Tokens((bytes) => random.bytes(bytes), 0)
-    const issuedAt = begin * MINUTE
+    const issuedAt = begin * MINUTE_MS
     const token = tokens.issue('192.0.2.1', hash, issuedAt)
     assert.ok(!tokens.isValid(token, '192.0.2.2', hash, issuedAt))
     assert.ok(!tokens.isValid(token, '192.0.2.1', other, issuedAt))
-    assert.ok(tokens.isValid(token, '192.0.2.1', hash, issuedAt + 5 * MINUTE))
-    assert.ok(!tokens.isValid(token, '192.0.2.1', hash, issuedAt + 10 * MINUTE + 1))
+    assert.ok(tokens.isValid(token, '192.0.2.1', hash, issuedAt + 5 * MINUTE_MS))
+    assert.ok(!tokens.isValid(token, '192.0.2.1', hash, issuedAt + 10 * MINUTE_MS + 1))
   }
 })
 
@@ -123,13 +125,13 @@ test('announced peers expire, and one address cannot evict the others', () => {
   const store = new PeerStore(() => dropped++)
   const hash = random.bytes(20)
   store.put(hash, { address: '192.0.2.1', port: 1 }, 0)
-  for (let port = 1; port < 2000; port++) store.put(hash, { address: '198.51.100.9', port }, MINUTE)
+  for (let port = 1; port < 2000; port++) store.put(hash, { address: '198.51.100.9', port }, MINUTE_MS)
   const returned = store.get(hash, 100, 7)
   assert.equal(returned.length, 5)
   assert.ok(returned.some(({ address }) => address === '192.0.2.1'))
-  store.expire(45 * MINUTE)
+  store.removeExpired(45 * MINUTE_MS)
   assert.equal(store.get(hash, 100, 7).length, 4)
-  store.expire(46 * MINUTE)
+  store.removeExpired(46 * MINUTE_MS)
   assert.equal(store.size, 0)
   for (let i = 0; i < 5000; i++) store.put(random.bytes(20), { address: '192.0.2.1', port: 1 }, 0)
   assert.equal(store.size, 2000)
@@ -150,28 +152,31 @@ test('rate-limits a flooding address and still serves other addresses', () => {
 test('restores saved nodes and ignores a malformed file', () => {
   const node = makeNode(5)
   const ipv6Node = { ...node, address: '2001:db8::5' }
-  const saved = writeSaved({ 4: { id: node.id, nodes: [node] }, 6: { id: ipv6Node.id, nodes: [ipv6Node] } })
-  assert.deepEqual(readSaved(saved, 4), { id: node.id, nodes: [node] })
-  assert.deepEqual(readSaved(saved, 6).nodes, [ipv6Node])
-  assert.deepEqual(readSaved(saved.subarray(1), 4), { id: null, nodes: [] })
-  assert.deepEqual(readSaved(writeSaved({ 4: null, 6: null }), 4), { id: null, nodes: [] })
+  const saved = encodeSavedState({
+    4: { id: node.id, nodes: [node] },
+    6: { id: ipv6Node.id, nodes: [ipv6Node] },
+  })
+  assert.deepEqual(decodeSavedState(saved, 4), { id: node.id, nodes: [node] })
+  assert.deepEqual(decodeSavedState(saved, 6).nodes, [ipv6Node])
+  assert.deepEqual(decodeSavedState(saved.subarray(1), 4), { id: null, nodes: [] })
+  assert.deepEqual(decodeSavedState(encodeSavedState({ 4: null, 6: null }), 4), { id: null, nodes: [] })
 })
 
 test('looks up a torrent only while its trackers fail in fallback mode, and always when on', () => {
   const torrent = { infoHash: new Uint8Array(20), port: 1, onPeers: () => {} }
   const schedule = new Schedule('fallback')
   const open = schedule.add({ ...torrent, trackersFail: false })
-  assert.equal(schedule.next(0), null)
+  assert.equal(schedule.takeNextDue(0), null)
   open.trackersFail = true
-  assert.equal(schedule.next(0), open)
-  assert.equal(schedule.next(0), null, 'one search at a time')
+  assert.equal(schedule.takeNextDue(0), open)
+  assert.equal(schedule.takeNextDue(0), null, 'one search at a time')
   schedule.onLookupEnd(open, 0, 0, 0.5)
-  assert.equal(schedule.next(1999), null)
-  assert.equal(schedule.next(2000), open, 'a lookup without peers is retried soon')
+  assert.equal(schedule.takeNextDue(1999), null)
+  assert.equal(schedule.takeNextDue(2000), open, 'a lookup without peers is retried soon')
   schedule.onLookupEnd(open, 3, 2000, 0.5)
-  assert.equal(schedule.next(14 * MINUTE), null)
-  assert.equal(schedule.next(60 * MINUTE), open)
+  assert.equal(schedule.takeNextDue(14 * MINUTE_MS), null)
+  assert.equal(schedule.takeNextDue(60 * MINUTE_MS), open)
   const always = new Schedule('on')
   const shared = always.add({ ...torrent, trackersFail: false })
-  assert.equal(always.next(0), shared)
+  assert.equal(always.takeNextDue(0), shared)
 })

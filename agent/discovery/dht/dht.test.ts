@@ -7,7 +7,7 @@ import { type TestContext, test } from 'node:test'
 import type { Candidate } from '../../torrent/state/events.ts'
 import { type Dht, openDht } from './dht.ts'
 
-const open = async (t: TestContext, host: string, bootstrap: readonly string[]): Promise<Dht> => {
+const openTestDht = async (t: TestContext, host: string, bootstrap: readonly string[]): Promise<Dht> => {
   const none = { saved: null, readOnly: false, warn: () => {} }
   const dht = await openDht({ host, port: 0, bootstrap, mode: 'on', ...none })
   t.after(() => dht.close())
@@ -25,10 +25,10 @@ for (const [host, bracketed] of [
   test(`a node finds a peer that another node announced, over ${host}`, {
     skip: host === '::1' && !hasIPv6 && 'ipv6: loopback has no IPv6 address',
   }, async (t) => {
-    const bootstrapNode = await open(t, host, [])
+    const bootstrapNode = await openTestDht(t, host, [])
     const [one, other] = [
-      await open(t, host, [`${bracketed}:${bootstrapNode.port}`]),
-      await open(t, host, [`${bracketed}:${bootstrapNode.port}`]),
+      await openTestDht(t, host, [`${bracketed}:${bootstrapNode.port}`]),
+      await openTestDht(t, host, [`${bracketed}:${bootstrapNode.port}`]),
     ]
     const found = Promise.withResolvers<unknown>()
     const torrent = { infoHash: randomBytes(20), trackersFail: false }

@@ -8,11 +8,11 @@ import { once } from 'node:events'
 import type { Endpoint, Family } from '@skep/wire/bittorrent/dht.ts'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { Node } from './node.ts'
-import { MAX_SAVED_NODES, readSaved, writeSaved } from './persistence.ts'
+import { decodeSavedState, encodeSavedState, MAX_SAVED_NODES } from './persistence.ts'
 import { type DhtMode, Schedule, type ScheduledTorrent } from './schedule.ts'
 
 /** Default bootstrap nodes of the public DHT. */
-export const BOOTSTRAP = [
+export const DEFAULT_BOOTSTRAP_NODES = [
   'dht.libtorrent.org:25401',
   'router.bittorrent.com:6881',
   'dht.transmissionbt.com:6881',
@@ -25,7 +25,7 @@ const IDLE_TICK_MS = 1000
 const BOOTSTRAP_RETRY_MS = 5000
 const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
 /** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
-const PORT_TRIES = 8
+const MAX_BIND_ATTEMPTS = 8
 
 export type DhtOptions = {
   /** Listen address. `::` means all addresses of both families. */
@@ -73,10 +73,10 @@ type FamilyNode = { readonly family: Family; readonly socket: Socket; readonly n
 
 /** Starts the DHT. Throws if the port cannot be bound in either address family. */
 export async function openDht(options: DhtOptions): Promise<Dht> {
-  const { sockets, port } = await bind(options)
+  const { sockets, port } = await bindSockets(options)
   const now = performance.now()
   const open = sockets.map(({ family, socket }): FamilyNode => {
-    const id = readSaved(options.saved, family).id ?? randomBytes(20)
+    const id = decodeSavedState(options.saved, family).id ?? randomBytes(20)
     const send = (bytes: Uint8Array, to: Endpoint): void =>
       // Treat send errors as packet loss.
       socket.send(bytes, to.port, to.address, () => {})
@@ -88,7 +88,7 @@ export async function openDht(options: DhtOptions): Promise<Dht> {
     })
     return { family, socket, node }
   })
-  if (open.length === 2) for (const [i, { node }] of open.entries()) node.sibling = open[1 - i]!.node
+  if (open.length === 2) for (const [i, { node }] of open.entries()) node.otherFamilyNode = open[1 - i]!.node
   return new RunningDht(options, port, open)
 }
 
@@ -119,7 +119,7 @@ class RunningDht implements Dht {
     const now = performance.now()
     let known = 0
     for (const { family, node } of open) {
-      const { nodes } = readSaved(options.saved, family)
+      const { nodes } = decodeSavedState(options.saved, family)
       node.pingSavedNodes(nodes, now)
       known += nodes.length
     }
@@ -135,11 +135,11 @@ class RunningDht implements Dht {
     // With an empty routing table, a lookup would end immediately and push the next attempt far back.
     const hasNoNodes = this.familyNodes.every(({ node }) => node.size === 0)
     while (!hasNoNodes) {
-      const torrent = this.schedule.next(now)
+      const torrent = this.schedule.takeNextDue(now)
       if (torrent === null) break
-      void this.announce(torrent)
+      void this.announceTorrent(torrent)
     }
-    const busy = (hasNoNodes && this.schedule.size > 0) || this.familyNodes.some(({ node }) => node.busy)
+    const busy = (hasNoNodes && this.schedule.size > 0) || this.familyNodes.some(({ node }) => node.isBusy)
     clearTimeout(this.timer)
     if (!this.closed) this.timer = setTimeout(() => this.tick(), busy ? BUSY_TICK_MS : IDLE_TICK_MS)
   }
@@ -153,7 +153,7 @@ class RunningDht implements Dht {
         ? BOOTSTRAP_RETRY_MS
         : Math.min(this.bootstrapRetryMs * 2, MAX_BOOTSTRAP_RETRY_MS)
     if (toBootstrap.length === 0) return
-    const found = await Promise.all(this.options.bootstrap.map(resolve))
+    const found = await Promise.all(this.options.bootstrap.map(resolveHostPort))
     if (this.closed) return
     for (const { family, node } of toBootstrap)
       node.bootstrap(
@@ -162,7 +162,7 @@ class RunningDht implements Dht {
       )
   }
 
-  private async announce(torrent: ScheduledTorrent): Promise<void> {
+  private async announceTorrent(torrent: ScheduledTorrent): Promise<void> {
     const { infoHash, port } = torrent
     let peers = 0
     const isWanted = () => this.schedule.needsLookups(torrent)
@@ -224,7 +224,7 @@ class RunningDht implements Dht {
         ? null
         : { id: node.id, nodes: node.closestNodes(node.id, MAX_SAVED_NODES, now) }
     }
-    return writeSaved({ 4: viewOf(4), 6: viewOf(6) })
+    return encodeSavedState({ 4: viewOf(4), 6: viewOf(6) })
   }
 
   async close(): Promise<void> {
@@ -236,7 +236,7 @@ class RunningDht implements Dht {
 }
 
 /** Binds one socket per address family on the same port. An unavailable family is logged and skipped. */
-async function bind({
+async function bindSockets({
   host,
   port,
   warn,
@@ -245,7 +245,7 @@ async function bind({
     .filter((family) => host === '::' || host.includes(':') === (family === 6))
     .map((family) => ({ family, address: host === '::' && family === 4 ? '0.0.0.0' : host }))
   let lastError: unknown
-  for (let tries = 0; tries < (port === 0 ? PORT_TRIES : 1); tries++) {
+  for (let tries = 0; tries < (port === 0 ? MAX_BIND_ATTEMPTS : 1); tries++) {
     const sockets: { family: Family; socket: Socket }[] = []
     let bound = port
     lastError = undefined
@@ -278,7 +278,7 @@ const isAddressInUse = (error: unknown): boolean =>
   (error as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
 
 /** Resolves `HOST:PORT` to endpoints. Returns an empty list if the DNS lookup fails. */
-async function resolve(hostPort: string): Promise<Endpoint[]> {
+async function resolveHostPort(hostPort: string): Promise<Endpoint[]> {
   const at = hostPort.lastIndexOf(':')
   const port = Number(hostPort.slice(at + 1))
   const host = hostPort.slice(0, at).replace(/^\[(.*)\]$/, '$1')

@@ -8,13 +8,13 @@
 // - A node that responds with a different ID than advertised counts as unresponsive.
 
 import type { Endpoint, NodeInfo } from '@skep/wire/bittorrent/dht.ts'
-import { compareDistance, isLocal, isValidNodeId, subnetOf } from './node-id.ts'
-import { K, keyOf } from './table.ts'
+import { compareDistance, isLocalAddress, isValidNodeId, subnetOf } from './node-id.ts'
+import { endpointKey, K } from './table.ts'
 
 /** Maximum number of queries in flight. */
-const ALPHA = 5
+const MAX_QUERIES_IN_FLIGHT = 5
 /** A query older than this no longer counts as in flight. A later response is still accepted. */
-const SLOW_MS = 1000
+const SLOW_QUERY_MS = 1000
 /** Maximum number of nodes with an invalid BEP 42 ID to query, including unresponsive ones. */
 const MAX_INVALID_ID_NODES = 2 * K
 const MAX_PER_SUBNET = 2
@@ -33,47 +33,50 @@ export type Candidate = Endpoint & {
 
 export class Lookup {
   readonly target: Uint8Array
-  queries = 0
+  queryCount = 0
   /** Bootstrap nodes first, then the others by increasing distance. */
   private readonly candidates: Candidate[] = []
   private readonly seenEndpoints = new Set<string>()
 
   constructor(target: Uint8Array, seeds: readonly NodeInfo[], bootstrapNodes: readonly Endpoint[]) {
     this.target = target
-    for (const { address, port } of bootstrapNodes) this.add(null, address, port)
-    for (const { id, address, port } of seeds) this.add(id, address, port)
+    for (const { address, port } of bootstrapNodes) this.addCandidate(null, address, port)
+    for (const { id, address, port } of seeds) this.addCandidate(id, address, port)
   }
 
   /** Returns the next node to query, or null if there is none right now. Use `done` to detect the end. */
-  next(now: number): Candidate | null {
-    if (this.queries >= MAX_QUERIES || this.inFlight(now) >= ALPHA) return null
-    const found = this.eligible(now)
+  nextToQuery(now: number): Candidate | null {
+    if (this.queryCount >= MAX_QUERIES || this.inFlight(now) >= MAX_QUERIES_IN_FLIGHT) return null
+    const found = this.firstEligibleCandidate(now)
     if (found === null) return null
     found.state = 'queried'
     found.queriedAt = now
-    this.queries++
+    this.queryCount++
     return found
   }
 
   /** True if no remaining node could return closer results. */
-  done(now: number): boolean {
-    return this.inFlight(now) === 0 && (this.queries >= MAX_QUERIES || this.eligible(now) === null)
+  isDone(now: number): boolean {
+    return (
+      this.inFlight(now) === 0 &&
+      (this.queryCount >= MAX_QUERIES || this.firstEligibleCandidate(now) === null)
+    )
   }
 
   private inFlight(now: number): number {
     let count = 0
     for (const { state, queriedAt } of this.candidates)
-      if (state === 'queried' && now - queriedAt < SLOW_MS) count++
+      if (state === 'queried' && now - queriedAt < SLOW_QUERY_MS) count++
     return count
   }
 
-  private eligible(now: number): Candidate | null {
+  private firstEligibleCandidate(now: number): Candidate | null {
     let valid = 0
     let invalid = 0
     for (const candidate of this.candidates) {
       const { state, hasValidId, id, queriedAt } = candidate
       if (id !== null) {
-        if (hasValidId && (state === 'responded' || (state === 'queried' && now - queriedAt < SLOW_MS)))
+        if (hasValidId && (state === 'responded' || (state === 'queried' && now - queriedAt < SLOW_QUERY_MS)))
           valid++
         if (!hasValidId && ++invalid > MAX_INVALID_ID_NODES) continue
       }
@@ -103,16 +106,16 @@ export class Lookup {
     }
     candidate.state = 'responded'
     candidate.token = token
-    for (const { id, address, port } of nodes) this.add(id, address, port)
+    for (const { id, address, port } of nodes) this.addCandidate(id, address, port)
     return true
   }
 
-  private add(id: Uint8Array | null, address: string, port: number): void {
-    const key = keyOf({ address, port })
+  private addCandidate(id: Uint8Array | null, address: string, port: number): void {
+    const key = endpointKey({ address, port })
     if (this.seenEndpoints.has(key)) return
     const subnet = subnetOf(address)
     const same = this.candidates.filter((other) => other.subnet === subnet && other.state !== 'timed-out')
-    if (same.length >= MAX_PER_SUBNET && !isLocal(address)) return
+    if (same.length >= MAX_PER_SUBNET && !isLocalAddress(address)) return
     const hasValidId = id === null || isValidNodeId(address, id)
     const candidate: Candidate = {
       id,
@@ -130,7 +133,8 @@ export class Lookup {
     this.seenEndpoints.add(key)
     this.candidates.splice(at, 0, candidate)
     // Forget the farthest candidate. It may be added again later.
-    if (this.candidates.length > MAX_CANDIDATES) this.seenEndpoints.delete(keyOf(this.candidates.pop()!))
+    if (this.candidates.length > MAX_CANDIDATES)
+      this.seenEndpoints.delete(endpointKey(this.candidates.pop()!))
   }
 
   private isNearer(a: Candidate, b: Candidate): boolean {

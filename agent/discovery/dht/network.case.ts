@@ -14,42 +14,44 @@ import {
 } from '@skep/wire/bittorrent/dht.ts'
 import { Node } from './node.ts'
 import { nodeIdFor } from './node-id.ts'
-import { K, keyOf } from './table.ts'
+import { endpointKey, K } from './table.ts'
 
-export const MINUTE = 60_000
-const LOSS = 0.05
+export const MINUTE_MS = 60_000
+const PACKET_LOSS_RATE = 0.05
 
 type SimHost = Endpoint & { receive(bytes: Uint8Array, from: Endpoint): void }
 
-export class World {
+export class SimulatedNetwork {
   readonly clock = new VirtualClock()
   readonly random: Random
   readonly hosts = new Map<string, SimHost>()
   maxDatagramBytes = 0
-  datagrams = 0
+  datagramCount = 0
 
   constructor(seed: number) {
     this.random = new Random(seed)
   }
 
-  address(): Endpoint {
+  newEndpoint(): Endpoint {
     const { random } = this
     const part = () => random.below(256)
     return { address: `${random.between(11, 99)}.${part()}.${part()}.${part()}`, port: 6881 }
   }
 
   send(from: Endpoint, to: Endpoint, bytes: Uint8Array): void {
-    this.datagrams++
+    this.datagramCount++
     this.maxDatagramBytes = Math.max(this.maxDatagramBytes, bytes.length)
-    if (this.random.chance(LOSS)) return
-    this.clock.after(10 + this.random.exponential(60), () => this.hosts.get(keyOf(to))?.receive(bytes, from))
+    if (this.random.chance(PACKET_LOSS_RATE)) return
+    this.clock.after(10 + this.random.exponential(60), () =>
+      this.hosts.get(endpointKey(to))?.receive(bytes, from),
+    )
   }
 
   /**
    * Adds a node that bootstraps from the given endpoint. Its ID already satisfies BEP 42, as it would after a
    * first run.
    */
-  join(bootstrap: Endpoint | null, readOnly = false, at = this.address()): { node: Node; at: Endpoint } {
+  join(bootstrap: Endpoint | null, readOnly = false, at = this.newEndpoint()): { node: Node; at: Endpoint } {
     const random = (bytes: number) => this.random.bytes(bytes)
     const node = new Node(
       {
@@ -61,26 +63,26 @@ export class World {
       },
       this.clock.now(),
     )
-    this.hosts.set(keyOf(at), {
+    this.hosts.set(endpointKey(at), {
       ...at,
       receive: (bytes, from) => node.receive(bytes, from, this.clock.now()),
     })
     let bootstrapEndpoint = 0
     const tick = (): void => {
-      if (!this.hosts.has(keyOf(at))) return
+      if (!this.hosts.has(endpointKey(at))) return
       if (bootstrap !== null && node.needsBootstrap && this.clock.now() >= bootstrapEndpoint) {
         node.bootstrap([bootstrap], this.clock.now())
         bootstrapEndpoint = this.clock.now() + 5000
       }
       node.tick(this.clock.now())
-      this.clock.after(node.busy ? 200 : 1000, tick)
+      this.clock.after(node.isBusy ? 200 : 1000, tick)
     }
     tick()
     return { node, at }
   }
 
   leave(at: Endpoint): void {
-    this.hosts.delete(keyOf(at))
+    this.hosts.delete(endpointKey(at))
   }
 
   /**
@@ -91,11 +93,11 @@ export class World {
       Array.from({ length: 2 * K }, () => {
         const id = target.slice()
         id[19] = this.random.below(256)
-        return { id, ...this.address() }
+        return { id, ...this.newEndpoint() }
       }),
     )
     for (const sybil of sybils)
-      this.hosts.set(keyOf(sybil), {
+      this.hosts.set(endpointKey(sybil), {
         ...sybil,
         receive: (bytes, from) => {
           const query = decodeDht(bytes)
@@ -120,17 +122,22 @@ export class World {
   }
 }
 
-type Outcome = { readonly found: Set<string>; announced: number; ended: boolean }
+type SearchOutcome = { readonly found: Set<string>; announced: number; ended: boolean }
 
-export function search(world: World, node: Node, infoHash: Uint8Array, port: number | null): Outcome {
-  const outcome: Outcome = { found: new Set(), announced: 0, ended: false }
+export function runPeerSearch(
+  world: SimulatedNetwork,
+  node: Node,
+  infoHash: Uint8Array,
+  port: number | null,
+): SearchOutcome {
+  const outcome: SearchOutcome = { found: new Set(), announced: 0, ended: false }
   node.search(
     {
       infoHash,
       port,
       isWanted: () => true,
       onPeers: (peers) => {
-        for (const peer of peers) outcome.found.add(keyOf(peer))
+        for (const peer of peers) outcome.found.add(endpointKey(peer))
       },
       onEnd: (announced) => {
         Object.assign(outcome, { announced, ended: true })
@@ -146,7 +153,7 @@ export function search(world: World, node: Node, infoHash: Uint8Array, port: num
  * infohash.
  */
 export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, torrentsCount: number): void {
-  const world = new World(seed)
+  const world = new SimulatedNetwork(seed)
   const { random, clock } = world
   const first = world.join(null)
   const nodes = [first]
@@ -154,18 +161,18 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
     nodes.push(world.join(first.at))
     clock.advance(100)
   }
-  clock.advance(MINUTE)
+  clock.advance(MINUTE_MS)
   const torrents = Array.from({ length: torrentsCount }, () => random.bytes(20))
   world.addSybilNodes(
     torrents,
     nodes.map(({ node, at }) => ({ id: node.id, ...at })),
   )
-  clock.advance(MINUTE)
+  clock.advance(MINUTE_MS)
   const seeders = torrents.map((hash) => {
     const seeder = random.pick(nodes)
-    return { hash, seeder, outcome: search(world, seeder.node, hash, 7000) }
+    return { hash, seeder, outcome: runPeerSearch(world, seeder.node, hash, 7000) }
   })
-  clock.advance(MINUTE)
+  clock.advance(MINUTE_MS)
   for (const { outcome } of seeders) assert.ok(outcome.ended && outcome.announced >= K / 2, `seed ${seed}`)
   // A fifth of the nodes leave silently and are replaced.
   for (let i = 0; i < nodesCount / 5; i++) {
@@ -173,13 +180,13 @@ export function assertPeersFoundUnderAttack(seed: number, nodesCount: number, to
     if (!seeders.some(({ seeder }) => seeder === departed)) world.leave(departed!.at)
     nodes.push(world.join(first.at))
   }
-  clock.advance(10 * MINUTE)
+  clock.advance(10 * MINUTE_MS)
   for (const { hash, seeder } of seeders)
     for (let i = 0; i < 3; i++) {
       const searcher = random.pick(nodes)
       const startedAt = clock.now()
-      const outcome = search(world, searcher.node, hash, null)
-      while (!outcome.ended && clock.now() < startedAt + MINUTE) clock.advance(100)
+      const outcome = runPeerSearch(world, searcher.node, hash, null)
+      while (!outcome.ended && clock.now() < startedAt + MINUTE_MS) clock.advance(100)
       assert.ok(outcome.ended, `seed ${seed}: the search did not end`)
       const { address } = seeder.at
       assert.ok(searcher === seeder || outcome.found.has(`${address}|7000`), `seed ${seed}: not found`)

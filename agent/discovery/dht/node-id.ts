@@ -4,13 +4,13 @@
 import { addressBytes, NODE_ID_BYTES } from '@skep/wire/bittorrent/dht.ts'
 
 export const ID_BITS = 160
-const MASKS = {
+const BEP42_ADDRESS_MASKS = {
   4: [0x03, 0x0f, 0x3f, 0xff],
   16: [0x01, 0x03, 0x07, 0x0f, 0x1f, 0x3f, 0x7f, 0xff],
 } as const
 
 /** Returns the length of the common prefix of `a` and `b`, from 0 to 160 bits. */
-export function commonBits(a: Uint8Array, b: Uint8Array): number {
+export function commonPrefixBits(a: Uint8Array, b: Uint8Array): number {
   for (let i = 0; i < NODE_ID_BYTES; i++) {
     const different = a[i]! ^ b[i]!
     if (different !== 0) return i * 8 + Math.clz32(different) - 24
@@ -28,8 +28,8 @@ export function compareDistance(target: Uint8Array, a: Uint8Array, b: Uint8Array
 }
 
 /** Returns the 21-bit prefix that BEP 42 requires for `address` when the ID's last byte is `last`. */
-function prefix(address: Uint8Array, last: number): number {
-  const masks = MASKS[address.length as 4 | 16]
+function requiredIdPrefix(address: Uint8Array, last: number): number {
+  const masks = BEP42_ADDRESS_MASKS[address.length as 4 | 16]
   let crc = 0xffffffff
   for (let i = 0; i < masks.length; i++) {
     crc ^= (address[i]! & masks[i]!) | (i === 0 ? (last & 7) << 5 : 0)
@@ -39,19 +39,19 @@ function prefix(address: Uint8Array, last: number): number {
   return (crc ^ 0xffffffff) >>> 11
 }
 
-const firstBits = (id: Uint8Array): number => ((id[0]! << 16) | (id[1]! << 8) | id[2]!) >>> 3
+const first21Bits = (id: Uint8Array): number => ((id[0]! << 16) | (id[1]! << 8) | id[2]!) >>> 3
 
 /** True if `id` is valid for `address` under BEP 42. */
 export function isValidNodeId(address: string, id: Uint8Array): boolean {
-  if (isLocal(address)) return true
-  return firstBits(id) === prefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
+  if (isLocalAddress(address)) return true
+  return first21Bits(id) === requiredIdPrefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
 }
 
 /** Derives a valid BEP 42 ID for `address` from 20 random bytes. */
 export function nodeIdFor(address: string, random: Uint8Array): Uint8Array {
   const id = new Uint8Array(random)
-  if (isLocal(address)) return id
-  const bits = prefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
+  if (isLocalAddress(address)) return id
+  const bits = requiredIdPrefix(addressBytes(address), id[NODE_ID_BYTES - 1]!)
   id[0] = bits >>> 13
   id[1] = bits >>> 5
   id[2] = ((bits << 3) & 0xf8) | (id[2]! & 7)
@@ -59,7 +59,7 @@ export function nodeIdFor(address: string, random: Uint8Array): Uint8Array {
 }
 
 /** True for loopback, private, link-local and unique local addresses. */
-export function isLocal(address: string): boolean {
+export function isLocalAddress(address: string): boolean {
   if (address.includes(':')) return /^(::1$|f[cd]|fe[89ab])/.test(address)
   const [a, b] = address.split('.').map(Number) as [number, number]
   return (
@@ -83,7 +83,7 @@ export function isUnicast(address: string): boolean {
  * local hosts.
  */
 export const mayReferTo = (from: string, to: string): boolean =>
-  isUnicast(to) && (!isLocal(to) || isLocal(from))
+  isUnicast(to) && (!isLocalAddress(to) || isLocalAddress(from))
 
 /**
  * Returns a key for the address's /24 (IPv4) or /64 (IPv6). Limits apply per subnet because one attacker can

@@ -5,52 +5,52 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { decode, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodeDht, type Endpoint, encodeDhtResponse } from '@skep/wire/bittorrent/dht.ts'
-import { assertPeersFoundUnderAttack, MINUTE, search, World } from './network.case.ts'
+import { assertPeersFoundUnderAttack, MINUTE_MS, runPeerSearch, SimulatedNetwork } from './network.case.ts'
 import { Node } from './node.ts'
 import { nodeIdFor } from './node-id.ts'
-import { K, keyOf } from './table.ts'
+import { endpointKey, K } from './table.ts'
 
 test('peers find each other among 40 nodes with churn and 16 Sybil nodes', () =>
   assertPeersFoundUnderAttack(1, 40, 1))
 
 test('an isolated group of nodes joins the main network once the bootstrap node responds', () => {
-  const world = new World(7)
-  const bootstrap = world.address()
+  const world = new SimulatedNetwork(7)
+  const bootstrap = world.newEndpoint()
   const island = Array.from({ length: 2 * K }, () => world.join(bootstrap))
   for (const { node } of island) for (const { at } of island) node.addNode(at, 0)
-  world.clock.advance(MINUTE)
+  world.clock.advance(MINUTE_MS)
   assert.ok(island.every(({ node }) => node.size >= K))
   const mainland = [world.join(null, false, bootstrap)]
   while (mainland.length < 2 * K) mainland.push(world.join(bootstrap))
-  world.clock.advance(MINUTE)
+  world.clock.advance(MINUTE_MS)
   const infoHash = world.random.bytes(20)
-  search(world, mainland[1]!.node, infoHash, 7000)
-  world.clock.advance(MINUTE)
-  const { found } = search(world, island[0]!.node, infoHash, null)
-  world.clock.advance(MINUTE)
+  runPeerSearch(world, mainland[1]!.node, infoHash, 7000)
+  world.clock.advance(MINUTE_MS)
+  const { found } = runPeerSearch(world, island[0]!.node, infoHash, null)
+  world.clock.advance(MINUTE_MS)
   assert.deepEqual([...found], [`${mainland[1]!.at.address}|7000`])
 })
 
 test('finds a peer in a network of two nodes', () => {
-  const world = new World(8)
+  const world = new SimulatedNetwork(8)
   const { node, at } = world.join(null)
   const other = world.join(at)
-  world.clock.advance(MINUTE)
+  world.clock.advance(MINUTE_MS)
   const infoHash = world.random.bytes(20)
-  assert.equal(search(world, node, infoHash, 7000).found.size, 0)
-  world.clock.advance(MINUTE)
-  assert.deepEqual([...search(world, other.node, infoHash, null).found], [`${at.address}|7000`])
+  assert.equal(runPeerSearch(world, node, infoHash, 7000).found.size, 0)
+  world.clock.advance(MINUTE_MS)
+  assert.deepEqual([...runPeerSearch(world, other.node, infoHash, null).found], [`${at.address}|7000`])
 })
 
 test('a read-only node is not added to routing tables', () => {
-  const world = new World(4)
+  const world = new SimulatedNetwork(4)
   const { node, at } = world.join(null)
   const quiet = world.join(at, true)
-  world.clock.advance(MINUTE)
+  world.clock.advance(MINUTE_MS)
   assert.equal(quiet.node.size, 1)
   assert.equal(node.size, 0)
   const open = world.join(at)
-  world.clock.advance(MINUTE)
+  world.clock.advance(MINUTE_MS)
   assert.equal(node.size, 1)
   assert.equal(open.node.size, 1)
 })
@@ -114,18 +114,18 @@ test('ignores local addresses returned by a public node', () => {
 })
 
 test('changes to a valid BEP 42 ID once enough nodes report its external address', () => {
-  const world = new World(6)
+  const world = new SimulatedNetwork(6)
   const others = [world.join(null)]
   while (others.length < 50) others.push(world.join(others[0]!.at))
-  world.clock.advance(MINUTE)
-  const at = world.address()
+  world.clock.advance(MINUTE_MS)
+  const at = world.newEndpoint()
   const random = (bytes: number) => world.random.bytes(bytes)
   const id = new Uint8Array(20)
   const node = new Node(
     { family: 4, id, readOnly: false, random, send: (bytes, to) => world.send(at, to, bytes) },
     0,
   )
-  world.hosts.set(keyOf(at), {
+  world.hosts.set(endpointKey(at), {
     ...at,
     receive: (bytes, from) => node.receive(bytes, from, world.clock.now()),
   })

@@ -23,7 +23,7 @@ import { type Candidate, Lookup } from './lookup.ts'
 import { isUnicast, isValidNodeId, mayReferTo, nodeIdFor, subnetOf } from './node-id.ts'
 import { QueryRateLimiter } from './rate-limit.ts'
 import { PeerStore } from './store.ts'
-import { K, keyOf, Table } from './table.ts'
+import { endpointKey, K, Table } from './table.ts'
 import { Tokens } from './tokens.ts'
 
 /** Query timeout in milliseconds. */
@@ -31,13 +31,13 @@ const QUERY_TIMEOUT_MS = 6000
 const MAX_PENDING_QUERIES = 2048
 const MAX_SEARCHES = 256
 /** Interval at which the node pings its stalest contact and refreshes one sparse bucket. */
-const PING_MS = 3000
+const PING_INTERVAL_MS = 3000
 /**
  * Maximum number of concurrent pings to nodes that queried us. Such a node must respond before it is added to
  * the table.
  */
 const MAX_NEWCOMER_PINGS = 32
-const HOUSEKEEPING_MS = 60_000
+const HOUSEKEEPING_INTERVAL_MS = 60_000
 /** Maximum number of peers accepted from one response. */
 const MAX_PEERS_PER_RESPONSE = 150
 const MAX_NODES_PER_RESPONSE = 2 * K
@@ -57,7 +57,7 @@ export type NodeOptions = {
   readonly send: (bytes: Uint8Array, to: Endpoint) => void
 }
 
-export type Search = {
+export type PeerSearch = {
   readonly infoHash: Uint8Array
   /** Port to announce to the closest nodes, or null to look up peers without announcing. */
   readonly port: number | null
@@ -68,13 +68,17 @@ export type Search = {
   readonly onEnd: (announced: number) => void
 }
 
-type Pending = {
+type PendingQuery = {
   readonly to: Endpoint
   readonly sentAt: number
   readonly onResponse: (response: DhtResponse | null, now: number) => void
 }
 
-type RunningLookup = { readonly lookup: Lookup; readonly search: Search | null; readonly seen: Set<string> }
+type RunningLookup = {
+  readonly lookup: Lookup
+  readonly search: PeerSearch | null
+  readonly seen: Set<string>
+}
 
 const COUNTERS = {
   received: 0,
@@ -98,15 +102,15 @@ const COUNTERS = {
 export class Node {
   readonly counters = { ...COUNTERS }
   /** The node for the other address family. Under BEP 32 a query can request nodes of both families. */
-  sibling: Node | null = null
+  otherFamilyNode: Node | null = null
   private table: Table
   private readonly options: NodeOptions
   private readonly store = new PeerStore(() => this.counters.dropped++)
   private readonly tokens: Tokens
   private readonly rateLimiter: QueryRateLimiter
   private readonly externalAddress = new ExternalAddressVotes()
-  private readonly pending = new Map<number, Pending>()
-  private readonly running = new Set<RunningLookup>()
+  private readonly pendingQueries = new Map<number, PendingQuery>()
+  private readonly runningLookups = new Set<RunningLookup>()
   private bootstrapNodes: readonly Endpoint[] = []
   /** True once a bootstrap node or a saved node has responded. */
   private bootstrapped = false
@@ -119,7 +123,7 @@ export class Node {
     this.options = options
     this.table = new Table(options.id)
     this.tokens = new Tokens(options.random, now)
-    this.rateLimiter = new QueryRateLimiter(numberOf(options.random(4)))
+    this.rateLimiter = new QueryRateLimiter(readTransactionId(options.random(4)))
     this.pingedAt = now
     this.housekeepingAt = now
   }
@@ -141,13 +145,17 @@ export class Node {
     return this.size < K || !this.bootstrapped
   }
 
-  view(now: number): { nodes: ReturnType<Table['counts']>; torrents: number; searches: number } {
-    return { nodes: this.table.counts(now), torrents: this.store.size, searches: this.running.size }
+  view(now: number): { nodes: ReturnType<Table['countNodes']>; torrents: number; searches: number } {
+    return {
+      nodes: this.table.countNodes(now),
+      torrents: this.store.size,
+      searches: this.runningLookups.size,
+    }
   }
 
   /** Returns up to `max` recently responsive nodes closest to `target`. */
   closestNodes(target: Uint8Array, max: number, now: number): NodeInfo[] {
-    return this.table.good(target, max, now)
+    return this.table.closestGoodNodes(target, max, now)
   }
 
   /** Bootstraps by looking up its own ID through the given endpoints and the routing table. */
@@ -171,14 +179,14 @@ export class Node {
    * Starts a `get_peers` lookup. Peers from the local store are reported too, since a small network may have
    * no other source.
    */
-  search(search: Search, now: number): void {
+  search(search: PeerSearch, now: number): void {
     const onLookupResponse = this.store.get(search.infoHash, MAX_PEERS_PER_RESPONSE, 0)
     if (onLookupResponse.length > 0) search.onPeers(onLookupResponse)
-    if (this.running.size >= MAX_SEARCHES) search.onEnd(0)
+    if (this.runningLookups.size >= MAX_SEARCHES) search.onEnd(0)
     else this.startLookup(search.infoHash, search, now)
   }
 
-  private startLookup(target: Uint8Array, search: Search | null, now: number): void {
+  private startLookup(target: Uint8Array, search: PeerSearch | null, now: number): void {
     const seeds = this.table.startingNodes(target)
     const lookup = new Lookup(
       target,
@@ -186,8 +194,8 @@ export class Node {
       seeds.length < K || !this.bootstrapped ? this.bootstrapNodes : [],
     )
     const running = { lookup, search, seen: new Set<string>() }
-    this.running.add(running)
-    this.advance(running, now)
+    this.runningLookups.add(running)
+    this.advanceLookup(running, now)
   }
 
   /**
@@ -195,36 +203,36 @@ export class Node {
    * second.
    */
   tick(now: number): void {
-    for (const [transaction, { sentAt, to, onResponse }] of this.pending) {
+    for (const [transaction, { sentAt, to, onResponse }] of this.pendingQueries) {
       if (now - sentAt < QUERY_TIMEOUT_MS) break
-      this.pending.delete(transaction)
+      this.pendingQueries.delete(transaction)
       this.counters.timeouts++
       // If no node has responded since then, our own network may be down, so do not penalize this node.
       if (this.lastResponseAt >= sentAt) this.table.recordTimeout(to)
       onResponse(null, now)
     }
-    for (const running of this.running) this.advance(running, now)
-    if (now - this.pingedAt >= PING_MS) {
+    for (const running of this.runningLookups) this.advanceLookup(running, now)
+    if (now - this.pingedAt >= PING_INTERVAL_MS) {
       this.pingedAt = now
       const silent = this.table.nextToPing(now)
       if (silent !== null) this.addNode(silent, now)
       const sparseBucket = this.table.nextBucketToRefresh(now)
       if (sparseBucket !== null) this.startLookup(this.randomIdWithPrefix(sparseBucket), null, now)
     }
-    if (now - this.housekeepingAt < HOUSEKEEPING_MS) return
+    if (now - this.housekeepingAt < HOUSEKEEPING_INTERVAL_MS) return
     this.housekeepingAt = now
-    this.store.expire(now)
+    this.store.removeExpired(now)
   }
 
   /** Ends all lookups. */
   close(): void {
-    for (const { search } of this.running) search?.onEnd(0)
-    this.running.clear()
-    this.pending.clear()
+    for (const { search } of this.runningLookups) search?.onEnd(0)
+    this.runningLookups.clear()
+    this.pendingQueries.clear()
   }
 
-  get busy(): boolean {
-    return this.running.size > 0
+  get isBusy(): boolean {
+    return this.runningLookups.size > 0
   }
 
   /** Returns a random ID that shares exactly `bits` leading bits with ours. */
@@ -238,17 +246,18 @@ export class Node {
     return id
   }
 
-  private advance(running: RunningLookup, now: number): void {
+  private advanceLookup(running: RunningLookup, now: number): void {
     const { lookup, search } = running
     if (search?.isWanted() === false) {
-      if (this.running.delete(running)) search.onEnd(0)
+      if (this.runningLookups.delete(running)) search.onEnd(0)
       return
     }
     for (;;) {
-      if (this.pending.size >= MAX_PENDING_QUERIES) return
-      const candidate = lookup.next(now)
+      if (this.pendingQueries.size >= MAX_PENDING_QUERIES) return
+      const candidate = lookup.nextToQuery(now)
       if (candidate === null) break
-      const want = this.sibling !== null && this.sibling.size < K ? { 4: true, 6: true } : null
+      const want =
+        this.otherFamilyNode !== null && this.otherFamilyNode.size < K ? { 4: true, 6: true } : null
       const method = search === null ? 'find_node' : 'get_peers'
       this.sendQuery(
         { method, target: lookup.target, want },
@@ -257,8 +266,8 @@ export class Node {
         now,
       )
     }
-    if (!this.running.has(running) || !lookup.done(now)) return
-    this.running.delete(running)
+    if (!this.runningLookups.has(running) || !lookup.isDone(now)) return
+    this.runningLookups.delete(running)
     if (search !== null) this.announce(search, lookup.announceTargets(), now)
   }
 
@@ -273,21 +282,21 @@ export class Node {
     else {
       if (candidate.id === null) this.bootstrapped = true
       const returnedNodes = (this.options.family === 4 ? response.nodes4 : response.nodes6) ?? []
-      const nodes = this.reachable(returnedNodes.slice(0, MAX_NODES_PER_RESPONSE), candidate)
+      const nodes = this.filterReachable(returnedNodes.slice(0, MAX_NODES_PER_RESPONSE), candidate)
       if (lookup.recordResponse(candidate, response.id, nodes, response.token ?? null) && search !== null)
         this.reportPeers(running, search, candidate, response.peers ?? [])
     }
-    if (this.running.has(running)) this.advance(running, now)
+    if (this.runningLookups.has(running)) this.advanceLookup(running, now)
   }
 
   private reportPeers(
     { seen }: RunningLookup,
-    search: Search,
+    search: PeerSearch,
     from: Endpoint,
     peers: readonly Endpoint[],
   ): void {
-    const fresh = this.reachable(peers.slice(0, MAX_PEERS_PER_RESPONSE), from).filter((peer) => {
-      const key = keyOf(peer)
+    const fresh = this.filterReachable(peers.slice(0, MAX_PEERS_PER_RESPONSE), from).filter((peer) => {
+      const key = endpointKey(peer)
       if (seen.size >= MAX_PEERS_PER_SEARCH || seen.has(key)) return false
       seen.add(key)
       return true
@@ -295,13 +304,13 @@ export class Node {
     if (fresh.length > 0) search.onPeers(fresh)
   }
 
-  private reachable<T extends Endpoint>(returnedNodes: readonly T[], from: Endpoint): T[] {
+  private filterReachable<T extends Endpoint>(returnedNodes: readonly T[], from: Endpoint): T[] {
     const usable = returnedNodes.filter(({ address }) => mayReferTo(from.address, address))
     this.counters.outOfScope += returnedNodes.length - usable.length
     return usable
   }
 
-  private announce(search: Search, targets: readonly Candidate[], now: number): void {
+  private announce(search: PeerSearch, targets: readonly Candidate[], now: number): void {
     const { infoHash: target, port, onEnd } = search
     if (port === null || targets.length === 0) {
       onEnd(0)
@@ -324,16 +333,19 @@ export class Node {
   private sendQuery(
     query: DhtQuery,
     { address, port }: Endpoint,
-    onResponse: Pending['onResponse'],
+    onResponse: PendingQuery['onResponse'],
     now: number,
   ): void {
     const transaction = this.options.random(4)
-    if (this.pending.size >= MAX_PENDING_QUERIES || this.pending.has(numberOf(transaction))) {
+    if (
+      this.pendingQueries.size >= MAX_PENDING_QUERIES ||
+      this.pendingQueries.has(readTransactionId(transaction))
+    ) {
       onResponse(null, now)
       return
     }
     const to = { address, port }
-    this.pending.set(numberOf(transaction), { to, sentAt: now, onResponse })
+    this.pendingQueries.set(readTransactionId(transaction), { to, sentAt: now, onResponse })
     this.send(encodeQuery(transaction, this.id, query, this.options.readOnly), to)
   }
 
@@ -358,13 +370,13 @@ export class Node {
     from: Endpoint,
     now: number,
   ): void {
-    const transaction = message.transaction.length === 4 ? numberOf(message.transaction) : -1
-    const pending = this.pending.get(transaction)
-    if (pending === undefined || keyOf(pending.to) !== keyOf(from)) {
+    const transaction = message.transaction.length === 4 ? readTransactionId(message.transaction) : -1
+    const pending = this.pendingQueries.get(transaction)
+    if (pending === undefined || endpointKey(pending.to) !== endpointKey(from)) {
       this.counters.unsolicited++
       return
     }
-    this.pending.delete(transaction)
+    this.pendingQueries.delete(transaction)
     this.lastResponseAt = now
     if (message.kind === 'error') {
       pending.onResponse(null, now)
@@ -373,11 +385,12 @@ export class Node {
     const { response, externalEndpoint } = message
     const hasNoNodes = this.table.size === 0
     this.table.recordResponse({ id: response.id, ...from }, now)
-    if (hasNoNodes && ![...this.running].some(({ search }) => search === null))
+    if (hasNoNodes && ![...this.runningLookups].some(({ search }) => search === null))
       this.startLookup(this.id, null, now)
     const others = (this.options.family === 4 ? response.nodes6 : response.nodes4) ?? []
-    if (this.sibling !== null && this.sibling.size < K)
-      for (const node of this.reachable(others.slice(0, K), from)) this.sibling.addNode(node, now)
+    if (this.otherFamilyNode !== null && this.otherFamilyNode.size < K)
+      for (const node of this.filterReachable(others.slice(0, K), from))
+        this.otherFamilyNode.addNode(node, now)
     if (externalEndpoint !== null) this.learnAddress(externalEndpoint.address, from, now)
     pending.onResponse(response, now)
   }
@@ -389,7 +402,7 @@ export class Node {
   private learnAddress(address: string, from: Endpoint, now: number): void {
     const agreed = this.externalAddress.recordVote(address, subnetOf(from.address))
     if (agreed === null || isValidNodeId(agreed, this.id)) return
-    const known = this.table.good(this.id, this.table.size, now)
+    const known = this.table.closestGoodNodes(this.id, this.table.size, now)
     this.table = new Table(nodeIdFor(agreed, this.options.random(NODE_ID_BYTES)))
     for (const node of known) this.table.recordResponse(node, node.seenAt)
     this.startLookup(this.id, null, now)
@@ -424,18 +437,18 @@ export class Node {
     const want = query.want ?? { 4: family === 4, 6: family === 6 }
     const nodes = (wanted: Family): NodeInfo[] | undefined =>
       want[wanted]
-        ? (wanted === family ? this : this.sibling)
+        ? (wanted === family ? this : this.otherFamilyNode)
             ?.closestNodes(target, K, now)
             .filter(({ address }) => mayReferTo(from.address, address))
         : undefined
     const response: DhtResponse = { id, nodes4: nodes(4), nodes6: nodes(6) }
     if (query.method === 'find_node') return response
     const peers = this.store
-      .get(target, MAX_PEERS_SENT, numberOf(this.options.random(4)))
+      .get(target, MAX_PEERS_SENT, readTransactionId(this.options.random(4)))
       .filter(({ address }) => mayReferTo(from.address, address))
     return { ...response, peers, token: this.tokens.issue(from.address, target, now) }
   }
 }
 
-const numberOf = (bytes: Uint8Array): number =>
+const readTransactionId = (bytes: Uint8Array): number =>
   ((bytes[0]! << 24) | (bytes[1]! << 16) | (bytes[2]! << 8) | bytes[3]!) >>> 0

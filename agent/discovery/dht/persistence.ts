@@ -13,16 +13,18 @@ import {
 
 /** Maximum number of nodes saved per address family. All of them are pinged at the next start. */
 export const MAX_SAVED_NODES = 128
-const LIMITS = { depth: 2, bytes: 64 * 1024, values: 32 }
+const BENCODE_LIMITS = { depth: 2, bytes: 64 * 1024, values: 32 }
 
-export type Saved = { readonly id: Uint8Array | null; readonly nodes: readonly NodeInfo[] }
+export type SavedNodeState = { readonly id: Uint8Array | null; readonly nodes: readonly NodeInfo[] }
 
-const KEYS = { 4: ['id', 'nodes'], 6: ['id6', 'nodes6'] } as const
+const STATE_KEYS_BY_FAMILY = { 4: ['id', 'nodes'], 6: ['id6', 'nodes6'] } as const
 
-export function readSaved(bytes: Uint8Array | null, family: Family): Saved {
-  const decoded = bytes === null ? null : decode(bytes, LIMITS)
+export function decodeSavedState(bytes: Uint8Array | null, family: Family): SavedNodeState {
+  const decoded = bytes === null ? null : decode(bytes, BENCODE_LIMITS)
   if (!decoded?.ok || !(decoded.value instanceof Map)) return { id: null, nodes: [] }
-  const [id, nodes] = KEYS[family].map((key) => (decoded.value as ReadonlyMap<string, Uint8Array>).get(key))
+  const [id, nodes] = STATE_KEYS_BY_FAMILY[family].map((key) =>
+    (decoded.value as ReadonlyMap<string, Uint8Array>).get(key),
+  )
   return {
     id: id instanceof Uint8Array && id.length === NODE_ID_BYTES ? id : null,
     nodes: readNodes(nodes, family).slice(0, MAX_SAVED_NODES),
@@ -30,11 +32,11 @@ export function readSaved(bytes: Uint8Array | null, family: Family): Saved {
 }
 
 /** Encodes the state, omitting an address family whose entry is null. */
-export function writeSaved(saved: { readonly [family in Family]: Saved | null }): Uint8Array {
+export function encodeSavedState(saved: { readonly [family in Family]: SavedNodeState | null }): Uint8Array {
   const members = ([4, 6] as const).flatMap((family) => {
     const familyState = saved[family]
     if (familyState === null || familyState.id === null) return []
-    const [id, nodes] = KEYS[family]
+    const [id, nodes] = STATE_KEYS_BY_FAMILY[family]
     return [
       [id, familyState.id],
       [nodes, writeNodes(familyState.nodes)],

@@ -9,9 +9,9 @@ import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
 export type DhtMode = 'on' | 'fallback'
 
 /** Announce interval in milliseconds, the same as in other clients. */
-const INTERVAL_MS = 15 * 60_000
+const ANNOUNCE_INTERVAL_MS = 15 * 60_000
 /** Initial retry delay when no peers were found. It doubles up to the announce interval. */
-const RETRY_MS = 2000
+const FIRST_RETRY_MS = 2000
 const MAX_CONCURRENT_LOOKUPS = 6
 
 export type ScheduledTorrent = {
@@ -29,7 +29,7 @@ export type ScheduledTorrent = {
 export class Schedule {
   private readonly mode: DhtMode
   private readonly torrents = new Set<ScheduledTorrent>()
-  private searching = 0
+  private activeLookupCount = 0
 
   constructor(mode: DhtMode) {
     this.mode = mode
@@ -40,7 +40,7 @@ export class Schedule {
   }
 
   add(torrent: Pick<ScheduledTorrent, 'infoHash' | 'port' | 'trackersFail' | 'onPeers'>): ScheduledTorrent {
-    const added = { ...torrent, searching: false, dueMs: 0, retryMs: RETRY_MS }
+    const added = { ...torrent, searching: false, dueMs: 0, retryMs: FIRST_RETRY_MS }
     this.torrents.add(added)
     return added
   }
@@ -54,8 +54,8 @@ export class Schedule {
   }
 
   /** Returns the next torrent that is due, or null. The caller must call `onLookupEnd` after the lookup. */
-  next(now: number): ScheduledTorrent | null {
-    if (this.searching >= MAX_CONCURRENT_LOOKUPS) return null
+  takeNextDue(now: number): ScheduledTorrent | null {
+    if (this.activeLookupCount >= MAX_CONCURRENT_LOOKUPS) return null
     let found: ScheduledTorrent | null = null
     for (const torrent of this.torrents)
       if (
@@ -67,16 +67,16 @@ export class Schedule {
         found = torrent
     if (found === null) return null
     found.searching = true
-    this.searching++
+    this.activeLookupCount++
     return found
   }
 
   /** Schedules the next lookup. `jitter`, from 0 to 1, spreads out torrents that were added together. */
   onLookupEnd(torrent: ScheduledTorrent, peers: number, now: number, jitter: number): void {
     torrent.searching = false
-    this.searching--
-    const waitMs = peers > 0 ? INTERVAL_MS : Math.min(torrent.retryMs, INTERVAL_MS)
-    torrent.retryMs = peers > 0 ? RETRY_MS : waitMs * 2
+    this.activeLookupCount--
+    const waitMs = peers > 0 ? ANNOUNCE_INTERVAL_MS : Math.min(torrent.retryMs, ANNOUNCE_INTERVAL_MS)
+    torrent.retryMs = peers > 0 ? FIRST_RETRY_MS : waitMs * 2
     torrent.dueMs = now + waitMs * (0.9 + jitter / 5)
   }
 }

@@ -3,8 +3,8 @@
 
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
-import { isLocal } from './node-id.ts'
-import { keyOf } from './table.ts'
+import { isLocalAddress } from './node-id.ts'
+import { endpointKey } from './table.ts'
 
 /** Peer lifetime. Clients re-announce every 15 to 30 minutes. */
 const PEER_TTL_MS = 45 * 60_000
@@ -13,16 +13,16 @@ const MAX_PEERS_PER_TORRENT = 500
 /** Maximum ports per address and torrent, so that one host cannot evict other peers. */
 const MAX_PORTS_PER_ADDRESS = 4
 
-type Stored = { readonly peer: Endpoint; readonly at: number }
+type StoredPeer = { readonly peer: Endpoint; readonly at: number }
 
 /** The maps are ordered by last announce, oldest first. */
 export class PeerStore {
-  private readonly torrents = new Map<string, Map<string, Stored>>()
-  private readonly dropped: () => void
+  private readonly torrents = new Map<string, Map<string, StoredPeer>>()
+  private readonly onDropped: () => void
 
   /** `dropped` is called when a peer or torrent is evicted. */
   constructor(dropped: () => void) {
-    this.dropped = dropped
+    this.onDropped = dropped
   }
 
   get size(): number {
@@ -31,22 +31,22 @@ export class PeerStore {
 
   put(infoHash: Uint8Array, peer: Endpoint, now: number): void {
     const name = latin1(infoHash)
-    const peers = this.torrents.get(name) ?? new Map<string, Stored>()
+    const peers = this.torrents.get(name) ?? new Map<string, StoredPeer>()
     this.torrents.delete(name)
     this.torrents.set(name, peers)
-    peers.delete(keyOf(peer))
-    if (!isLocal(peer.address)) {
+    peers.delete(endpointKey(peer))
+    if (!isLocalAddress(peer.address)) {
       const same = [...peers].filter(([, stored]) => stored.peer.address === peer.address)
-      if (same.length >= MAX_PORTS_PER_ADDRESS) this.drop(peers, same[0]![0])
+      if (same.length >= MAX_PORTS_PER_ADDRESS) this.dropEntry(peers, same[0]![0])
     }
-    peers.set(keyOf(peer), { peer, at: now })
-    if (peers.size > MAX_PEERS_PER_TORRENT) this.drop(peers, peers.keys().next().value!)
-    if (this.torrents.size > MAX_TORRENTS) this.drop(this.torrents, this.torrents.keys().next().value!)
+    peers.set(endpointKey(peer), { peer, at: now })
+    if (peers.size > MAX_PEERS_PER_TORRENT) this.dropEntry(peers, peers.keys().next().value!)
+    if (this.torrents.size > MAX_TORRENTS) this.dropEntry(this.torrents, this.torrents.keys().next().value!)
   }
 
-  private drop(from: Map<string, unknown>, key: string): void {
+  private dropEntry(from: Map<string, unknown>, key: string): void {
     from.delete(key)
-    this.dropped()
+    this.onDropped()
   }
 
   /**
@@ -59,7 +59,7 @@ export class PeerStore {
   }
 
   /** Removes expired peers. Call it about once per minute. */
-  expire(now: number): void {
+  removeExpired(now: number): void {
     for (const [name, peers] of this.torrents) {
       for (const [key, { at }] of peers) {
         if (now - at < PEER_TTL_MS) break

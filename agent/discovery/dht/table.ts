@@ -8,15 +8,22 @@
 // otherwise questionable. A full bucket keeps new nodes as replacements for nodes that go bad.
 
 import type { NodeInfo } from '@skep/wire/bittorrent/dht.ts'
-import { commonBits, compareDistance, ID_BITS, isLocal, isValidNodeId, subnetOf } from './node-id.ts'
+import {
+  commonPrefixBits,
+  compareDistance,
+  ID_BITS,
+  isLocalAddress,
+  isValidNodeId,
+  subnetOf,
+} from './node-id.ts'
 
 /** K of BEP 5: the bucket size, and the number of nodes in a response. */
 export const K = 8
 /** Size of the first bucket. Sizes halve down to K. Larger buckets save lookups a hop or two. */
 const FIRST_BUCKET_SIZE = 128
 const MAX_REPLACEMENTS = 8
-const FRESH_MS = 15 * 60_000
-const BAD_FAILURES = 2
+const GOOD_NODE_MAX_AGE_MS = 15 * 60_000
+const FAILURES_UNTIL_BAD = 2
 /** Delay before retrying a node after one timeout, which may have been packet loss. */
 const RETRY_MS = 15_000
 /** A node is removed after this many failures even if there is no replacement. */
@@ -54,7 +61,7 @@ export class Table {
 
   /** Records a response from `node`. The caller has verified that it came from the queried endpoint. */
   recordResponse(node: NodeInfo, now: number): void {
-    const known = this.byEndpoint.get(keyOf(node))
+    const known = this.byEndpoint.get(endpointKey(node))
     if (known !== undefined) {
       if (compareDistance(this.id, known.id, node.id) === 0) {
         known.seenAt = now
@@ -64,7 +71,7 @@ export class Table {
       // The endpoint has a new ID: it is a different node, or it uses several IDs.
       this.remove(known)
     }
-    if (commonBits(this.id, node.id) === ID_BITS) return
+    if (commonPrefixBits(this.id, node.id) === ID_BITS) return
     const { id, address, port } = node
     const hasValidId = isValidNodeId(address, id)
     this.insert({
@@ -83,12 +90,12 @@ export class Table {
    * Records a query from `node`. Returns true if the table could take the node, so that it is worth pinging.
    */
   recordQuery(node: NodeInfo, now: number): boolean {
-    const known = this.byEndpoint.get(keyOf(node))
+    const known = this.byEndpoint.get(endpointKey(node))
     if (known !== undefined) {
       if (known.failures === 0 && compareDistance(this.id, known.id, node.id) === 0) known.seenAt = now
       return false
     }
-    const shared = commonBits(this.id, node.id)
+    const shared = commonPrefixBits(this.id, node.id)
     if (shared === ID_BITS) return false
     const bucket = this.buckets[shared]
     if (bucket === undefined || bucket.nodes.length < bucketCapacity(shared) || bucket.nodes.some(isBad))
@@ -98,7 +105,7 @@ export class Table {
 
   /** Records a query timeout. */
   recordTimeout(endpoint: { readonly address: string; readonly port: number }): void {
-    const node = this.byEndpoint.get(keyOf(endpoint))
+    const node = this.byEndpoint.get(endpointKey(endpoint))
     if (node === undefined) return
     node.failures++
     const bucket = this.bucketOf(node.id)
@@ -111,10 +118,14 @@ export class Table {
   /**
    * Returns the good nodes closest to `target`. Nodes with an invalid BEP 42 ID only fill remaining slots.
    */
-  good(target: Uint8Array, max: number, now: number): TableNode[] {
-    const valid = this.nearest(target, max, (node) => node.hasValidId && isGood(node, now))
+  closestGoodNodes(target: Uint8Array, max: number, now: number): TableNode[] {
+    const valid = this.closestMatching(target, max, (node) => node.hasValidId && isGood(node, now))
     if (valid.length === max) return valid
-    const invalid = this.nearest(target, max - valid.length, (node) => !node.hasValidId && isGood(node, now))
+    const invalid = this.closestMatching(
+      target,
+      max - valid.length,
+      (node) => !node.hasValidId && isGood(node, now),
+    )
     return [...valid, ...invalid]
   }
 
@@ -124,11 +135,15 @@ export class Table {
    */
   startingNodes(target: Uint8Array): TableNode[] {
     return [true, false].flatMap((hasValidId) =>
-      this.nearest(target, K, (node) => node.hasValidId === hasValidId && !isBad(node)),
+      this.closestMatching(target, K, (node) => node.hasValidId === hasValidId && !isBad(node)),
     )
   }
 
-  private nearest(target: Uint8Array, max: number, accept: (node: TableNode) => boolean): TableNode[] {
+  private closestMatching(
+    target: Uint8Array,
+    max: number,
+    accept: (node: TableNode) => boolean,
+  ): TableNode[] {
     const found: TableNode[] = []
     for (const node of this.byEndpoint.values()) {
       if (!accept(node)) continue
@@ -146,7 +161,8 @@ export class Table {
     let found: TableNode | null = null
     for (const node of this.byEndpoint.values()) {
       const at = Math.max(node.seenAt, node.triedAt)
-      const due = node.failures === 0 ? FRESH_MS : isBad(node) ? FRESH_MS / 3 : RETRY_MS
+      const due =
+        node.failures === 0 ? GOOD_NODE_MAX_AGE_MS : isBad(node) ? GOOD_NODE_MAX_AGE_MS / 3 : RETRY_MS
       if (now - at >= due && (found === null || at < Math.max(found.seenAt, found.triedAt))) found = node
     }
     if (found !== null) found.triedAt = now
@@ -161,7 +177,7 @@ export class Table {
   nextBucketToRefresh(now: number): number | null {
     const found = this.buckets.findIndex(
       ({ nodes, refreshedAt }, shared) =>
-        now - refreshedAt >= FRESH_MS &&
+        now - refreshedAt >= GOOD_NODE_MAX_AGE_MS &&
         nodes.filter(({ hasValidId }) => hasValidId).length < bucketCapacity(shared),
     )
     if (found < 0) return null
@@ -169,7 +185,7 @@ export class Table {
     return found
   }
 
-  counts(now: number): { good: number; questionable: number; bad: number; replacements: number } {
+  countNodes(now: number): { good: number; questionable: number; bad: number; replacements: number } {
     const counts = { good: 0, questionable: 0, bad: 0, replacements: 0 }
     for (const node of this.byEndpoint.values())
       counts[isBad(node) ? 'bad' : isGood(node, now) ? 'good' : 'questionable']++
@@ -180,19 +196,19 @@ export class Table {
   private insert(node: TableNode): void {
     const bucket = this.bucketOf(node.id)
     const same = bucket.nodes.find((other) => compareDistance(this.id, other.id, node.id) === 0)
-    const neighbor = isLocal(node.address) ? undefined : this.inSubnet(node.subnet)
+    const neighbor = isLocalAddress(node.address) ? undefined : this.inSubnet(node.subnet)
     for (const other of new Set([same, neighbor])) {
       if (other === undefined) continue
       if (!isBad(other)) return
       this.remove(other)
     }
-    if (bucket.nodes.length >= bucketCapacity(commonBits(this.id, node.id))) {
+    if (bucket.nodes.length >= bucketCapacity(commonPrefixBits(this.id, node.id))) {
       const worse =
         bucket.nodes.find(isBad) ??
         (node.hasValidId ? bucket.nodes.find(({ hasValidId }) => !hasValidId) : undefined)
       if (worse === undefined) {
         bucket.replacements = bucket.replacements.filter(
-          ({ subnet }) => subnet !== node.subnet || isLocal(node.address),
+          ({ subnet }) => subnet !== node.subnet || isLocalAddress(node.address),
         )
         bucket.replacements.push(node)
         if (bucket.replacements.length > MAX_REPLACEMENTS) bucket.replacements.shift()
@@ -200,9 +216,9 @@ export class Table {
       }
       this.remove(worse)
     }
-    if (this.byEndpoint.has(keyOf(node))) return
+    if (this.byEndpoint.has(endpointKey(node))) return
     bucket.nodes.push(node)
-    this.byEndpoint.set(keyOf(node), node)
+    this.byEndpoint.set(endpointKey(node), node)
   }
 
   private inSubnet(subnet: string): TableNode | undefined {
@@ -213,23 +229,24 @@ export class Table {
   private remove(node: TableNode): void {
     const bucket = this.bucketOf(node.id)
     bucket.nodes.splice(bucket.nodes.indexOf(node), 1)
-    this.byEndpoint.delete(keyOf(node))
+    this.byEndpoint.delete(endpointKey(node))
   }
 
   private bucketOf(id: Uint8Array): Bucket {
-    const shared = Math.min(commonBits(this.id, id), ID_BITS - 1)
+    const shared = Math.min(commonPrefixBits(this.id, id), ID_BITS - 1)
     while (this.buckets.length <= shared)
       this.buckets.push({ nodes: [], replacements: [], refreshedAt: Number.NEGATIVE_INFINITY })
     return this.buckets[shared]!
   }
 }
 
-const isBad = ({ failures }: TableNode): boolean => failures >= BAD_FAILURES
+const isBad = ({ failures }: TableNode): boolean => failures >= FAILURES_UNTIL_BAD
 
-const isGood = (node: TableNode, now: number): boolean => !isBad(node) && now - node.seenAt < FRESH_MS
+const isGood = (node: TableNode, now: number): boolean =>
+  !isBad(node) && now - node.seenAt < GOOD_NODE_MAX_AGE_MS
 
 /** Returns the capacity of the bucket for the given common prefix length. */
 const bucketCapacity = (shared: number): number => Math.max(K, FIRST_BUCKET_SIZE / 2 ** shared)
 
-export const keyOf = ({ address, port }: { readonly address: string; readonly port: number }): string =>
+export const endpointKey = ({ address, port }: { readonly address: string; readonly port: number }): string =>
   `${address}|${port}`

@@ -4,7 +4,7 @@
 import { hash } from 'node:crypto'
 import { addressBytes } from '@skep/wire/bittorrent/dht.ts'
 
-const SECRET_MS = 5 * 60_000
+const SECRET_ROTATION_MS = 5 * 60_000
 const SECRET_BYTES = 16
 const TOKEN_BYTES = 8
 
@@ -12,37 +12,37 @@ export class Tokens {
   private readonly random: (bytes: number) => Uint8Array
   private secret: Uint8Array
   private previousSecret: Uint8Array
-  private sinceMs: number
+  private rotatedAtMs: number
 
   constructor(random: (bytes: number) => Uint8Array, now: number) {
     this.random = random
     this.secret = random(SECRET_BYTES)
     this.previousSecret = random(SECRET_BYTES)
-    this.sinceMs = now
+    this.rotatedAtMs = now
   }
 
   /** Rotates the secrets if due. Must be called before issuing or checking a token. */
   private rotate(now: number): void {
-    const rotations = Math.floor((now - this.sinceMs) / SECRET_MS)
+    const rotations = Math.floor((now - this.rotatedAtMs) / SECRET_ROTATION_MS)
     for (let rotation = 0; rotation < Math.min(rotations, 2); rotation++) {
       this.previousSecret = this.secret
       this.secret = this.random(SECRET_BYTES)
     }
-    this.sinceMs += rotations * SECRET_MS
+    this.rotatedAtMs += rotations * SECRET_ROTATION_MS
   }
 
   issue(address: string, infoHash: Uint8Array, now: number): Uint8Array {
     this.rotate(now)
-    return token(this.secret, address, infoHash)
+    return computeToken(this.secret, address, infoHash)
   }
 
   isValid(presented: Uint8Array, address: string, infoHash: Uint8Array, now: number): boolean {
     this.rotate(now)
     return [this.secret, this.previousSecret].some(
-      (secret) => Buffer.compare(token(secret, address, infoHash), presented) === 0,
+      (secret) => Buffer.compare(computeToken(secret, address, infoHash), presented) === 0,
     )
   }
 }
 
-const token = (secret: Uint8Array, address: string, infoHash: Uint8Array): Uint8Array =>
+const computeToken = (secret: Uint8Array, address: string, infoHash: Uint8Array): Uint8Array =>
   hash('sha256', Buffer.concat([secret, addressBytes(address), infoHash]), 'buffer').subarray(0, TOKEN_BYTES)

@@ -8,22 +8,22 @@ import {
   DISCOVERY_GROUP_4,
   DISCOVERY_QUERY,
   type Discovered,
+  datagramKindOf,
   encodeDiscovered,
-  kindOf,
 } from '@skep/wire/tracker/discovery.ts'
 import { type AnnounceTiers, openClusters } from './clusters.ts'
 
 const LINKS = [{ name: 'lo', family: 4, address: '127.0.0.1' }] as const
 
 /** Starts a fake sidecar that responds to discovery queries. Returns its port. */
-async function sidecar(t: TestContext, announceList: Discovered['announceList']): Promise<number> {
+async function startFakeSidecar(t: TestContext, announceList: Discovered['announceList']): Promise<number> {
   const socket = createSocket('udp4').bind(0)
   t.after(() => socket.close())
   await once(socket, 'listening')
   socket.addMembership(DISCOVERY_GROUP_4, '127.0.0.1')
   const found = { announceList, cluster: 'c1'.repeat(16), leader: 'r0', leaderId: 1, members: ['r0'] }
   socket.on('message', (bytes, { address, port }) => {
-    if (kindOf(bytes, 0, bytes.length) !== DISCOVERY_QUERY) return
+    if (datagramKindOf(bytes, 0, bytes.length) !== DISCOVERY_QUERY) return
     const transaction = bytes.readUInt32BE(8)
     // First send a response with the wrong transaction ID, which must be ignored.
     const wrong = { ...found, announceList: [['udp://127.0.0.1:1/announce']] }
@@ -34,7 +34,7 @@ async function sidecar(t: TestContext, announceList: Discovered['announceList'])
 }
 
 test('discovers a local tracker and drops URLs outside the local network', async (t) => {
-  const groupPort = await sidecar(t, [
+  const groupPort = await startFakeSidecar(t, [
     ['udp://127.0.0.1:6969/announce', 'http://198.51.100.1:80/announce'],
     ['http://198.51.100.1:80/announce'],
     ['wss://127.0.0.1:8168/announce'],

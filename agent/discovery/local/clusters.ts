@@ -11,8 +11,8 @@ import {
   decodeDiscovered,
   encodeDiscoveryQuery,
 } from '@skep/wire/tracker/discovery.ts'
-import { hostPortOf, isNeighbor } from '../address-policy.ts'
-import { currentLinks, type Link, MulticastSenders } from './multicast-sockets.ts'
+import { hostPortOf, isOnOwnNetwork } from '../address-policy.ts'
+import { listNetworkInterfaces, MulticastSenders, type NetworkInterface } from './multicast-sockets.ts'
 
 /** Initial query interval. It doubles up to the maximum. */
 const MIN_QUERY_INTERVAL_MS = 500
@@ -31,7 +31,7 @@ export type ClustersOptions = {
   onFound(tiers: AnnounceTiers): void
   /** Overrides the well-known multicast port in tests. */
   readonly groupPort?: number
-  readonly links?: () => readonly Link[]
+  readonly links?: () => readonly NetworkInterface[]
 }
 
 export type Clusters = {
@@ -44,7 +44,7 @@ export type Clusters = {
 }
 
 export function openClusters(options: ClustersOptions): Clusters {
-  const { saved, onFound, groupPort = DISCOVERY_PORT, links = currentLinks } = options
+  const { saved, onFound, groupPort = DISCOVERY_PORT, links = listNetworkInterfaces } = options
   const group = { 4: DISCOVERY_GROUP_4, 6: DISCOVERY_GROUP_6, port: groupPort }
   const transaction = randomInt(2 ** 32)
   const clusters = new Map<string, AnnounceTiers>()
@@ -55,10 +55,10 @@ export function openClusters(options: ClustersOptions): Clusters {
 
   const senders = new MulticastSenders((bytes, from) => {
     const response = decodeDiscovered(bytes)
-    if (response?.transaction !== transaction || !isNeighbor(from)) return
+    if (response?.transaction !== transaction || !isOnOwnNetwork(from)) return
     const { cluster } = response.found
     if (clusters.size >= MAX_CLUSTERS && !clusters.has(cluster)) return
-    clusters.set(cluster, localTiers(response.found))
+    clusters.set(cluster, filterLocalTiers(response.found))
     intervalMs = MAX_QUERY_INTERVAL_MS
     const now = [...clusters.values()].flat().slice(0, MAX_TIERS)
     if (JSON.stringify(now) === JSON.stringify(tiers)) return
@@ -94,9 +94,9 @@ export function openClusters(options: ClustersOptions): Clusters {
 }
 
 /** Keeps only UDP and HTTP(S) tracker URLs on the local network. */
-const localTiers = ({ announceList }: Discovered): AnnounceTiers =>
+const filterLocalTiers = ({ announceList }: Discovered): AnnounceTiers =>
   announceList
     .map((urls) =>
-      urls.filter((url) => /^(udp|https?):/.test(url) && isNeighbor(hostPortOf(url)?.host ?? '')),
+      urls.filter((url) => /^(udp|https?):/.test(url) && isOnOwnNetwork(hostPortOf(url)?.host ?? '')),
     )
     .filter((urls) => urls.length > 0)

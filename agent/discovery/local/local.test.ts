@@ -7,18 +7,18 @@ import { type TestContext, test } from 'node:test'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { encodeLocalAnnounce, LSD_GROUP_4 } from '@skep/wire/bittorrent/lsd.ts'
-import { type LocalPeers, openLocal } from './local.ts'
-import { currentLinks, type Link } from './multicast-sockets.ts'
+import { type LocalPeers, openLocalDiscovery } from './local.ts'
+import { listNetworkInterfaces, type NetworkInterface } from './multicast-sockets.ts'
 import { LsdSchedule } from './schedule.ts'
 
-const HASH = new Uint8Array(20).fill(0xab)
-const OTHER = new Uint8Array(20).fill(0xcd)
-const LOOPBACK: Link = { name: 'lo', family: 4, address: '127.0.0.1' }
+const INFO_HASH = new Uint8Array(20).fill(0xab)
+const OTHER_INFO_HASH = new Uint8Array(20).fill(0xcd)
+const LOOPBACK: NetworkInterface = { name: 'lo', family: 4, address: '127.0.0.1' }
 /** Linux has no IPv6 multicast route on loopback, so another interface is needed. */
-const EXTERNAL_LINK = currentLinks().find(({ name, family }) => family === 6 && name !== 'lo')
+const EXTERNAL_LINK = listNetworkInterfaces().find(({ name, family }) => family === 6 && name !== 'lo')
 
-function agent(t: TestContext, groupPort: number, port: number, link = LOOPBACK): LocalPeers {
-  const local = openLocal({ port: () => port, groupPort, links: () => [link] })
+function openTestDiscovery(t: TestContext, groupPort: number, port: number, link = LOOPBACK): LocalPeers {
+  const local = openLocalDiscovery({ port: () => port, groupPort, links: () => [link] })
   t.after(() => local.stop())
   return local
 }
@@ -31,14 +31,17 @@ for (const [family, link] of [
     skip: !link && 'ipv6-interface: only loopback has an IPv6 address',
   }, async (t) => {
     const groupPort = await freePort()
-    const [first, second] = [agent(t, groupPort, 7001, link), agent(t, groupPort, 7002, link)]
+    const [first, second] = [
+      openTestDiscovery(t, groupPort, 7001, link),
+      openTestDiscovery(t, groupPort, 7002, link),
+    ]
     const received: Peer[] = []
     const found = Promise.withResolvers<void>()
-    first.subscribe([OTHER, HASH], (peers) => {
+    first.subscribe([OTHER_INFO_HASH, INFO_HASH], (peers) => {
       received.push(...peers)
       found.resolve()
     })
-    second.subscribe([HASH], () => {})
+    second.subscribe([INFO_HASH], () => {})
     await found.promise
     assert.deepEqual(
       received.map(({ port }) => port),
@@ -48,9 +51,9 @@ for (const [family, link] of [
 
 test('ignores malformed messages and announces for other torrents', async (t) => {
   const groupPort = await freePort()
-  const local = agent(t, groupPort, 7001)
+  const local = openTestDiscovery(t, groupPort, 7001)
   const found = Promise.withResolvers<readonly Peer[]>()
-  local.subscribe([HASH], found.resolve)
+  local.subscribe([INFO_HASH], found.resolve)
   const sender = createSocket('udp4').bind(0, '127.0.0.1')
   t.after(() => sender.close())
   await once(sender, 'listening')
@@ -58,7 +61,11 @@ test('ignores malformed messages and announces for other torrents', async (t) =>
   const encodeAnnounce = (infoHash: Uint8Array, port: number): Uint8Array =>
     encodeLocalAnnounce('x', { port, infoHashes: [infoHash], cookie: '' })
   const timer = setInterval(() => {
-    for (const bytes of [Buffer.from('BT-SEARCH'), encodeAnnounce(OTHER, 1), encodeAnnounce(HASH, 7003)])
+    for (const bytes of [
+      Buffer.from('BT-SEARCH'),
+      encodeAnnounce(OTHER_INFO_HASH, 1),
+      encodeAnnounce(INFO_HASH, 7003),
+    ])
       sender.send(bytes, groupPort, LSD_GROUP_4)
   }, 20)
   t.after(() => clearInterval(timer))
@@ -66,14 +73,14 @@ test('ignores malformed messages and announces for other torrents', async (t) =>
   assert.ok(local.ignored() > 0)
 })
 
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 
 test('announces a few torrents individually right away, then every five minutes', () => {
   const rounds = new LsdSchedule()
   for (const torrent of ['a', 'b', 'c']) rounds.add(torrent)
   const at = (nowMs: number): string[] => {
     const announced: string[] = []
-    for (let next = rounds.next(nowMs); next.length > 0; next = rounds.next(nowMs))
+    for (let next = rounds.takeNextBatch(nowMs); next.length > 0; next = rounds.takeNextBatch(nowMs))
       announced.push(next.join('+'))
     return announced
   }
@@ -87,10 +94,10 @@ test('announces a few torrents individually right away, then every five minutes'
   rounds.add('d')
   for (const nowMs of [60_000, 65_000, 70_000]) assert.deepEqual(at(nowMs), ['d'])
   rounds.remove('b')
-  assert.deepEqual(at(5 * MINUTE - 1), [])
-  assert.deepEqual(at(5 * MINUTE), ['a'])
+  assert.deepEqual(at(5 * MINUTE_MS - 1), [])
+  assert.deepEqual(at(5 * MINUTE_MS), ['a'])
   rounds.reset()
-  assert.deepEqual(at(5 * MINUTE + 1), ['c', 'd', 'a'])
+  assert.deepEqual(at(5 * MINUTE_MS + 1), ['c', 'd', 'a'])
 })
 
 test('rotates through 1,000 torrents at about one message per minute', () => {
@@ -98,8 +105,8 @@ test('rotates through 1,000 torrents at about one message per minute', () => {
   for (let i = 0; i < 1000; i++) rounds.add(`torrent ${i}`)
   const announced = new Set<string>()
   let messages = 0
-  for (let nowMs = 0; nowMs < 60 * MINUTE; nowMs += 5000)
-    for (let next = rounds.next(nowMs); next.length > 0; next = rounds.next(nowMs)) {
+  for (let nowMs = 0; nowMs < 60 * MINUTE_MS; nowMs += 5000)
+    for (let next = rounds.takeNextBatch(nowMs); next.length > 0; next = rounds.takeNextBatch(nowMs)) {
       messages++
       for (const torrent of next) announced.add(torrent)
     }

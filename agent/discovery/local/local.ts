@@ -11,8 +11,14 @@ import {
   LSD_GROUP_6,
   LSD_PORT,
 } from '@skep/wire/bittorrent/lsd.ts'
-import { isNeighbor } from '../address-policy.ts'
-import { currentLinks, type Group, interfaceOf, type Link, MulticastSenders } from './multicast-sockets.ts'
+import { isOnOwnNetwork } from '../address-policy.ts'
+import {
+  listNetworkInterfaces,
+  type MulticastGroup,
+  MulticastSenders,
+  multicastInterfaceId,
+  type NetworkInterface,
+} from './multicast-sockets.ts'
 import { LsdSchedule } from './schedule.ts'
 
 /** Interval for checking due announces and network interfaces, in milliseconds. */
@@ -22,12 +28,12 @@ const BATCH_DELAY_MS = 200
 /** Maximum number of incoming messages processed per second. */
 const MAX_MESSAGES_PER_SECOND = 200
 
-export type LocalOptions = {
+export type LocalDiscoveryOptions = {
   /** Returns the current peer listen port. */
   port(): number
   /** Overrides the BEP 14 multicast port in tests. */
   readonly groupPort?: number
-  readonly links?: () => readonly Link[]
+  readonly links?: () => readonly NetworkInterface[]
 }
 
 export type LocalPeers = {
@@ -41,13 +47,17 @@ export type LocalPeers = {
   stop(): void
 }
 
-export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: LocalOptions): LocalPeers {
-  const group: Group = { 4: LSD_GROUP_4, 6: LSD_GROUP_6, port: groupPort }
+export function openLocalDiscovery({
+  port,
+  groupPort = LSD_PORT,
+  links = listNetworkInterfaces,
+}: LocalDiscoveryOptions): LocalPeers {
+  const group: MulticastGroup = { 4: LSD_GROUP_4, 6: LSD_GROUP_6, port: groupPort }
   const cookie = randomBytes(8).toString('hex')
   const schedule = new LsdSchedule()
   const subscribers = new Map<string, (peers: readonly Peer[]) => void>()
   const senders = new MulticastSenders()
-  const listeners = new Listeners(group, onMessage)
+  const listeners = new MulticastListeners(group, onMessage)
   let [seen, ignored, second, count] = ['', 0, 0, 0]
   let batchTimer: NodeJS.Timeout | undefined
 
@@ -55,7 +65,7 @@ export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: 
     const now = Math.floor(performance.now() / 1000)
     if (now !== second) [second, count] = [now, 0]
     const announce =
-      ++count > MAX_MESSAGES_PER_SECOND || !isNeighbor(from) ? null : decodeLocalAnnounce(bytes)
+      ++count > MAX_MESSAGES_PER_SECOND || !isOnOwnNetwork(from) ? null : decodeLocalAnnounce(bytes)
     if (announce === null) ignored++
     else if (announce.cookie !== cookie)
       for (const infoHash of announce.infoHashes)
@@ -71,7 +81,7 @@ export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: 
       schedule.reset()
     }
     for (;;) {
-      const torrents = schedule.next(performance.now())
+      const torrents = schedule.takeNextBatch(performance.now())
       if (torrents.length === 0) return
       const infoHashes = torrents.map((torrent) => Uint8Array.fromHex(torrent))
       senders.send(group, (family) =>
@@ -116,17 +126,17 @@ export function openLocal({ port, groupPort = LSD_PORT, links = currentLinks }: 
  * One listening socket per address family. Each shares the multicast port with other programs and joins the
  * group on every interface.
  */
-class Listeners {
-  private readonly group: Group
+class MulticastListeners {
+  private readonly group: MulticastGroup
   private readonly onMessage: (bytes: Uint8Array, from: string) => void
   private sockets: Socket[] = []
 
-  constructor(group: Group, onMessage: (bytes: Uint8Array, from: string) => void) {
+  constructor(group: MulticastGroup, onMessage: (bytes: Uint8Array, from: string) => void) {
     this.group = group
     this.onMessage = onMessage
   }
 
-  setInterfaces(links: readonly Link[]): void {
+  setInterfaces(links: readonly NetworkInterface[]): void {
     this.close()
     for (const family of [4, 6] as const) {
       const joined = links.filter((link) => link.family === family)
@@ -134,7 +144,7 @@ class Listeners {
     }
   }
 
-  private open(family: 4 | 6, links: readonly Link[]): void {
+  private open(family: 4 | 6, links: readonly NetworkInterface[]): void {
     const socket = createSocket({ type: `udp${family}`, reuseAddr: true, ipv6Only: family === 6 })
     this.sockets.push(socket)
     socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
@@ -143,7 +153,7 @@ class Listeners {
     socket.bind(this.group.port, () => {
       for (const link of links)
         try {
-          socket.addMembership(this.group[family], interfaceOf(link))
+          socket.addMembership(this.group[family], multicastInterfaceId(link))
         } catch {
           // The interface has just disappeared or does not support multicast.
         }
@@ -156,5 +166,5 @@ class Listeners {
 }
 
 /** Returns the `Host` header of an announce to the group (BEP 14). */
-const hostHeader = (group: Group, family: 4 | 6): string =>
+const hostHeader = (group: MulticastGroup, family: 4 | 6): string =>
   `${family === 6 ? `[${group[6]}]` : group[4]}:${group.port}`

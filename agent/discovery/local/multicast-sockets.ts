@@ -5,14 +5,14 @@ import { createSocket, type Socket } from 'node:dgram'
 import { networkInterfaces } from 'node:os'
 
 /** An IPv4 and an IPv6 multicast group that share a port. */
-export type Group = { readonly 4: string; readonly 6: string; readonly port: number }
+export type MulticastGroup = { readonly 4: string; readonly 6: string; readonly port: number }
 
 /** A network interface together with one of its address families. */
-export type Link = { readonly name: string; readonly family: 4 | 6; readonly address: string }
+export type NetworkInterface = { readonly name: string; readonly family: 4 | 6; readonly address: string }
 
 /** Returns the current interfaces. Loopback is included only if there is no other. */
-export function currentLinks(): Link[] {
-  const links = new Map<string, Link & { readonly internal: boolean }>()
+export function listNetworkInterfaces(): NetworkInterface[] {
+  const links = new Map<string, NetworkInterface & { readonly internal: boolean }>()
   for (const [name, addresses] of Object.entries(networkInterfaces()))
     for (const { address, family: text, internal } of addresses ?? []) {
       const family = text === 'IPv6' ? 6 : 4
@@ -28,13 +28,13 @@ export function currentLinks(): Link[] {
 }
 
 /** Returns the interface identifier that node:dgram expects. */
-export const interfaceOf = ({ family, name, address }: Link): string =>
+export const multicastInterfaceId = ({ family, name, address }: NetworkInterface): string =>
   family === 6 ? `::%${name}` : address
 
 export class MulticastSenders {
   private readonly sockets = new Map<
     string,
-    { readonly link: Link; readonly socket: Promise<Socket | null> }
+    { readonly link: NetworkInterface; readonly socket: Promise<Socket | null> }
   >()
   private readonly onMessage: (bytes: Uint8Array, from: string) => void
 
@@ -43,7 +43,7 @@ export class MulticastSenders {
   }
 
   /** Opens and closes sockets to match the given interfaces. */
-  setInterfaces(links: readonly Link[]): void {
+  setInterfaces(links: readonly NetworkInterface[]): void {
     const before = new Set(this.sockets.keys())
     for (const link of links) {
       const key = JSON.stringify(link)
@@ -55,7 +55,7 @@ export class MulticastSenders {
     }
   }
 
-  send(group: Group, bytes: (family: 4 | 6) => Uint8Array): void {
+  send(group: MulticastGroup, bytes: (family: 4 | 6) => Uint8Array): void {
     // Send errors, such as from an unplugged cable, are ignored because messages repeat.
     for (const { link, socket } of this.sockets.values())
       void socket.then((open) => open?.send(bytes(link.family), group.port, group[link.family], () => {}))
@@ -66,7 +66,7 @@ export class MulticastSenders {
   }
 
   /** Resolves to null if the interface is gone or does not support multicast. */
-  private open(link: Link): Promise<Socket | null> {
+  private open(link: NetworkInterface): Promise<Socket | null> {
     const socket = createSocket({ type: `udp${link.family}`, ipv6Only: link.family === 6 })
     socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))
     return new Promise((resolve) => {
@@ -76,7 +76,7 @@ export class MulticastSenders {
       })
       socket.bind(0, link.family === 6 ? '::' : link.address, () => {
         try {
-          socket.setMulticastInterface(interfaceOf(link))
+          socket.setMulticastInterface(multicastInterfaceId(link))
           socket.setMulticastTTL(1)
           socket.removeAllListeners('error').on('error', () => {})
           resolve(socket)

@@ -8,12 +8,12 @@ const ANNOUNCE_INTERVAL_MS = 300_000
 /** BEP 14 allows one message per this interval, in milliseconds. */
 const MESSAGE_INTERVAL_MS = 60_000
 /** Capacity of the token bucket, in messages. */
-const MAX_BURST = 5
+const MAX_BURST_MESSAGES = 5
 /** Maximum torrents per message, which then has about 1,400 bytes. */
 const MAX_TORRENTS_PER_MESSAGE = 24
 /** Number of times a first announce is repeated, at intervals of `REPEAT_MS`. */
-const REPEATS = 2
-const REPEAT_MS = 4000
+const FIRST_ANNOUNCE_REPEATS = 2
+const REPEAT_INTERVAL_MS = 4000
 
 export class LsdSchedule {
   /** Torrents not yet announced, in insertion order. */
@@ -21,9 +21,9 @@ export class LsdSchedule {
   /** Time of each torrent's last announce, oldest first. */
   private readonly announcedAt = new Map<string, number>()
   /** First announces that still have repeats pending. */
-  private repeats: { readonly torrents: readonly string[]; left: number; dueMs: number }[] = []
-  private messages = MAX_BURST
-  private countedMs = 0
+  private pendingRepeats: { readonly torrents: readonly string[]; left: number; dueMs: number }[] = []
+  private messageTokens = MAX_BURST_MESSAGES
+  private tokensRefilledAtMs = 0
 
   has(torrent: string): boolean {
     return this.unannounced.has(torrent) || this.announcedAt.has(torrent)
@@ -45,17 +45,20 @@ export class LsdSchedule {
   }
 
   /** Returns the torrents for the next message, or an empty list if nothing is due. */
-  next(nowMs: number): string[] {
+  takeNextBatch(nowMs: number): string[] {
     const dueRepeat = this.dueRepeat(nowMs)
     if (dueRepeat.length > 0) return dueRepeat
-    this.messages = Math.min(MAX_BURST, this.messages + (nowMs - this.countedMs) / MESSAGE_INTERVAL_MS)
-    this.countedMs = nowMs
-    if (this.messages < 1) return []
+    this.messageTokens = Math.min(
+      MAX_BURST_MESSAGES,
+      this.messageTokens + (nowMs - this.tokensRefilledAtMs) / MESSAGE_INTERVAL_MS,
+    )
+    this.tokensRefilledAtMs = nowMs
+    if (this.messageTokens < 1) return []
     // Some clients read only the first infohash of a message, so use one message per torrent when there are
     // few.
     const max = Math.min(
       MAX_TORRENTS_PER_MESSAGE,
-      Math.ceil((this.unannounced.size + this.announcedAt.size) / MAX_BURST),
+      Math.ceil((this.unannounced.size + this.announcedAt.size) / MAX_BURST_MESSAGES),
     )
     const due: string[] = []
     for (const torrent of this.unannounced) {
@@ -71,8 +74,12 @@ export class LsdSchedule {
       this.unannounced.size + this.announcedAt.size <= MAX_TORRENTS_PER_MESSAGE &&
       due.some((torrent) => this.unannounced.has(torrent))
     )
-      this.repeats.push({ torrents: due, left: REPEATS, dueMs: nowMs + REPEAT_MS })
-    this.messages--
+      this.pendingRepeats.push({
+        torrents: due,
+        left: FIRST_ANNOUNCE_REPEATS,
+        dueMs: nowMs + REPEAT_INTERVAL_MS,
+      })
+    this.messageTokens--
     for (const torrent of due) {
       this.remove(torrent)
       this.announcedAt.set(torrent, nowMs)
@@ -81,10 +88,10 @@ export class LsdSchedule {
   }
 
   private dueRepeat(nowMs: number): string[] {
-    for (const repeat of this.repeats) {
+    for (const repeat of this.pendingRepeats) {
       if (repeat.dueMs > nowMs) continue
-      repeat.dueMs = nowMs + REPEAT_MS
-      if (--repeat.left === 0) this.repeats = this.repeats.filter((other) => other !== repeat)
+      repeat.dueMs = nowMs + REPEAT_INTERVAL_MS
+      if (--repeat.left === 0) this.pendingRepeats = this.pendingRepeats.filter((other) => other !== repeat)
       const torrents = repeat.torrents.filter((torrent) => this.announcedAt.has(torrent))
       if (torrents.length > 0) return torrents
     }

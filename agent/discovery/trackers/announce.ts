@@ -22,7 +22,7 @@ import {
   type Request,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { type AddressPolicy, hostPortOf, mayReferTo } from '../address-policy.ts'
-import { type Fetched, fetchWithLimits } from '../fetch.ts'
+import { type FetchResult, fetchWithLimits } from '../fetch.ts'
 import type { TrackerRecords } from '../tracker-records.ts'
 import type { TrackerHosts } from './hosts.ts'
 import type { PeerNames } from './peer-names.ts'
@@ -35,7 +35,12 @@ const MERGE_WINDOW_MS = 500
 const HTTP_TIMEOUT_MS = 30_000
 /** Retry delay for a host whose DNS record says that it runs no tracker. */
 const NO_TRACKER_RETRY_SECONDS = 6 * 3600
-const EVENTS = { '': EVENT_NONE, started: EVENT_STARTED, completed: EVENT_COMPLETED, stopped: EVENT_STOPPED }
+const UDP_EVENT_CODES = {
+  '': EVENT_NONE,
+  started: EVENT_STARTED,
+  completed: EVENT_COMPLETED,
+  stopped: EVENT_STOPPED,
+}
 /** Maximum length of a tracker's failure or warning message. */
 const MAX_TEXT_LENGTH = 300
 
@@ -52,7 +57,7 @@ export type AnnounceContext = {
   readonly signer: Signer | null
 }
 
-export type Announce = {
+export type AnnounceParams = {
   readonly url: string
   readonly private: boolean
   readonly infoHashes: readonly Uint8Array[]
@@ -73,7 +78,7 @@ export type Announce = {
   onRequest(ended: Promise<unknown>): void
 }
 
-export const isUdp = (url: string): boolean => /^udp:/i.test(url)
+export const isUdpUrl = (url: string): boolean => /^udp:/i.test(url)
 
 /** Returns the reason why a tracker URL is unsupported, or null if it is supported. */
 export function trackerUrlError(url: string): string | null {
@@ -102,7 +107,7 @@ export const signerFor = (
  * Announces to a tracker, at the protocols and ports in its host's BEP 34 record if there is one. Never
  * rejects.
  */
-export async function announce(context: AnnounceContext, params: Announce): Promise<Reply> {
+export async function announce(context: AnnounceContext, params: AnnounceParams): Promise<Reply> {
   const hostPort = hostPortOf(params.url)!
   const urls = applyTrackerRecord(params.url, await context.records.lookup(hostPort.host))
   if (context.addressPolicy.isAllowlisted(hostPort)) context.addressPolicy.allow(urls)
@@ -113,25 +118,25 @@ export async function announce(context: AnnounceContext, params: Announce): Prom
     retrySeconds: NO_TRACKER_RETRY_SECONDS,
   }
   for (const url of urls) {
-    reply = await announceAt(context, { ...params, url, signer })
+    reply = await announceToUrl(context, { ...params, url, signer })
     if (reply.kind !== 'silent') break
   }
   return reply
 }
 
-type SignedAnnounce = Announce & { readonly signer: Signer | null }
+type SignedAnnounce = AnnounceParams & { readonly signer: Signer | null }
 
-async function announceAt(context: AnnounceContext, params: SignedAnnounce): Promise<Reply> {
+async function announceToUrl(context: AnnounceContext, params: SignedAnnounce): Promise<Reply> {
   const hostPort = hostPortOf(params.url)!
   const resolved = await context.addressPolicy.resolve(hostPort)
   if (!resolved.ok) return { kind: 'silent', reason: resolved.reason }
   const { addresses } = resolved
   if (params.signal.aborted) return { kind: 'silent', reason: 'canceled' }
   // Only for UDP: unrelated HTTP trackers often share the address of one reverse proxy.
-  if (isUdp(params.url))
+  if (isUdpUrl(params.url))
     for (const address of addresses) context.hosts.markSameTracker(hostPort.host, address)
   const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
-  const one = isUdp(params.url) ? announceUdp : announceHttp
+  const one = isUdpUrl(params.url) ? announceUdp : announceHttp
   const replies = params.infoHashes.flatMap((infoHash) =>
     families.map((family) => {
       const ofFamily = addresses.filter((address) => address.includes(':') === (family === 6))
@@ -187,10 +192,10 @@ function announceUdp(
   const cancel = context.udp.send({
     endpoints: target.addresses.map((address) => ({ address, port: target.port })),
     buildRequest: (connectionId, transactionId) =>
-      requestOf(context, params, target, connectionId, transactionId),
+      buildAnnounceRequest(context, params, target, connectionId, transactionId),
     done(outcome) {
       if (outcome.kind === 'error')
-        resolve({ kind: 'refused', reason: sanitize(outcome.message), retrySeconds: null })
+        resolve({ kind: 'refused', reason: sanitizeForDisplay(outcome.message), retrySeconds: null })
       else if (outcome.kind !== 'success' || outcome.response.kind !== 'announce')
         resolve({
           kind: 'silent',
@@ -207,7 +212,7 @@ function announceUdp(
           seeders,
           leechers,
           peersCount,
-          from: endpointOf(outcome.from),
+          from: formatEndpoint(outcome.from),
         })
       }
     },
@@ -220,7 +225,7 @@ function announceUdp(
   return promise
 }
 
-function requestOf(
+function buildAnnounceRequest(
   context: AnnounceContext,
   { url, peerId, port, event, stats, numwant, signer }: SignedAnnounce,
   { infoHash }: AnnounceTarget,
@@ -241,7 +246,7 @@ function requestOf(
     uploaded: BigInt(stats.uploaded),
     downloaded: BigInt(stats.downloaded),
     left: BigInt(stats.left),
-    event: EVENTS[event],
+    event: UDP_EVENT_CODES[event],
     numWant: numwant,
     urlData: new Uint8Array(),
   }
@@ -263,7 +268,7 @@ async function announceHttp(
   const [withoutFragment] = url.split('#') as [string]
   const id = trackerIds.get(targetKey)
   const announce = `${withoutFragment}${withoutFragment.includes('?') ? '&' : '?'}${query}${id === undefined ? '' : `&trackerid=${encodeURIComponent(id)}`}`
-  const fetched = await fetchWithLimits(params.signer?.url(announce) ?? announce, {
+  const fetched = await fetchWithLimits(params.signer?.signUrl(announce) ?? announce, {
     addressPolicy: context.addressPolicy,
     agents: context.agents,
     family,
@@ -273,8 +278,8 @@ async function announceHttp(
     headers: { 'user-agent': context.userAgent },
   })
   if (!fetched.ok) return { kind: 'silent', reason: fetched.reason }
-  const from = endpointOf({ address: fetched.address, port: target.port })
-  return httpReply(fetched, {
+  const from = formatEndpoint({ address: fetched.address, port: target.port })
+  return interpretHttpResponse(fetched, {
     ...params,
     from,
     onTrackerId: (trackerId) => trackerIds.set(targetKey, trackerId),
@@ -283,7 +288,7 @@ async function announceHttp(
   })
 }
 
-type ReplyHandlers = Pick<Announce, 'event' | 'onPeers' | 'onExternalAddress'> & {
+type ReplyHandlers = Pick<AnnounceParams, 'event' | 'onPeers' | 'onExternalAddress'> & {
   /** See `Reply.from`. */
   readonly from: string
   onTrackerId(id: string): void
@@ -291,19 +296,19 @@ type ReplyHandlers = Pick<Announce, 'event' | 'onPeers' | 'onExternalAddress'> &
   resolveNames(peers: readonly Peer[]): number
 }
 
-const endpointOf = ({ address, port }: Peer): string =>
+const formatEndpoint = ({ address, port }: Peer): string =>
   address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
 
 /** Interprets an HTTP tracker response, including failures and malformed bodies. */
-export function httpReply(
-  { status, retryAfterSeconds, bytes, address }: Omit<Extract<Fetched, { ok: true }>, 'ok' | 'type'>,
+export function interpretHttpResponse(
+  { status, retryAfterSeconds, bytes, address }: Omit<Extract<FetchResult, { ok: true }>, 'ok' | 'type'>,
   params: ReplyHandlers,
 ): Reply {
   const reply = decodeAnnounceReply(bytes)
   if (reply.kind === 'failure') {
     const { retryIn, intervalSeconds = null } = reply
     const retrySeconds = typeof retryIn === 'number' ? retryIn * 60 : (retryIn ?? intervalSeconds)
-    return { kind: 'refused', reason: sanitize(reply.reason), retrySeconds }
+    return { kind: 'refused', reason: sanitizeForDisplay(reply.reason), retrySeconds }
   }
   if (status !== 200)
     return { kind: 'refused', reason: `HTTP status ${status}`, retrySeconds: retryAfterSeconds }
@@ -315,7 +320,7 @@ export function httpReply(
   return {
     kind: 'success',
     intervalSeconds: reply.intervalSeconds,
-    warning: sanitize(reply.warning ?? ''),
+    warning: sanitizeForDisplay(reply.warning ?? ''),
     minIntervalSeconds: reply.minIntervalSeconds ?? null,
     seeders: reply.complete ?? 0,
     leechers: reply.incomplete ?? 0,
@@ -326,7 +331,7 @@ export function httpReply(
 
 /** Passes on the peers that may be dialed and returns their number. */
 function deliverPeers(
-  params: Pick<Announce, 'event' | 'onPeers'>,
+  params: Pick<AnnounceParams, 'event' | 'onPeers'>,
   peers: readonly Peer[],
   from: string,
 ): number {
@@ -337,7 +342,7 @@ function deliverPeers(
 }
 
 /** Sanitizes untrusted text for display: removes control characters and truncates it. */
-const sanitize = (text: string): string =>
+const sanitizeForDisplay = (text: string): string =>
   text
     .replace(/[\p{C}\p{Z}]+/gu, ' ')
     .trim()

@@ -6,13 +6,13 @@
 const MAX_HOSTS = 10_000
 
 export class TrackerHosts {
-  private readonly parents = new Map<string, string>()
-  private readonly unresponsive = new Set<string>()
+  private readonly unionFindParents = new Map<string, string>()
+  private readonly unresponsiveHosts = new Set<string>()
 
   markSameTracker(a: string, b: string): void {
-    if (this.parents.size >= MAX_HOSTS) this.parents.clear()
+    if (this.unionFindParents.size >= MAX_HOSTS) this.unionFindParents.clear()
     const [first, second] = [this.rootOf(a), this.rootOf(b)]
-    if (first !== second) this.parents.set(first, second)
+    if (first !== second) this.unionFindParents.set(first, second)
   }
 
   /**
@@ -28,19 +28,24 @@ export class TrackerHosts {
    * independently.
    */
   setUnresponsive(endpoint: string, isUnresponsive: boolean): void {
-    if (!isUnresponsive) this.unresponsive.delete(endpoint)
-    else if (this.unresponsive.size < MAX_HOSTS) this.unresponsive.add(endpoint)
+    if (!isUnresponsive) this.unresponsiveHosts.delete(endpoint)
+    else if (this.unresponsiveHosts.size < MAX_HOSTS) this.unresponsiveHosts.add(endpoint)
   }
 
   /** True if the endpoint is unresponsive, in which case the next tracker is tried without waiting for it. */
   isUnresponsive(endpoint: string): boolean {
-    return this.unresponsive.has(endpoint)
+    return this.unresponsiveHosts.has(endpoint)
   }
 
   private rootOf(host: string): string {
     let root = host
-    for (let next = this.parents.get(root); next !== undefined; next = this.parents.get(root)) root = next
-    if (root !== host) this.parents.set(host, root)
+    for (
+      let next = this.unionFindParents.get(root);
+      next !== undefined;
+      next = this.unionFindParents.get(root)
+    )
+      root = next
+    if (root !== host) this.unionFindParents.set(host, root)
     return root
   }
 }

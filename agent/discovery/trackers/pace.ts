@@ -2,7 +2,7 @@
 // tracker is not delayed.
 
 /** Gap between requests to one tracker, in milliseconds. 1,000 torrents take 25 s. */
-const GAP_MS = 25
+const REQUEST_GAP_MS = 25
 /** Gap between `stopped` announces. It is short because they come in bulk and shutdown waits only briefly. */
 const LEAVING_GAP_MS = 0.5
 
@@ -12,10 +12,10 @@ export type Clock = {
 }
 
 /** Priority, from highest to lowest: `leaving`, `leecher`, `seeder`. */
-export type Urgency = 'leaving' | 'leecher' | 'seeder'
+export type AnnouncePriority = 'leaving' | 'leecher' | 'seeder'
 
 type TrackerQueue = {
-  readonly waiting: Readonly<Record<Urgency, (() => void)[]>>
+  readonly waiting: Readonly<Record<AnnouncePriority, (() => void)[]>>
   /** Earliest time for the next request. */
   nextSlotMs: number
   timerPending: boolean
@@ -30,7 +30,7 @@ export class AnnouncePacer {
   }
 
   /** Queues `send` for the tracker. It runs synchronously if the tracker is idle. */
-  schedule(tracker: string, urgency: Urgency, send: () => void): void {
+  schedule(tracker: string, urgency: AnnouncePriority, send: () => void): void {
     let queue = this.queues.get(tracker)
     if (queue === undefined) {
       queue = { waiting: { leaving: [], leecher: [], seeder: [] }, nextSlotMs: 0, timerPending: false }
@@ -44,7 +44,7 @@ export class AnnouncePacer {
     const { leaving, leecher, seeder } = queue.waiting
     queue.timerPending = false
     while (queue.nextSlotMs <= this.clock.now()) {
-      const gapMs = leaving.length > 0 ? LEAVING_GAP_MS : GAP_MS
+      const gapMs = leaving.length > 0 ? LEAVING_GAP_MS : REQUEST_GAP_MS
       const send = leaving.shift() ?? leecher.shift() ?? seeder.shift()
       if (send === undefined) {
         this.queues.delete(tracker)

@@ -6,15 +6,15 @@ import { createDnsCache, type Lookup } from '../resolver.ts'
 
 /** Names beyond these limits are dropped; the next announce brings them again. */
 const MAX_PER_RESPONSE = 32
-const MAX_QUEUED = 256
+const MAX_QUEUED_LOOKUPS = 256
 const MAX_ADDRESSES_PER_NAME = 4
-const HOST_NAME = /^(?=.*[a-z])[\w.-]{1,253}$/i
+const HOST_NAME_PATTERN = /^(?=.*[a-z])[\w.-]{1,253}$/i
 
 /** Looks up one name at a time, so that slow names cannot delay the lookups of trackers. */
 export class PeerNames {
   private readonly lookup: Lookup
   private queue = Promise.resolve()
-  private queued = 0
+  private queuedCount = 0
 
   constructor(lookup: Lookup = createDnsCache()) {
     this.lookup = lookup
@@ -32,13 +32,13 @@ export class PeerNames {
     onPeers: (peers: readonly Peer[]) => void,
   ): number {
     const withHostName = peers
-      .filter(({ address, port }) => port > 0 && HOST_NAME.test(address))
-      .slice(0, Math.min(MAX_PER_RESPONSE, MAX_QUEUED - this.queued))
-    this.queued += withHostName.length
+      .filter(({ address, port }) => port > 0 && HOST_NAME_PATTERN.test(address))
+      .slice(0, Math.min(MAX_PER_RESPONSE, MAX_QUEUED_LOOKUPS - this.queuedCount))
+    this.queuedCount += withHostName.length
     for (const { address: host, port } of withHostName)
       this.queue = this.queue.then(async () => {
         const addresses = signal.aborted ? [] : await this.lookup(host)
-        this.queued--
+        this.queuedCount--
         const allowed = addresses.filter((address) => mayReferTo(trackerAddress, address))
         if (allowed.length > 0 && !signal.aborted)
           onPeers(allowed.slice(0, MAX_ADDRESSES_PER_NAME).map((address) => ({ address, port })))

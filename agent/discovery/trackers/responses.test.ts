@@ -16,7 +16,7 @@ import { openTrackers } from './trackers.ts'
 const PEER = { address: '127.0.0.1', port: 7001 }
 
 /** Announces to `url`. Resolves with the first peers, or rejects with the error that the user would see. */
-function peersFrom(t: TestContext, url: string): Promise<readonly Peer[]> {
+function announceAndGetPeers(t: TestContext, url: string): Promise<readonly Peer[]> {
   const trackers = openTrackers({
     addressPolicy: newAddressPolicy([url]),
     key: 1,
@@ -40,24 +40,28 @@ function peersFrom(t: TestContext, url: string): Promise<readonly Peer[]> {
   })
 }
 
-const body = (ip: string): string => latin1(encode({ interval: 60, peers: [{ ip, port: PEER.port }] }))
-const BODY = body(PEER.address)
-const OK = 'HTTP/1.1 200 OK\r\n'
+const makeResponseBody = (ip: string): string =>
+  latin1(encode({ interval: 60, peers: [{ ip, port: PEER.port }] }))
+const BODY = makeResponseBody(PEER.address)
+const OK_STATUS_LINE = 'HTTP/1.1 200 OK\r\n'
 
 for (const [name, response] of Object.entries({
-  'a host name as ip': `${OK}\r\n${body('localhost')}`,
+  'a host name as ip': `${OK_STATUS_LINE}\r\n${makeResponseBody('localhost')}`,
   'header lines that end with LF only': `HTTP/1.0 200 OK\nContent-Type: text/plain\n\n${BODY}`,
-  'a Content-Length that is too large': `${OK}Content-Length: 999\r\n\r\n${BODY}`,
-  'a newline beyond Content-Length': `${OK}Content-Length: ${BODY.length}\r\n\r\n${BODY}\n`,
-  'junk beyond Content-Length': `${OK}Content-Length: ${BODY.length}\r\n\r\n${BODY}<html>`,
-  'deflate encoding': `${OK}Content-Encoding: deflate\r\n\r\n${latin1(deflateSync(BODY))}`,
+  'a Content-Length that is too large': `${OK_STATUS_LINE}Content-Length: 999\r\n\r\n${BODY}`,
+  'a newline beyond Content-Length': `${OK_STATUS_LINE}Content-Length: ${BODY.length}\r\n\r\n${BODY}\n`,
+  'junk beyond Content-Length': `${OK_STATUS_LINE}Content-Length: ${BODY.length}\r\n\r\n${BODY}<html>`,
+  'deflate encoding': `${OK_STATUS_LINE}Content-Encoding: deflate\r\n\r\n${latin1(deflateSync(BODY))}`,
 }))
   test(`an HTTP response with ${name} yields its peer`, async (t) => {
     const server = createServer((socket) => {
       socket.on('error', () => {}).once('data', () => socket.end(response, 'latin1'))
     })
     await once(server.listen(0, '127.0.0.1').unref(), 'listening')
-    const peers = await peersFrom(t, `http://127.0.0.1:${(server.address() as AddressInfo).port}/announce`)
+    const peers = await announceAndGetPeers(
+      t,
+      `http://127.0.0.1:${(server.address() as AddressInfo).port}/announce`,
+    )
     t.after(() => server.close())
     assert.deepEqual(
       peers.filter(({ address }) => address !== '::1'),
@@ -78,7 +82,7 @@ test('a UDP response that ends with a truncated peer yields its whole peers', as
     socket.send([response, Buffer.from('\n')], port, '127.0.0.1')
   })
   await once(socket.bind(0, '127.0.0.1'), 'listening')
-  assert.deepEqual(await peersFrom(t, `udp://127.0.0.1:${socket.address().port}/announce`), [PEER])
+  assert.deepEqual(await announceAndGetPeers(t, `udp://127.0.0.1:${socket.address().port}/announce`), [PEER])
   t.after(() => socket.close())
 })
 

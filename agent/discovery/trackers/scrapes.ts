@@ -11,7 +11,7 @@ const SCRAPE_INTERVAL_MS = 30 * 60_000
 /** Delay that batches torrents paused at the same time. */
 const BATCH_DELAY_MS = 500
 /** Interval for checking which scrapes are due. */
-const TICK_MS = 60_000
+const DUE_CHECK_INTERVAL_MS = 60_000
 /** Maximum infohashes per request. A datagram holds 74, and a URL should stay below 4 KiB. */
 const MAX_TORRENTS_PER_REQUEST = 50
 const HTTP_TIMEOUT_MS = 30_000
@@ -32,8 +32,8 @@ type ScrapeEntry = {
 export class Scrapes {
   private readonly context: AnnounceContext
   private readonly entries = new Set<ScrapeEntry>()
-  private readonly stopping = new AbortController()
-  private readonly timer = setInterval(() => this.scrapeDue(), TICK_MS)
+  private readonly stopController = new AbortController()
+  private readonly timer = setInterval(() => this.scrapeDue(), DUE_CHECK_INTERVAL_MS)
   private batchTimer: NodeJS.Timeout | undefined
 
   constructor(context: AnnounceContext) {
@@ -55,7 +55,7 @@ export class Scrapes {
   stop(): void {
     clearInterval(this.timer)
     clearTimeout(this.batchTimer)
-    this.stopping.abort()
+    this.stopController.abort()
   }
 
   private scheduleBatch(): void {
@@ -78,7 +78,7 @@ export class Scrapes {
     const counts = await (/^udp:/i.test(url)
       ? this.scrapeUdp(url, infoHashes)
       : this.scrapeHttp(url, infoHashes))
-    if (this.stopping.signal.aborted) return
+    if (this.stopController.signal.aborted) return
     for (const [i, entry] of torrents.entries()) {
       const result = counts?.[i]
       if (result === undefined) entry.urlIndex = (entry.urlIndex + 1) % entry.urls.length
@@ -93,7 +93,7 @@ export class Scrapes {
   private async scrapeUdp(url: string, infoHashes: Uint8Array[]): Promise<readonly SwarmCounts[] | null> {
     const hostPort = hostPortOf(url)!
     const resolved = await this.context.addressPolicy.resolve(hostPort)
-    if (!resolved.ok || this.stopping.signal.aborted) return null
+    if (!resolved.ok || this.stopController.signal.aborted) return null
     return await new Promise((resolve) => {
       this.context.udp.send({
         endpoints: resolved.addresses.map((address) => ({ address, port: hostPort.port })),
@@ -119,10 +119,10 @@ export class Scrapes {
     if (entry === null) return null
     const { addressPolicy, agents, userAgent } = this.context
     const fullUrl = `${entry}${entry.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
-    const fetched = await fetchWithLimits(signerFor(this.context, url, false)?.url(fullUrl) ?? fullUrl, {
+    const fetched = await fetchWithLimits(signerFor(this.context, url, false)?.signUrl(fullUrl) ?? fullUrl, {
       addressPolicy,
       agents,
-      signal: this.stopping.signal,
+      signal: this.stopController.signal,
       timeoutMs: HTTP_TIMEOUT_MS,
       maxBytes: MAX_RESPONSE_BYTES,
       headers: { 'user-agent': userAgent },

@@ -6,7 +6,7 @@ import {
   type ClientKey,
   type Hmac,
   NONCE_LENGTH,
-  type Signing,
+  type SigningParams,
   signedHeaders,
   signedTarget,
   signedUrlData,
@@ -28,7 +28,7 @@ export class Signer {
     this.now = now
   }
 
-  private signing(): Signing {
+  private newSigningParams(): SigningParams {
     const nonce = randomBytes(NONCE_LENGTH).toString('base64url').slice(0, NONCE_LENGTH)
     return { hmac, atSeconds: Math.floor(this.now() / 1000), nonce }
   }
@@ -42,14 +42,16 @@ export class Signer {
   }
 
   /** Signs an HTTP announce or scrape URL, which must have a query and no fragment. */
-  url(url: string): string {
+  signUrl(url: string): string {
     const { href, pathname, search } = new URL(url)
     const target = pathname + search
-    return href.slice(0, href.length - target.length) + signedTarget(this.key, target, this.signing())
+    return (
+      href.slice(0, href.length - target.length) + signedTarget(this.key, target, this.newSigningParams())
+    )
   }
 
   /** Returns the signature headers for a gRPC/Connect API call. */
-  headers(path: string, body: Uint8Array): Record<string, string> {
-    return signedHeaders(this.key, path, body, this.signing())
+  signatureHeaders(path: string, body: Uint8Array): Record<string, string> {
+    return signedHeaders(this.key, path, body, this.newSigningParams())
   }
 }

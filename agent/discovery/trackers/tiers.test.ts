@@ -8,9 +8,9 @@ import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { type AnnounceStats, type PendingAnnounce, type Reply, Tiers } from './tiers.ts'
 
-const FOLDER = new URL('testdata/', import.meta.url)
+const TESTDATA_URL = new URL('testdata/', import.meta.url)
 
-type Behavior = { reply: Reply; afterMs: number }
+type TrackerBehavior = { reply: Reply; afterMs: number }
 const successReply = (c?: Case): Reply => ({
   kind: 'success',
   intervalSeconds: c === undefined ? 1800 : integerOption(c, 'interval', 1800),
@@ -23,10 +23,10 @@ const successReply = (c?: Case): Reply => ({
 })
 
 /** One torrent with scripted trackers and a virtual clock. */
-class World {
+class TiersSimulation {
   readonly clock = new VirtualClock()
-  readonly lines: string[] = []
-  readonly behaviors = new Map<string, Behavior>()
+  readonly logLines: string[] = []
+  readonly behaviors = new Map<string, TrackerBehavior>()
   readonly tiers: Tiers
   stats: AnnounceStats = { uploaded: 0, downloaded: 0, left: 100, peersWanted: 50 }
   /** Trackers that other torrents have found unresponsive. */
@@ -43,7 +43,7 @@ class World {
   }
 
   log(text: string): void {
-    this.lines.push(`${(this.clock.now() / 1000).toFixed(1).padStart(7)}  ${text}`)
+    this.logLines.push(`${(this.clock.now() / 1000).toFixed(1).padStart(7)}  ${text}`)
   }
 
   sendDue(): void {
@@ -70,11 +70,11 @@ class World {
   advance(ms: number): void {
     const end = this.clock.now() + ms
     this.clock.after(ms, () => {})
-    while (this.clock.next() <= end) this.clock.step()
+    while (this.clock.nextDueMs() <= end) this.clock.runNextEvent()
   }
 }
 
-const reply = (c: Case): Reply => {
+const parseReplyCase = (c: Case): Reply => {
   if (c.args[1] === 'responds') return successReply(c)
   if (c.args[1] === 'unresponsive') return { kind: 'silent', reason: '' }
   const retry = c.options.get('retry')
@@ -85,13 +85,13 @@ const reply = (c: Case): Reply => {
   }
 }
 
-for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-')))
+for (const file of readdirSync(TESTDATA_URL).filter((name) => name.startsWith('tiers-')))
   test(`tracker tiers: ${file}`, async () => {
-    let world = new World(false, () => 0)
+    let world = new TiersSimulation(false, () => 0)
     const commands: Record<string, (c: Case) => void> = {
       torrent(c) {
-        world = new World(c.args.includes('private'), () => 0)
-        world.tiers.set(
+        world = new TiersSimulation(c.args.includes('private'), () => 0)
+        world.tiers.setTrackers(
           c.input.split('\n').map((line) => line.split(' ')),
           (url) => (url.startsWith('ws') ? 'no WebRTC' : null),
         )
@@ -99,7 +99,7 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
       tracker(c) {
         const silent = c.args[1] === 'unresponsive'
         const afterMs = integerOption(c, 'after', silent ? 45_000 : 100)
-        world.behaviors.set(c.args[0]!, { reply: reply(c), afterMs })
+        world.behaviors.set(c.args[0]!, { reply: parseReplyCase(c), afterMs })
       },
       stats(c) {
         world.stats = {
@@ -115,7 +115,7 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
       },
       completed() {
         world.stats = { ...world.stats, left: 0, peersWanted: 0 }
-        world.tiers.completed()
+        world.tiers.markCompleted()
         world.sendDue()
       },
       unresponsive: (c) => void world.unresponsive.add(c.args[0]!),
@@ -127,16 +127,16 @@ for (const file of readdirSync(FOLDER).filter((name) => name.startsWith('tiers-'
         world.log(`stopped to: ${world.tiers.endSession().map(({ url }) => url)}`)
       },
     }
-    await runCases(new URL(file, FOLDER), (c) => {
+    await runCases(new URL(file, TESTDATA_URL), (c) => {
       commands[c.command]!(c)
-      return world.lines.splice(0).join('\n')
+      return world.logLines.splice(0).join('\n')
     })
   })
 
 /** Runs a torrent against random trackers whose behavior changes over time. */
 function runRandomScenario(seed: number): void {
   const random = new Random(seed)
-  const world = new World(random.chance(0.3), () => random.unit())
+  const world = new TiersSimulation(random.chance(0.3), () => random.nextFraction())
   const urls = ['a', 'b', 'c', 'd', 'r1', 'r2', 'r3'].slice(0, random.between(1, 7))
   const tiers = urls
     .map((url) => [url])
@@ -145,7 +145,7 @@ function runRandomScenario(seed: number): void {
       else result.push(tier)
       return result
     }, [])
-  world.tiers.set(tiers, () => null)
+  world.tiers.setTrackers(tiers, () => null)
   const change = (): void => {
     const interval = random.between(60, 3600)
     const success: Reply = {
@@ -153,7 +153,7 @@ function runRandomScenario(seed: number): void {
       intervalSeconds: interval,
       peersCount: random.below(3),
     }
-    const reply = random.chance(0.6) ? success : random.chance(0.5) ? silent : failureReply
+    const reply = random.chance(0.6) ? success : random.chance(0.5) ? noResponseReply : failureReply
     world.behaviors.set(random.pick(urls), { reply, afterMs: random.chance(0.2) ? 40_000 : 100 })
   }
   const known = new Map<string, { untilMs: number; completed: number }>()
@@ -186,7 +186,7 @@ function runRandomScenario(seed: number): void {
     if (random.chance(0.7)) change()
     if (i === 15) {
       world.stats = { ...world.stats, left: 0, peersWanted: 0 }
-      world.tiers.completed()
+      world.tiers.markCompleted()
       world.sendDue()
     }
     world.advance(random.exponential(600_000))
@@ -203,7 +203,7 @@ function runRandomScenario(seed: number): void {
     assert.ok(stoppedUrls.includes(url), `seed ${seed}: ${url} did not receive stopped`)
 }
 
-const silent: Reply = { kind: 'silent', reason: '' }
+const noResponseReply: Reply = { kind: 'silent', reason: '' }
 const failureReply: Reply = { kind: 'refused', reason: '', retrySeconds: null }
 
 test('with random trackers, respects intervals, sends completed once and sends stopped to every joined tracker', () => {

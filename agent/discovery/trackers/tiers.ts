@@ -64,20 +64,20 @@ export type Tracker = {
   needsCompleted: boolean
 }
 
-const NEVER = Number.POSITIVE_INFINITY
+const NEVER_MS = Number.POSITIVE_INFINITY
 const NEVER_ANNOUNCED = Number.NEGATIVE_INFINITY
 const DAY_MS = 86_400_000
 /** Retry delay after n earlier failures is this times 2^n, as in BEP 15, up to the maximum. */
-const RETRY_MS = 15_000
+const BASE_RETRY_MS = 15_000
 const MAX_RETRY_MS = 1_800_000
 /** Announce intervals are clamped between this and one day. */
 const MIN_INTERVAL_MS = 10_000
 /** If a tracker has not responded after this long, the next one is tried in parallel. */
-const FAILOVER_MS = 3000
+const FAILOVER_DELAY_MS = 3000
 /** The same delay when the next tracker is a replica of the same cluster. */
 const REPLICA_FAILOVER_MS = 1000
 /** Maximum random extension of an interval, as a fraction. */
-const JITTER = 0.05
+const INTERVAL_JITTER_FRACTION = 0.05
 /** Minimum time between announces if the tracker sent no `min interval`. */
 const DEFAULT_MIN_INTERVAL_MS = 60_000
 const MAX_TRACKERS = 64
@@ -97,20 +97,20 @@ export class Tiers {
   private completion: 'none' | 'pending' | 'acknowledged' = 'none'
   private readonly isPrivate: boolean
   private readonly randomUnit: () => number
-  private readonly shared: SharedTrackerInfo
+  private readonly sharedInfo: SharedTrackerInfo
 
   /** The second argument returns a random number in [0, 1). */
   constructor(isPrivate: boolean, randomUnit: () => number, known: SharedTrackerInfo) {
     this.isPrivate = isPrivate
     this.randomUnit = randomUnit
-    this.shared = known
+    this.sharedInfo = known
   }
 
   /**
    * Replaces the tracker list. Existing trackers keep their state, unless they are in `reset` and have not
    * been joined. `refusal` returns why a URL is unsupported, or null.
    */
-  set(
+  setTrackers(
     tiers: readonly (readonly string[])[],
     refusal: (url: string) => string | null,
     reset: readonly string[] = [],
@@ -118,7 +118,7 @@ export class Tiers {
     const old = new Map(this.trackers.map((tracker) => [tracker.url, tracker]))
     const updated = new Map<string, Tracker>()
     tiers.forEach((urls, tier) => {
-      for (const url of this.shuffled(urls)) {
+      for (const url of this.shuffleUrls(urls)) {
         if (updated.has(url) || updated.size === MAX_TRACKERS) continue
         const known = old.get(url)
         const keepsState = known !== undefined && (known.isRegistered || !reset.includes(url))
@@ -147,7 +147,7 @@ export class Tiers {
     }
     for (const tracker of this.trackers)
       if (tracker.needsCompleted && tracker.state === 'working') enqueue(tracker)
-    for (const tracker of this.walk(nowMs, stats))
+    for (const tracker of this.walkEligibleTrackers(nowMs, stats))
       if (tracker.state !== 'queued' && tracker.state !== 'announcing' && tracker.dueMs <= nowMs)
         enqueue(tracker)
     return announces
@@ -155,8 +155,8 @@ export class Tiers {
 
   /** Returns the time at which `takeDue` should be called next, unless an event occurs earlier. */
   nextMs(nowMs: number, stats: AnnounceStats): number {
-    let next = NEVER
-    for (const tracker of this.walk(nowMs, stats)) {
+    let next = NEVER_MS
+    for (const tracker of this.walkEligibleTrackers(nowMs, stats)) {
       if (tracker.state === 'queued') continue
       const at = tracker.state === 'announcing' ? this.failoverAtMs(tracker) : tracker.dueMs
       if (at > nowMs) next = Math.min(next, at)
@@ -173,7 +173,7 @@ export class Tiers {
 
   recordReply({ tracker, event }: PendingAnnounce, reply: Reply, nowMs: number, stats: AnnounceStats): void {
     if (reply.kind !== 'success') {
-      this.failed(tracker, reply, nowMs)
+      this.recordFailure(tracker, reply, nowMs)
       return
     }
     const minIntervalMs = Math.min(DAY_MS, Math.max(MIN_INTERVAL_MS, (reply.minIntervalSeconds ?? 0) * 1000))
@@ -191,7 +191,8 @@ export class Tiers {
     // If peers are needed and none were returned, re-announce after `min interval`.
     const retryEarly = returnedNoPeers(tracker, stats) && reply.minIntervalSeconds !== null
     tracker.dueMs =
-      tracker.announcedAtMs + (retryEarly ? minIntervalMs : intervalMs) * (1 + this.randomUnit() * JITTER)
+      tracker.announcedAtMs +
+      (retryEarly ? minIntervalMs : intervalMs) * (1 + this.randomUnit() * INTERVAL_JITTER_FRACTION)
     tracker.earliestMs =
       tracker.announcedAtMs +
       (reply.minIntervalSeconds === null ? Math.min(intervalMs, DEFAULT_MIN_INTERVAL_MS) : minIntervalMs)
@@ -206,8 +207,8 @@ export class Tiers {
     this.trackers = others.toSpliced(front < 0 ? others.length : front, 0, tracker)
   }
 
-  private failed(tracker: Tracker, reply: Exclude<Reply, { kind: 'success' }>, nowMs: number): void {
-    const backoffMs = Math.min(MAX_RETRY_MS, RETRY_MS * 2 ** tracker.failures++)
+  private recordFailure(tracker: Tracker, reply: Exclude<Reply, { kind: 'success' }>, nowMs: number): void {
+    const backoffMs = Math.min(MAX_RETRY_MS, BASE_RETRY_MS * 2 ** tracker.failures++)
     const requestedSeconds =
       reply.kind === 'refused' && reply.retrySeconds !== null ? reply.retrySeconds : null
     tracker.state = 'failing'
@@ -218,16 +219,16 @@ export class Tiers {
       (requestedSeconds === null
         ? backoffMs
         : requestedSeconds === 'never'
-          ? NEVER
-          : Math.max(RETRY_MS, Math.min(DAY_MS, requestedSeconds * 1000)))
-    tracker.dueMs += (tracker.dueMs - nowMs) * this.randomUnit() * JITTER || 0
+          ? NEVER_MS
+          : Math.max(BASE_RETRY_MS, Math.min(DAY_MS, requestedSeconds * 1000)))
+    tracker.dueMs += (tracker.dueMs - nowMs) * this.randomUnit() * INTERVAL_JITTER_FRACTION || 0
   }
 
   /**
    * Records that the download finished. Joined trackers get `completed` immediately, and others as their
    * first event.
    */
-  completed(): void {
+  markCompleted(): void {
     if (this.completion !== 'none') return
     this.completion = 'pending'
     for (const tracker of this.trackers) tracker.needsCompleted = tracker.isRegistered
@@ -272,7 +273,7 @@ export class Tiers {
    * Yields the trackers to consider, in order, up to and including the first one that is working or still
    * worth waiting for.
    */
-  private *walk(nowMs: number, stats: AnnounceStats): Generator<Tracker> {
+  private *walkEligibleTrackers(nowMs: number, stats: AnnounceStats): Generator<Tracker> {
     const withoutPeers: Tracker[] = []
     for (const tracker of this.trackers) {
       if (tracker.state === 'unusable') continue
@@ -280,7 +281,8 @@ export class Tiers {
       if (
         withoutPeers.some(
           (emptyTracker) =>
-            emptyTracker.tier === tracker.tier || this.shared.isSameTracker(emptyTracker.url, tracker.url),
+            emptyTracker.tier === tracker.tier ||
+            this.sharedInfo.isSameTracker(emptyTracker.url, tracker.url),
         )
       )
         continue
@@ -298,13 +300,13 @@ export class Tiers {
 
   /** Returns the time after which the next tracker is tried in parallel. */
   private failoverAtMs(tracker: Tracker): number {
-    if (this.shared.isUnresponsive(tracker.url)) return tracker.announcedAtMs
+    if (this.sharedInfo.isUnresponsive(tracker.url)) return tracker.announcedAtMs
     const next = this.trackers[this.trackers.indexOf(tracker) + 1]
-    const replica = next !== undefined && this.shared.isSameTracker(tracker.url, next.url)
-    return tracker.announcedAtMs + (replica ? REPLICA_FAILOVER_MS : FAILOVER_MS)
+    const replica = next !== undefined && this.sharedInfo.isSameTracker(tracker.url, next.url)
+    return tracker.announcedAtMs + (replica ? REPLICA_FAILOVER_MS : FAILOVER_DELAY_MS)
   }
 
-  private shuffled(urls: readonly string[]): string[] {
+  private shuffleUrls(urls: readonly string[]): string[] {
     const others = [...urls]
     return urls.map(() => others.splice(Math.floor(this.randomUnit() * others.length), 1)[0]!)
   }

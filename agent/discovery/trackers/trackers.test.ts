@@ -20,19 +20,19 @@ import {
   type TrackerView,
 } from './trackers.ts'
 
-const HASH = new Uint8Array(20).fill(0xab)
-const SECOND = new Uint8Array(20).fill(0x20)
+const INFO_HASH = new Uint8Array(20).fill(0xab)
+const SECOND_INFO_HASH = new Uint8Array(20).fill(0x20)
 
-const opened: (() => Promise<void>)[] = []
-after(() => Promise.all(opened.map((close) => close())))
+const cleanups: (() => Promise<void>)[] = []
+after(() => Promise.all(cleanups.map((close) => close())))
 
 async function fakeTracker(host?: string): Promise<FakeTracker> {
   const tracker = await startFakeTracker(host)
-  opened.push(() => tracker.close())
+  cleanups.push(() => tracker.close())
   return tracker
 }
 
-function agent(urls: readonly string[], port = 7001, signer: Signer | null = null): Trackers {
+function openTestTrackers(urls: readonly string[], port = 7001, signer: Signer | null = null): Trackers {
   const trackers = openTrackers({
     addressPolicy: newAddressPolicy(urls),
     key: 0xfeed,
@@ -40,16 +40,16 @@ function agent(urls: readonly string[], port = 7001, signer: Signer | null = nul
     userAgent: 'Skep/test',
     signer,
   })
-  opened.push(() => trackers.stop())
+  cleanups.push(() => trackers.stop())
   return trackers
 }
 
-const torrent = (
+const makeTorrentOptions = (
   tiers: readonly (readonly string[])[],
   more: Partial<TorrentOptions> = {},
 ): TorrentOptions => ({
   peerId: new Uint8Array(20).fill(0x41),
-  infoHashes: [HASH],
+  infoHashes: [INFO_HASH],
   tiers,
   private: false,
   stats: () => ({ uploaded: 0, downloaded: 0, left: 100, peersWanted: 30 }),
@@ -61,12 +61,12 @@ test('two agents find each other over UDP and HTTP, and announce started, comple
   for (const protocol of ['udp', 'http'] as const) {
     const tracker = await fakeTracker()
     const url = `${tracker[protocol]}?passkey=secret`
-    const seeder = agent([url], 7001)
-    seeder.add(torrent([[url]], { infoHashes: [HASH, SECOND] }))
+    const seeder = openTestTrackers([url], 7001)
+    seeder.add(makeTorrentOptions([[url]], { infoHashes: [INFO_HASH, SECOND_INFO_HASH] }))
     await tracker.waitForAnnounce(({ infoHash }) => infoHash === '20'.repeat(20))
     const found = Promise.withResolvers<readonly Peer[]>()
-    const other = agent([url], 7002)
-    const leecher = other.add(torrent([[url]], { onPeers: found.resolve }))
+    const other = openTestTrackers([url], 7002)
+    const leecher = other.add(makeTorrentOptions([[url]], { onPeers: found.resolve }))
     assert.deepEqual(await found.promise, [{ address: '127.0.0.1', port: 7001 }])
     leecher.completed()
     await tracker.waitForAnnounce(({ event }) => event === 'completed')
@@ -90,7 +90,9 @@ test('a partial seed announces event=paused over HTTP (BEP 21)', async (t) => {
   const stats = () => ({ uploaded: 0, downloaded: 0, left: 100, isPartialSeed: true, peersWanted: 0 })
   const responded = Promise.withResolvers<void>()
   const onState = (): void => void (session.view()[0]?.state === 'working' && responded.resolve())
-  const session: TorrentTrackers = agent([tracker.http]).add(torrent([[tracker.http]], { stats, onState }))
+  const session: TorrentTrackers = openTestTrackers([tracker.http]).add(
+    makeTorrentOptions([[tracker.http]], { stats, onState }),
+  )
   await responded.promise
   const now = performance.now.bind(performance)
   t.mock.method(performance, 'now', () => now() + 3_600_000)
@@ -110,12 +112,12 @@ test('signs UDP and HTTP announces when a client key is set', async () => {
     return undefined
   }
   const signer = new Signer(key, true, () => 1_800_000_000_000)
-  const trackers = agent([tracker.udp, tracker.http], 7001, signer)
-  const one = trackers.add(torrent([[tracker.udp]]))
+  const trackers = openTestTrackers([tracker.udp, tracker.http], 7001, signer)
+  const one = trackers.add(makeTorrentOptions([[tracker.udp]]))
   const udp = await tracker.waitForAnnounce(({ url }) => url.startsWith('/announce?k='))
   assert.equal(udp.url, signedUrlData(key, datagram.subarray(0, 98), '/announce', hmac))
   await one.stop()
-  trackers.add(torrent([[tracker.http]]))
+  trackers.add(makeTorrentOptions([[tracker.http]]))
   const http = await tracker.waitForAnnounce(({ url }) => url.includes('&mac='))
   const [, before, nonce] =
     /^(.*)&k=65541&at=1800000000&nonce=([\w-]{16})&mac=[\w-]{22}$/.exec(http.url) ?? []
@@ -136,10 +138,10 @@ test('signs only for configured trackers and private torrents, and never with a 
 })
 
 /** Starts a DNS server with the given TXT records by host. Returns its `ADDRESS:PORT`. */
-async function nameServer(records: Readonly<Record<string, string>>): Promise<string> {
+async function startDnsServer(records: Readonly<Record<string, string>>): Promise<string> {
   const socket = createSocket('udp4').bind(0, '127.0.0.1')
   await once(socket, 'listening')
-  opened.push(async () => void socket.close())
+  cleanups.push(async () => void socket.close())
   socket.on('message', (bytes, { address, port }) => {
     const query = decodeDns(bytes)!
     const { name } = query.questions[0]!
@@ -153,16 +155,19 @@ async function nameServer(records: Readonly<Record<string, string>>): Promise<st
 test('follows a DNS record that redirects to a tracker or declares that there is none (BEP 34)', async () => {
   const tracker = await fakeTracker()
   const { port } = new URL(tracker.udp)
-  const server = await nameServer({ 'moved.example': `BITTORRENT UDP:${port}`, 'web.example': 'BITTORRENT' })
+  const server = await startDnsServer({
+    'moved.example': `BITTORRENT UDP:${port}`,
+    'web.example': 'BITTORRENT',
+  })
   const urls = ['http://moved.example/announce', 'http://web.example/announce', tracker.http]
   const addressPolicy = newAddressPolicy(urls, undefined, async () => ['127.0.0.1'])
   const protocol = { addressPolicy, key: 1, port: () => 7001, userAgent: 'Skep/test', nameServers: [server] }
   const trackers = openTrackers(protocol)
-  opened.push(() => trackers.stop())
-  trackers.add(torrent([[urls[0]!]]))
+  cleanups.push(() => trackers.stop())
+  trackers.add(makeTorrentOptions([[urls[0]!]]))
   await tracker.waitForAnnounce(({ event }) => event === 'started')
   const refused = Promise.withResolvers<void>()
-  const none = trackers.add(torrent([[urls[1]!]], { onState: refused.resolve }))
+  const none = trackers.add(makeTorrentOptions([[urls[1]!]], { onState: refused.resolve }))
   await refused.promise
   assert.match(
     none.view()[0]!.message,
@@ -177,10 +182,10 @@ test('scrapes a paused torrent and falls back to the next tracker on failure', a
     return true
   }
   const urls = [failing.http, tracker.udp, tracker.http]
-  const trackers = agent(urls)
+  const trackers = openTestTrackers(urls)
   for (const from of [0, 1, 2]) {
     const scraped = Promise.withResolvers<TrackerView>()
-    const stop = trackers.scrape(HASH, urls.slice(from), scraped.resolve)
+    const stop = trackers.scrape(INFO_HASH, urls.slice(from), scraped.resolve)
     const { tracker: scrapedBy, seeders, leechers } = await scraped.promise
     assert.deepEqual(
       [scrapedBy, seeders, leechers],
@@ -193,9 +198,9 @@ test('scrapes a paused torrent and falls back to the next tracker on failure', a
 
 test('shutdown waits for the `stopped` announces of torrents that were just stopped', async () => {
   const tracker = await fakeTracker()
-  const trackers = agent([tracker.udp])
-  const torrents = [HASH, SECOND].map((infoHash) =>
-    trackers.add(torrent([[tracker.udp]], { infoHashes: [infoHash] })),
+  const trackers = openTestTrackers([tracker.udp])
+  const torrents = [INFO_HASH, SECOND_INFO_HASH].map((infoHash) =>
+    trackers.add(makeTorrentOptions([[tracker.udp]], { infoHashes: [infoHash] })),
   )
   await tracker.waitForAnnounce(({ infoHash }) => infoHash === '20'.repeat(20))
   for (const one of torrents) void one.stop()
@@ -205,7 +210,9 @@ test('shutdown waits for the `stopped` announces of torrents that were just stop
 
 test('sends `stopped` to the next tracker when the joined one is unresponsive', async () => {
   const [failed, replica] = [await fakeTracker(), await fakeTracker()]
-  const one = agent([failed.udp, replica.udp]).add(torrent([[failed.udp], [replica.udp]], { private: true }))
+  const one = openTestTrackers([failed.udp, replica.udp]).add(
+    makeTorrentOptions([[failed.udp], [replica.udp]], { private: true }),
+  )
   await failed.waitForAnnounce(({ event }) => event === 'started')
   failed.onUdp = () => null
   await one.stop()
@@ -216,7 +223,7 @@ test('sends `stopped` to the next tracker when the joined one is unresponsive', 
 })
 
 /** Holds back the first HTTP announce with this event. Resolves to the function that lets it be processed. */
-function holdFirst(tracker: FakeTracker, event: string): Promise<() => Promise<void>> {
+function delayFirstAnnounce(tracker: FakeTracker, event: string): Promise<() => Promise<void>> {
   return new Promise((resolve) => {
     tracker.onHttp = (url, response) => {
       if (!url.includes(`event=${event}`)) return false
@@ -228,77 +235,77 @@ function holdFirst(tracker: FakeTracker, event: string): Promise<() => Promise<v
 }
 
 /** A round trip of another torrent: announces that were not held back have arrived when it resolves. */
-async function roundTrip(trackers: Trackers, url: string): Promise<void> {
+async function announceOtherTorrent(trackers: Trackers, url: string): Promise<void> {
   const responded = Promise.withResolvers<void>()
-  trackers.add(torrent([[url]], { infoHashes: [new Uint8Array(20)], onState: responded.resolve }))
+  trackers.add(makeTorrentOptions([[url]], { infoHashes: [new Uint8Array(20)], onState: responded.resolve }))
   await responded.promise
 }
 
-const eventsOf = ({ announces }: FakeTracker, hash = HASH): string[] =>
+const announcedEvents = ({ announces }: FakeTracker, hash = INFO_HASH): string[] =>
   announces.filter(({ infoHash }) => infoHash === hash.toHex()).map(({ event }) => event)
 
 /** Adds a torrent; `responded` resolves with the first response of a tracker. */
-function session(trackers: Trackers, url: string, more: Partial<TorrentOptions> = {}) {
+function startTorrentSession(trackers: Trackers, url: string, more: Partial<TorrentOptions> = {}) {
   const { promise: responded, resolve: onState } = Promise.withResolvers<void>()
-  return { torrentTrackers: trackers.add(torrent([[url]], { ...more, onState })), responded }
+  return { torrentTrackers: trackers.add(makeTorrentOptions([[url]], { ...more, onState })), responded }
 }
 
 for (const slow of ['started', 'stopped'])
   test(`announces keep their order across a pause when the HTTP tracker is slow with ${slow}`, async () => {
     const tracker = await fakeTracker()
-    const trackers = agent([tracker.http])
-    const held = holdFirst(tracker, slow)
-    const first = session(trackers, tracker.http)
+    const trackers = openTestTrackers([tracker.http])
+    const held = delayFirstAnnounce(tracker, slow)
+    const first = startTorrentSession(trackers, tracker.http)
     await (slow === 'started' ? held : first.responded)
     void first.torrentTrackers.stop()
     const release = await held
     // A session that ends before it has announced sends nothing.
-    void session(trackers, tracker.http).torrentTrackers.stop()
-    const last = session(trackers, tracker.http)
-    await roundTrip(trackers, tracker.http)
+    void startTorrentSession(trackers, tracker.http).torrentTrackers.stop()
+    const last = startTorrentSession(trackers, tracker.http)
+    await announceOtherTorrent(trackers, tracker.http)
     await release()
     await last.responded
-    assert.deepEqual(eventsOf(tracker), ['started', 'stopped', 'started'])
+    assert.deepEqual(announcedEvents(tracker), ['started', 'stopped', 'started'])
   })
 
 test('`started` waits for the UDP retransmission of `stopped`, for each info-hash', async () => {
   const tracker = await fakeTracker()
-  const trackers = agent([tracker.udp])
-  const hybrid = { infoHashes: [HASH, SECOND] }
-  const first = session(trackers, tracker.udp, hybrid)
+  const trackers = openTestTrackers([tracker.udp])
+  const hybrid = { infoHashes: [INFO_HASH, SECOND_INFO_HASH] }
+  const first = startTorrentSession(trackers, tracker.udp, hybrid)
   await first.responded
   tracker.onUdp = (bytes) => {
-    if (!Buffer.from(bytes).includes(Buffer.from(SECOND))) return undefined
+    if (!Buffer.from(bytes).includes(Buffer.from(SECOND_INFO_HASH))) return undefined
     tracker.onUdp = () => undefined
     return null
   }
   await first.torrentTrackers.stop()
-  await session(trackers, tracker.udp, hybrid).responded
-  assert.deepEqual(eventsOf(tracker, SECOND), ['started', 'stopped', 'started'])
+  await startTorrentSession(trackers, tracker.udp, hybrid).responded
+  assert.deepEqual(announcedEvents(tracker, SECOND_INFO_HASH), ['started', 'stopped', 'started'])
 })
 
 test('a `completed` that is in flight during a pause is not repeated', async () => {
   const tracker = await fakeTracker()
-  const trackers = agent([tracker.http])
-  const first = session(trackers, tracker.http)
+  const trackers = openTestTrackers([tracker.http])
+  const first = startTorrentSession(trackers, tracker.http)
   await first.responded
-  const held = holdFirst(tracker, 'completed')
+  const held = delayFirstAnnounce(tracker, 'completed')
   first.torrentTrackers.completed()
   const release = await held
   void first.torrentTrackers.stop()
-  const second = session(trackers, tracker.http, { completed: true })
+  const second = startTorrentSession(trackers, tracker.http, { completed: true })
   await release()
   await second.responded
   await trackers.stop()
-  assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped', 'started', 'stopped'])
+  assert.deepEqual(announcedEvents(tracker), ['started', 'completed', 'stopped', 'started', 'stopped'])
 })
 
 test('a download that ends just before the session does sends `completed` before `stopped`', async () => {
   const tracker = await fakeTracker()
-  const trackers = agent([tracker.udp])
-  const { torrentTrackers, responded } = session(trackers, tracker.udp)
+  const trackers = openTestTrackers([tracker.udp])
+  const { torrentTrackers, responded } = startTorrentSession(trackers, tracker.udp)
   await responded
   torrentTrackers.completed()
   await trackers.stop()
-  assert.deepEqual(eventsOf(tracker), ['started', 'completed', 'stopped'])
+  assert.deepEqual(announcedEvents(tracker), ['started', 'completed', 'stopped'])
 })

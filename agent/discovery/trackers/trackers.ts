@@ -9,7 +9,7 @@ import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { type AddressPolicy, hostPortOf } from '../address-policy.ts'
 import { watchNetworkChanges } from '../network-changes.ts'
 import { TrackerRecords } from '../tracker-records.ts'
-import { type AnnounceContext, announce, isUdp, trackerUrlError } from './announce.ts'
+import { type AnnounceContext, announce, isUdpUrl, trackerUrlError } from './announce.ts'
 import { type StoppingSession, StoppingSessions } from './announce-order.ts'
 import { TrackerHosts } from './hosts.ts'
 import { AnnouncePacer } from './pace.ts'
@@ -36,13 +36,13 @@ const IN_FLIGHT_COMPLETED_MS = 2500
 /** Maximum `numwant`. */
 const MAX_NUMWANT = 200
 /** Maximum number of connections to one HTTP tracker. */
-const MAX_SOCKETS = 8
+const MAX_SOCKETS_PER_TRACKER = 8
 const SOCKET_IDLE_TIMEOUT_MS = 15_000
 const MAX_EXTERNAL_ADDRESSES = 8
 /**
  * A tracker that takes longer than this is marked unresponsive, so that other torrents do not wait for it.
  */
-const UNRESPONSIVE_MS = 1000
+const UNRESPONSIVE_AFTER_MS = 1000
 /** Maximum interval between checks of whether a torrent needs peers. */
 const MAX_SLEEP_MS = 60_000
 
@@ -105,7 +105,7 @@ export type TorrentTrackers = {
    * Replaces the trackers. Existing ones keep their schedule, except those in the third argument that have
    * never succeeded.
    */
-  setTiers(tiers: Urls, extraTiers?: Urls, reset?: readonly string[]): void
+  setTiers(tiers: TieredUrls, extraTiers?: TieredUrls, reset?: readonly string[]): void
   /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
   isFailing(): boolean
   view(): TrackerView[]
@@ -114,7 +114,7 @@ export type TorrentTrackers = {
 }
 
 /** Announce URLs grouped by tier. */
-type Urls = readonly (readonly string[])[]
+type TieredUrls = readonly (readonly string[])[]
 
 export type Trackers = {
   /** Exempts tracker URLs that the user configured from the SSRF policy. */
@@ -129,14 +129,18 @@ export type Trackers = {
 }
 
 export function openTrackers(options: TrackersOptions): Trackers {
-  const agentOptions = { keepAlive: true, maxSockets: MAX_SOCKETS, timeout: SOCKET_IDLE_TIMEOUT_MS }
+  const agentOptions = {
+    keepAlive: true,
+    maxSockets: MAX_SOCKETS_PER_TRACKER,
+    timeout: SOCKET_IDLE_TIMEOUT_MS,
+  }
   const agents = { 'http:': new Agent(agentOptions), 'https:': new SecureAgent(agentOptions) }
   const hosts = new TrackerHosts()
   const records = new TrackerRecords(options.nameServers)
   const udp = openUdpTrackers(hosts)
   const clock = { now: () => performance.now(), after: (ms: number, run: () => void) => setTimeout(run, ms) }
   const external = new Set<string>()
-  const shared: Shared = {
+  const shared: SharedAnnounceState = {
     context: { signer: null, ...options, udp, agents, hosts, records, peerNames: new PeerNames() },
     port: options.port,
     pacer: new AnnouncePacer(clock),
@@ -147,7 +151,7 @@ export function openTrackers(options: TrackersOptions): Trackers {
       if (external.size > MAX_EXTERNAL_ADDRESSES) external.delete(external.values().next().value!)
     },
   }
-  const torrents = new Set<Torrent>()
+  const torrents = new Set<TorrentAnnouncer>()
   const scrapes = new Scrapes(shared.context)
   const stopWatchingNetwork = watchNetworkChanges(() => {
     for (const torrent of torrents) torrent.reannounce()
@@ -155,7 +159,7 @@ export function openTrackers(options: TrackersOptions): Trackers {
   return {
     allow: options.addressPolicy.allow,
     add(torrent) {
-      const added = new Torrent(shared, torrent, () => torrents.delete(added))
+      const added = new TorrentAnnouncer(shared, torrent, () => torrents.delete(added))
       torrents.add(added)
       return added
     },
@@ -187,7 +191,7 @@ export function openTrackers(options: TrackersOptions): Trackers {
   }
 }
 
-type Shared = {
+type SharedAnnounceState = {
   readonly context: AnnounceContext
   readonly pacer: AnnouncePacer
   readonly stoppingSessions: StoppingSessions
@@ -196,7 +200,7 @@ type Shared = {
 }
 
 /** One announce to one tracker. It consists of a request for each info-hash and address family. */
-type Exchange = {
+type AnnounceExchange = {
   readonly url: string
   readonly event: Event
   readonly reply: Promise<Reply>
@@ -205,25 +209,25 @@ type Exchange = {
   abort(): void
 }
 
-class Torrent implements TorrentTrackers {
-  private readonly shared: Shared
+class TorrentAnnouncer implements TorrentTrackers {
+  private readonly shared: SharedAnnounceState
   private readonly options: TorrentOptions
   /** The torrent's own tiers and the additional ones. The two lists are announced to independently. */
-  private readonly lists: readonly Tiers[]
+  private readonly tierLists: readonly Tiers[]
   private readonly onClosed: () => void
   private readonly trackerIds = new Map<string, Map<string, string>>()
   private timer: NodeJS.Timeout | undefined
   /** `superseded`: it is leaving, and a later session of the torrent has begun. */
   private phase: 'running' | 'leaving' | 'superseded' | 'aborted' = 'running'
-  private leaving: Promise<void> | null = null
-  private readonly exiting = Promise.withResolvers<void>()
-  private readonly inFlight = new Set<Exchange>()
+  private leavePromise: Promise<void> | null = null
+  private readonly processExit = Promise.withResolvers<void>()
+  private readonly inFlight = new Set<AnnounceExchange>()
   /** The latest announce to each tracker URL. */
-  private readonly latest = new Map<string, Pick<Exchange, 'event' | 'reply'>>()
+  private readonly latestAnnounceByUrl = new Map<string, Pick<AnnounceExchange, 'event' | 'reply'>>()
   /** The tracker URLs that acknowledged `completed`. */
-  private readonly acknowledged: Set<string>
+  private readonly completedAckedUrls: Set<string>
 
-  constructor(shared: Shared, options: TorrentOptions, onClosed: () => void) {
+  constructor(shared: SharedAnnounceState, options: TorrentOptions, onClosed: () => void) {
     this.shared = shared
     this.options = options
     this.onClosed = onClosed
@@ -235,34 +239,34 @@ class Torrent implements TorrentTrackers {
       },
       isUnresponsive: (url: string) => hosts.isUnresponsive(trackerOrigin(url)),
     }
-    this.lists = [0, 1].map(() => new Tiers(options.private, Math.random, known))
+    this.tierLists = [0, 1].map(() => new Tiers(options.private, Math.random, known))
     const earlier = shared.stoppingSessions.sharingInfoHash(options.infoHashes)
     for (const departure of earlier) departure.supersede()
     // The previous session's `completed` may still be in flight.
-    this.acknowledged = (options.completed ? earlier.at(-1)?.acknowledged : undefined) ?? new Set()
-    if (options.completed) for (const tiers of this.lists) tiers.completed()
+    this.completedAckedUrls = (options.completed ? earlier.at(-1)?.acknowledged : undefined) ?? new Set()
+    if (options.completed) for (const tiers of this.tierLists) tiers.markCompleted()
     this.setTiers(options.tiers, options.extraTiers)
   }
 
   completed(): void {
-    for (const tiers of this.lists) tiers.completed()
+    for (const tiers of this.tierLists) tiers.markCompleted()
     this.tick()
   }
 
   /** Re-announces as soon as the trackers allow, after a suspend or address change. */
   reannounce(): void {
-    for (const tiers of this.lists) tiers.reannounce(performance.now())
+    for (const tiers of this.tierLists) tiers.reannounce(performance.now())
     this.tick()
   }
 
   stop(): Promise<void> {
-    this.leaving ??= this.leave()
-    return this.leaving
+    this.leavePromise ??= this.leaveAllTrackers()
+    return this.leavePromise
   }
 
   /** Like `stop`, but `stopped` waits only briefly for earlier announces. */
   stopForExit(): Promise<void> {
-    this.exiting.resolve()
+    this.processExit.resolve()
     return this.stop()
   }
 
@@ -273,24 +277,24 @@ class Torrent implements TorrentTrackers {
   }
 
   /** Sends `stopped` to each tracker that may know this peer, and holds back later sessions meanwhile. */
-  private async leave(): Promise<void> {
+  private async leaveAllTrackers(): Promise<void> {
     clearTimeout(this.timer)
     this.phase = 'leaving'
     // The caller may discard the torrent's state as soon as this returns.
     const stats = this.options.stats()
-    const stops = this.lists.flatMap((tiers) => {
+    const stops = this.tierLists.flatMap((tiers) => {
       const all = tiers.trackers.filter(({ state }) => state !== 'unusable').map(({ url }) => url)
-      const contacted = tiers.endSession().filter(({ url }) => this.latest.has(url))
+      const contacted = tiers.endSession().filter(({ url }) => this.latestAnnounceByUrl.has(url))
       return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, stats) }))
     })
     // Any other tracker may be a replica with the same swarm, so all of them wait for a short time.
     const grace = Promise.all(
       stops.map(({ tracker, done }) =>
-        withTimeout(tracker.isRegistered ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_MS, done),
+        withTimeout(tracker.isRegistered ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_AFTER_MS, done),
       ),
     )
     const departure: StoppingSession = {
-      acknowledged: this.acknowledged,
+      acknowledged: this.completedAckedUrls,
       supersede: () => {
         if (this.phase === 'leaving') this.phase = 'superseded'
       },
@@ -319,12 +323,12 @@ class Torrent implements TorrentTrackers {
     others: readonly string[],
     stats: AnnounceStats,
   ): Promise<void> {
-    const isSettled = await this.drain(url)
-    const { event, reply } = this.latest.get(url)!
-    const isUnsent = needsCompleted && event !== 'completed' && !this.acknowledged.has(url)
+    const isSettled = await this.awaitInFlightAnnounces(url)
+    const { event, reply } = this.latestAnnounceByUrl.get(url)!
+    const isUnsent = needsCompleted && event !== 'completed' && !this.completedAckedUrls.has(url)
     if (isUnsent && isSettled && (await reply).kind === 'success' && this.phase !== 'aborted') {
       this.send(url, 'completed', stats)
-      await this.drain(url)
+      await this.awaitInFlightAnnounces(url)
     }
     const urls = [...new Set([url, ...others])].slice(0, MAX_STOPPED_ATTEMPTS)
     const timeoutMs = Math.ceil(STOPPED_TIMEOUT_MS / urls.length)
@@ -335,7 +339,7 @@ class Torrent implements TorrentTrackers {
       // A later session may have announced to the other trackers by now.
       if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
       const stopped = this.send(next, 'stopped', stats)
-      if (isUdp(next)) void withTimeout(timeoutMs, stopped.settled).then(stopped.abort)
+      if (isUdpUrl(next)) void withTimeout(timeoutMs, stopped.settled).then(stopped.abort)
       if (((await withTimeout(timeoutMs, stopped.reply))?.kind ?? 'silent') !== 'silent') return
     }
   }
@@ -345,13 +349,13 @@ class Torrent implements TorrentTrackers {
    * cancelled after a short time. Cancelling an HTTP request would not keep the tracker from processing it
    * later, so it is awaited until it times out, unless the process is exiting.
    */
-  private async drain(url: string): Promise<boolean> {
-    const pending = (): Exchange[] => [...this.inFlight].filter((exchange) => exchange.url === url)
+  private async awaitInFlightAnnounces(url: string): Promise<boolean> {
+    const pending = (): AnnounceExchange[] => [...this.inFlight].filter((exchange) => exchange.url === url)
     await Promise.all(
       pending().map(async ({ event, settled, abort }) => {
-        if (!isUdp(url)) await Promise.race([settled, this.exiting.promise])
+        if (!isUdpUrl(url)) await Promise.race([settled, this.processExit.promise])
         await withTimeout(event === 'completed' ? IN_FLIGHT_COMPLETED_MS : IN_FLIGHT_MS, settled)
-        if (!isUdp(url)) return
+        if (!isUdpUrl(url)) return
         abort()
         await settled
       }),
@@ -359,10 +363,10 @@ class Torrent implements TorrentTrackers {
     return pending().length === 0
   }
 
-  setTiers(tiers: Urls, extraTiers: Urls = [], reset: readonly string[] = []): void {
+  setTiers(tiers: TieredUrls, extraTiers: TieredUrls = [], reset: readonly string[] = []): void {
     const ownTrackers = new Set(tiers.flat())
-    this.lists[0]!.set(tiers, trackerUrlError, reset)
-    this.lists[1]!.set(
+    this.tierLists[0]!.setTrackers(tiers, trackerUrlError, reset)
+    this.tierLists[1]!.setTrackers(
       extraTiers.map((urls) => urls.filter((url) => !ownTrackers.has(url))),
       trackerUrlError,
       reset,
@@ -371,13 +375,13 @@ class Torrent implements TorrentTrackers {
   }
 
   isFailing(): boolean {
-    const used = this.lists.filter(({ trackers }) => trackers.length > 0)
+    const used = this.tierLists.filter(({ trackers }) => trackers.length > 0)
     return used.length === 0 || used.some((tiers) => tiers.isFailing(this.options.stats()))
   }
 
   view(): TrackerView[] {
     const nowMs = performance.now()
-    const [ownTrackers, extraTiers] = this.lists as [Tiers, Tiers]
+    const [ownTrackers, extraTiers] = this.tierLists as [Tiers, Tiers]
     const firstExtraTier = Math.max(-1, ...ownTrackers.trackers.map(({ tier }) => tier)) + 1
     return [...ownTrackers.trackers, ...extraTiers.trackers].map((tracker, i) => {
       const { url, tier, state, message, lastEndpoint, seeders, leechers, dueMs } = tracker
@@ -400,7 +404,7 @@ class Torrent implements TorrentTrackers {
     if (this.phase !== 'running') return
     const nowMs = performance.now()
     const stats = this.options.stats()
-    for (const tiers of this.lists)
+    for (const tiers of this.tierLists)
       for (const announce of tiers.takeDue(nowMs, stats))
         this.shared.pacer.schedule(
           trackerOrigin(announce.tracker.url),
@@ -411,7 +415,7 @@ class Torrent implements TorrentTrackers {
         )
     // An announce that was sent synchronously has re-entered this method and set a timer.
     clearTimeout(this.timer)
-    const nextMs = Math.min(...this.lists.map((tiers) => tiers.nextMs(nowMs, stats)))
+    const nextMs = Math.min(...this.tierLists.map((tiers) => tiers.nextMs(nowMs, stats)))
     // Align idle checks to whole seconds, so that 1,000 torrents wake the process at most once per second.
     const idleCheckMs = MAX_SLEEP_MS - (nowMs % 1000)
     this.timer = setTimeout(() => this.tick(), Math.max(1, Math.min(idleCheckMs, nextMs - nowMs)))
@@ -424,7 +428,7 @@ class Torrent implements TorrentTrackers {
     for (const departure of this.shared.stoppingSessions.sharingInfoHash(this.options.infoHashes))
       await departure.whenCleared(url)
     if (this.phase !== 'running') return
-    const isRepeat = announce.event === 'completed' && this.acknowledged.has(url)
+    const isRepeat = announce.event === 'completed' && this.completedAckedUrls.has(url)
     const event = !isRepeat ? announce.event : isRegistered ? '' : 'started'
     const reply = await this.send(url, event, this.options.stats()).reply
     if (this.phase !== 'running') return
@@ -433,14 +437,14 @@ class Torrent implements TorrentTrackers {
     this.tick()
   }
 
-  private send(url: string, event: Event, stats: AnnounceStats): Exchange {
+  private send(url: string, event: Event, stats: AnnounceStats): AnnounceExchange {
     const { context, port, onExternalAddress } = this.shared
     const { infoHashes, peerId, onPeers, onCompletedAcknowledged } = this.options
     let trackerIds = this.trackerIds.get(url)
     if (trackerIds === undefined) this.trackerIds.set(url, (trackerIds = new Map()))
     const slowTimer = setTimeout(
       () => context.hosts.setUnresponsive(trackerOrigin(url), true),
-      UNRESPONSIVE_MS,
+      UNRESPONSIVE_AFTER_MS,
     )
     const cancel = new AbortController()
     const requests: Promise<unknown>[] = []
@@ -463,15 +467,15 @@ class Torrent implements TorrentTrackers {
       clearTimeout(slowTimer)
       if (!cancel.signal.aborted) context.hosts.setUnresponsive(trackerOrigin(url), kind === 'silent')
       if (event === 'completed' && kind === 'success') {
-        this.acknowledged.add(url)
+        this.completedAckedUrls.add(url)
         await onCompletedAcknowledged?.()
       }
       await Promise.all(requests)
       this.inFlight.delete(exchange)
     })
-    const exchange: Exchange = { url, event, reply, settled, abort: () => cancel.abort() }
+    const exchange: AnnounceExchange = { url, event, reply, settled, abort: () => cancel.abort() }
     this.inFlight.add(exchange)
-    this.latest.set(url, { event, reply })
+    this.latestAnnounceByUrl.set(url, { event, reply })
     return exchange
   }
 }

@@ -7,7 +7,7 @@ import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { decodeRequest, encodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { TrackerHosts } from './hosts.ts'
-import { type Endpoint, type Outcome, UdpRequests } from './udp-requests.ts'
+import { type Endpoint, type RequestOutcome, UdpRequests } from './udp-requests.ts'
 
 type Server = {
   /** Number of upcoming datagrams to drop. */
@@ -20,9 +20,9 @@ type Server = {
   unreachable: boolean
 }
 
-class World {
+class UdpSimulation {
   readonly clock = new VirtualClock()
-  readonly lines: string[] = []
+  readonly logLines: string[] = []
   readonly servers = new Map<string, Server>()
   readonly hosts = new TrackerHosts()
   readonly requests: UdpRequests
@@ -31,17 +31,17 @@ class World {
 
   constructor(random = new Random(1)) {
     this.requests = new UdpRequests(
-      (to, bytes) => this.sent(to, bytes),
-      () => random.word(),
+      (to, bytes) => this.onDatagramSent(to, bytes),
+      () => random.nextUint32(),
       this.hosts,
     )
   }
 
   log(text: string): void {
-    this.lines.push(`${(this.clock.now() / 1000).toFixed(2).padStart(7)}  ${text}`)
+    this.logLines.push(`${(this.clock.now() / 1000).toFixed(2).padStart(7)}  ${text}`)
   }
 
-  server(address: string): Server {
+  getOrCreateServer(address: string): Server {
     const known = this.servers.get(address)
     if (known !== undefined) return known
     const created: Server = { lost: 0, rttMs: 50, id: 7n, error: '', unreachable: false }
@@ -49,7 +49,7 @@ class World {
     return created
   }
 
-  send(addresses: readonly string[], done: (outcome: Outcome) => void = () => {}): () => void {
+  send(addresses: readonly string[], done: (outcome: RequestOutcome) => void = () => {}): () => void {
     const name = `#${++this.requestCount}`
     const cancel = this.requests.request(this.clock.now(), {
       endpoints: addresses.map((address) => ({ address, port: 6969 })),
@@ -75,15 +75,15 @@ class World {
     this.tick()
   }
 
-  private sent(to: Endpoint, bytes: Uint8Array): void {
-    const server = this.server(to.address)
+  private onDatagramSent(to: Endpoint, bytes: Uint8Array): void {
+    const server = this.getOrCreateServer(to.address)
     const request = decodeRequest(bytes)
     if (request.kind === 'refused') throw new Error(request.reason)
     const { kind, transactionId } = request
     this.log(`${kind === 'connect' ? 'connect' : `request with ID ${request.connectionId}`} to ${to.address}`)
     if (server.unreachable) {
       this.clock.after(0, () => {
-        this.requests.unreachable(this.clock.now(), to)
+        this.requests.onUnreachable(this.clock.now(), to)
         this.tick()
       })
       return
@@ -111,18 +111,18 @@ class World {
   advance(ms: number): void {
     const end = this.clock.now() + ms
     this.clock.after(ms, () => {})
-    while (this.clock.next() <= end) this.clock.step()
+    while (this.clock.nextDueMs() <= end) this.clock.runNextEvent()
   }
 }
 
 test('sends requests, retransmits them and fails over to other replicas', async () => {
-  let world = new World()
+  let world = new UdpSimulation()
   const commands: Record<string, (c: Case) => void> = {
     world() {
-      world = new World()
+      world = new UdpSimulation()
     },
     server(c) {
-      const server = world.server(c.args[0]!)
+      const server = world.getOrCreateServer(c.args[0]!)
       server.lost = integerOption(c, 'lost', c.args.includes('silent') ? 1e9 : 0)
       server.rttMs = integerOption(c, 'round', server.rttMs)
       server.id = BigInt(integerOption(c, 'id', Number(server.id)))
@@ -135,19 +135,19 @@ test('sends requests, retransmits them and fails over to other replicas', async 
   }
   await runCases(new URL('testdata/udp-requests.txt', import.meta.url), (c) => {
     commands[c.command]!(c)
-    return world.lines.splice(0).join('\n')
+    return world.logLines.splice(0).join('\n')
   })
 })
 
 /** Sends random requests to unreliable servers, mixed with garbage responses. */
-function randomTraffic(seed: number): void {
+function runRandomTraffic(seed: number): void {
   const random = new Random(seed)
-  const world = new World(random.fork())
+  const world = new UdpSimulation(random.fork())
   const addresses = ['1.0.0.1', '1.0.0.2', '1.0.0.3', '1.0.0.4']
   const completions: number[] = []
   let requestCount = 0
   for (let i = 0; i < 100; i++) {
-    const server = world.server(random.pick(addresses))
+    const server = world.getOrCreateServer(random.pick(addresses))
     Object.assign(server, {
       lost: random.chance(0.3) ? random.below(20) : 0,
       rttMs: random.pick([1, 50, 400, 9000]),
@@ -176,5 +176,5 @@ function randomTraffic(seed: number): void {
 }
 
 test('every request completes exactly once within 45 s despite packet loss and garbage responses', () => {
-  for (let seed = 1; seed <= 60; seed++) randomTraffic(seed)
+  for (let seed = 1; seed <= 60; seed++) runRandomTraffic(seed)
 })

@@ -11,7 +11,7 @@ import { decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker
 import type { TrackerHosts } from './hosts.ts'
 
 /** The n-th retransmission waits this times 2^n (BEP 15). */
-const RETRANSMIT_MS = 15_000
+const BASE_RETRANSMIT_MS = 15_000
 /** Request timeout. It allows two datagrams per endpoint, and the caller retries later. */
 const REQUEST_TIMEOUT_MS = 45_000
 /** BEP 15: a client may use a connection ID for a minute. */
@@ -28,16 +28,16 @@ const FAILOVER_RTTS = 4
 const MIN_FAILOVER_MS = 300
 const MAX_FAILOVER_MS = 1000
 /** An unresponsive endpoint is tried last for this long. */
-const PENALTY_MS = 600_000
+const UNRESPONSIVE_PENALTY_MS = 600_000
 /** Maximum number of endpoints remembered. */
 const MAX_SERVERS = 4096
 
-const NEVER = Number.POSITIVE_INFINITY
-const LONG_AGO = Number.NEGATIVE_INFINITY
+const NEVER_MS = Number.POSITIVE_INFINITY
+const INFINITE_PAST_MS = Number.NEGATIVE_INFINITY
 
 export type Endpoint = { readonly address: string; readonly port: number }
 
-export type Outcome =
+export type RequestOutcome =
   | {
       readonly kind: 'success'
       readonly response: UdpAnnounceResponse | UdpScrapeResponse
@@ -51,11 +51,11 @@ export type UdpRequestSpec = {
   readonly endpoints: readonly Endpoint[]
   buildRequest(connectionId: bigint, transactionId: number): Request
   /** Called once, unless the request was cancelled. */
-  done(outcome: Outcome): void
+  done(outcome: RequestOutcome): void
 }
 
 /** `sent` is the number of transmissions. */
-type Sent = { transaction: number; sentMs: number; dueMs: number; sent: number }
+type TransmissionState = { transaction: number; sentMs: number; dueMs: number; sent: number }
 
 type Server = Endpoint & {
   /**
@@ -68,19 +68,19 @@ type Server = Endpoint & {
   rttMs: number
   /** Time when the endpoint was last found unresponsive. */
   unresponsiveAtMs: number
-  connect: Sent | null
+  connect: TransmissionState | null
   /** Attempts that are waiting for a connection ID. */
   readonly waiting: Set<Attempt>
 }
 
-type Attempt = Sent & {
-  readonly request: Pending
+type Attempt = TransmissionState & {
+  readonly request: PendingRequest
   readonly server: Server
   /** True if the attempt uses a cached connection ID. */
   usesCachedId: boolean
 }
 
-type Pending = {
+type PendingRequest = {
   readonly spec: UdpRequestSpec
   /** Endpoints not yet tried, in order. */
   readonly servers: Server[]
@@ -92,14 +92,14 @@ type Pending = {
 
 export class UdpRequests {
   private readonly servers = new Map<string, Server>()
-  private readonly connecting = new Set<Server>()
-  private readonly pending = new Set<Pending>()
+  private readonly connectingServers = new Set<Server>()
+  private readonly pendingRequests = new Set<PendingRequest>()
   private readonly transactions = new Map<number, Attempt | Server>()
   private readonly send: (to: Endpoint, bytes: Uint8Array) => void
   private readonly random32: () => number
   private readonly hosts: TrackerHosts
   /** Maps a connection ID to the address that last issued it. */
-  private readonly ids = new Map<bigint, string>()
+  private readonly addressByConnectionId = new Map<bigint, string>()
 
   /** `random32` returns an unpredictable 32-bit number. */
   constructor(send: (to: Endpoint, bytes: Uint8Array) => void, random32: () => number, hosts: TrackerHosts) {
@@ -111,18 +111,18 @@ export class UdpRequests {
   /** Starts a request. Returns a function that cancels it. */
   request(nowMs: number, spec: UdpRequestSpec): () => void {
     const penalty = ({ unresponsiveAtMs }: Server): number =>
-      nowMs - unresponsiveAtMs < PENALTY_MS ? unresponsiveAtMs : LONG_AGO
+      nowMs - unresponsiveAtMs < UNRESPONSIVE_PENALTY_MS ? unresponsiveAtMs : INFINITE_PAST_MS
     const servers = spec.endpoints.map((endpoint) => this.serverOf(endpoint))
-    const request: Pending = {
+    const request: PendingRequest = {
       spec,
       servers: servers.toSorted((a, b) => (penalty(a) === penalty(b) ? 0 : penalty(a) - penalty(b))),
       attempts: new Set(),
       deadlineMs: nowMs + REQUEST_TIMEOUT_MS,
       nextMs: nowMs,
     }
-    this.pending.add(request)
+    this.pendingRequests.add(request)
     this.tryNextEndpoint(request, nowMs)
-    return () => this.forget(request)
+    return () => this.removeRequest(request)
   }
 
   /** Handles an incoming datagram. It is ignored unless it matches a pending transaction. */
@@ -135,44 +135,44 @@ export class UdpRequests {
     const server = attempt?.server ?? (owner as Server)
     if (server.port !== from.port || (server.address !== from.address && !server.isMulticast)) return
     if (attempt === null) {
-      if (response.kind === 'connect') this.connected(server, response.connectionId, nowMs)
+      if (response.kind === 'connect') this.onConnected(server, response.connectionId, nowMs)
       else if (response.kind === 'error')
         for (const { request } of [...server.waiting])
-          this.finish(request, { kind: 'error', message: response.message, from })
+          this.finishRequest(request, { kind: 'error', message: response.message, from })
     } else if (response.kind === 'error' && attempt.usesCachedId && /connection/i.test(response.message))
       this.renewConnectionId(attempt, nowMs)
     else if (response.kind === 'error')
-      this.finish(attempt.request, { kind: 'error', message: response.message, from })
+      this.finishRequest(attempt.request, { kind: 'error', message: response.message, from })
     else if (response.kind !== 'connect') {
       if (attempt.sent <= 1) server.rttMs = nowMs - attempt.sentMs
-      server.unresponsiveAtMs = LONG_AGO
+      server.unresponsiveAtMs = INFINITE_PAST_MS
       const { attempts } = attempt.request
       for (const other of attempts) if (other !== attempt) other.server.unresponsiveAtMs = nowMs
-      this.finish(attempt.request, { kind: 'success', response, from })
+      this.finishRequest(attempt.request, { kind: 'success', response, from })
     }
   }
 
   /** Handles a send error for the given endpoint. */
-  unreachable(nowMs: number, to: Endpoint): void {
-    const server = this.servers.get(keyOf(to))
+  onUnreachable(nowMs: number, to: Endpoint): void {
+    const server = this.servers.get(endpointKey(to))
     if (server === undefined) return
     server.unresponsiveAtMs = nowMs
-    for (const request of [...this.pending])
+    for (const request of [...this.pendingRequests])
       for (const attempt of request.attempts) {
         if (attempt.server !== server) continue
-        this.drop(attempt)
+        this.dropAttempt(attempt)
         if (request.servers.length > 0) this.tryNextEndpoint(request, nowMs)
-        else if (request.attempts.size === 0) this.finish(request, { kind: 'unreachable' })
+        else if (request.attempts.size === 0) this.finishRequest(request, { kind: 'unreachable' })
       }
   }
 
   /** Processes due retransmissions and timeouts. Returns the time of the next one. */
   tick(nowMs: number): number {
-    let next = NEVER
-    for (const request of [...this.pending]) {
+    let next = NEVER_MS
+    for (const request of [...this.pendingRequests]) {
       if (request.deadlineMs <= nowMs) {
         for (const { server } of request.attempts) server.unresponsiveAtMs = nowMs
-        this.finish(request, { kind: 'silent' })
+        this.finishRequest(request, { kind: 'silent' })
         continue
       }
       for (const attempt of request.attempts) {
@@ -185,7 +185,7 @@ export class UdpRequests {
       next = Math.min(next, request.deadlineMs, request.nextMs)
       for (const { dueMs } of request.attempts) next = Math.min(next, dueMs)
     }
-    for (const server of this.connecting) {
+    for (const server of this.connectingServers) {
       if (server.connect!.dueMs <= nowMs) this.sendConnect(server, nowMs)
       next = Math.min(next, server.connect!.dueMs)
     }
@@ -193,7 +193,7 @@ export class UdpRequests {
   }
 
   private serverOf({ address, port }: Endpoint): Server {
-    const key = keyOf({ address, port })
+    const key = endpointKey({ address, port })
     const known = this.servers.get(key)
     if (known !== undefined) return known
     const server: Server = {
@@ -201,9 +201,9 @@ export class UdpRequests {
       port,
       isMulticast: scopeOf(address) === 'multicast',
       id: 0n,
-      idExpiresAtMs: LONG_AGO,
-      rttMs: NEVER,
-      unresponsiveAtMs: LONG_AGO,
+      idExpiresAtMs: INFINITE_PAST_MS,
+      rttMs: NEVER_MS,
+      unresponsiveAtMs: INFINITE_PAST_MS,
       connect: null,
       waiting: new Set(),
     }
@@ -213,16 +213,16 @@ export class UdpRequests {
     return server
   }
 
-  private tryNextEndpoint(request: Pending, nowMs: number): void {
+  private tryNextEndpoint(request: PendingRequest, nowMs: number): void {
     const server = request.servers.shift()!
     const waitMs = Math.min(MAX_FAILOVER_MS, Math.max(MIN_FAILOVER_MS, server.rttMs * FAILOVER_RTTS))
-    request.nextMs = request.servers.length > 0 ? nowMs + waitMs : NEVER
+    request.nextMs = request.servers.length > 0 ? nowMs + waitMs : NEVER_MS
     const attempt: Attempt = {
       request,
       server,
       transaction: -1,
       sentMs: nowMs,
-      dueMs: NEVER,
+      dueMs: NEVER_MS,
       sent: 0,
       usesCachedId: server.idExpiresAtMs > nowMs,
     }
@@ -237,35 +237,36 @@ export class UdpRequests {
     const { server, request, transaction } = attempt
     attempt.sentMs = nowMs
     attempt.dueMs =
-      nowMs + (attempt.usesCachedId ? CACHED_ID_TIMEOUT_MS : RETRANSMIT_MS * 2 ** attempt.sent++)
+      nowMs + (attempt.usesCachedId ? CACHED_ID_TIMEOUT_MS : BASE_RETRANSMIT_MS * 2 ** attempt.sent++)
     this.send(server, encodeRequest(request.spec.buildRequest(server.id, transaction)))
   }
 
   private waitForId(attempt: Attempt, nowMs: number): void {
     const { server } = attempt
-    attempt.dueMs = NEVER
+    attempt.dueMs = NEVER_MS
     server.waiting.add(attempt)
     if (server.connect !== null) return
     server.connect = { transaction: this.transactionOf(server), sentMs: nowMs, dueMs: nowMs, sent: 0 }
-    this.connecting.add(server)
+    this.connectingServers.add(server)
     this.sendConnect(server, nowMs)
   }
 
   private sendConnect(server: Server, nowMs: number): void {
     const connect = server.connect!
     connect.sentMs = nowMs
-    connect.dueMs = nowMs + RETRANSMIT_MS * 2 ** connect.sent++
+    connect.dueMs = nowMs + BASE_RETRANSMIT_MS * 2 ** connect.sent++
     this.send(server, encodeRequest({ kind: 'connect', transactionId: connect.transaction }))
   }
 
-  private connected(server: Server, id: bigint, nowMs: number): void {
+  private onConnected(server: Server, id: bigint, nowMs: number): void {
     const { sentMs, sent } = server.connect!
     if (sent === 1) server.rttMs = nowMs - sentMs
     // Two addresses that issue the same connection ID share a secret, so they are replicas of one cluster.
-    const other = this.ids.get(id)
-    if (other === undefined && this.ids.size === MAX_SERVERS) this.ids.clear()
+    const other = this.addressByConnectionId.get(id)
+    if (other === undefined && this.addressByConnectionId.size === MAX_SERVERS)
+      this.addressByConnectionId.clear()
     if (other !== undefined) this.hosts.markSameTracker(server.address, other)
-    this.ids.set(id, server.address)
+    this.addressByConnectionId.set(id, server.address)
     server.id = id
     server.idExpiresAtMs = nowMs + CONNECTION_ID_TTL_MS
     const waiting = [...server.waiting]
@@ -278,23 +279,23 @@ export class UdpRequests {
     const { server } = attempt
     attempt.usesCachedId = false
     // Keep the cached ID if another request obtained it after this attempt was sent.
-    if (server.idExpiresAtMs - CONNECTION_ID_TTL_MS <= attempt.sentMs) server.idExpiresAtMs = LONG_AGO
+    if (server.idExpiresAtMs - CONNECTION_ID_TTL_MS <= attempt.sentMs) server.idExpiresAtMs = INFINITE_PAST_MS
     if (server.idExpiresAtMs > nowMs) this.sendRequest(attempt, nowMs)
     else this.waitForId(attempt, nowMs)
   }
 
-  private finish(request: Pending, outcome: Outcome): void {
-    if (!this.pending.has(request)) return
-    this.forget(request)
+  private finishRequest(request: PendingRequest, outcome: RequestOutcome): void {
+    if (!this.pendingRequests.has(request)) return
+    this.removeRequest(request)
     request.spec.done(outcome)
   }
 
-  private forget(request: Pending): void {
-    this.pending.delete(request)
-    for (const attempt of request.attempts) this.drop(attempt)
+  private removeRequest(request: PendingRequest): void {
+    this.pendingRequests.delete(request)
+    for (const attempt of request.attempts) this.dropAttempt(attempt)
   }
 
-  private drop(attempt: Attempt): void {
+  private dropAttempt(attempt: Attempt): void {
     attempt.request.attempts.delete(attempt)
     this.transactions.delete(attempt.transaction)
     attempt.server.waiting.delete(attempt)
@@ -304,7 +305,7 @@ export class UdpRequests {
   private disconnect(server: Server): void {
     if (server.connect !== null) this.transactions.delete(server.connect.transaction)
     server.connect = null
-    this.connecting.delete(server)
+    this.connectingServers.delete(server)
     server.waiting.clear()
   }
 
@@ -316,4 +317,4 @@ export class UdpRequests {
   }
 }
 
-const keyOf = ({ address, port }: Endpoint): string => `${address} ${port}`
+const endpointKey = ({ address, port }: Endpoint): string => `${address} ${port}`

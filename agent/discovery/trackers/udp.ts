@@ -7,7 +7,7 @@ import type { TrackerHosts } from './hosts.ts'
 import { type Endpoint, type UdpRequestSpec, UdpRequests } from './udp-requests.ts'
 
 /** Receive buffer size. Responses for 1,000 torrents may arrive at once. */
-const BUFFER_BYTES = 1 << 20
+const RECEIVE_BUFFER_BYTES = 1 << 20
 const MAX_SLEEP_MS = 60_000
 
 export type UdpTrackers = {
@@ -24,7 +24,7 @@ export function openUdpTrackers(hosts: TrackerHosts): UdpTrackers {
   const requests = new UdpRequests(
     (to, bytes) => {
       socketOf(to).send(bytes, to.port, to.address, (error) => {
-        if (error !== null) requests.unreachable(now(), to)
+        if (error !== null) requests.onUnreachable(now(), to)
       })
     },
     () => randomInt(2 ** 32),
@@ -37,7 +37,7 @@ export function openUdpTrackers(hosts: TrackerHosts): UdpTrackers {
     const socket = createSocket({
       type: `udp${family}`,
       ipv6Only: family === 6,
-      recvBufferSize: BUFFER_BYTES,
+      recvBufferSize: RECEIVE_BUFFER_BYTES,
       // Skip DNS, so that the address checked by the SSRF policy is the one used.
       lookup: (host, _options, found) => found(null, host, family),
     })

@@ -6,14 +6,15 @@ import { Rc4 } from './rc4.ts'
 
 export const PUBLIC_KEY_BYTES = 96
 const PRIVATE_KEY_BYTES = 20
-const PRIME =
+const DH_PRIME_HEX =
   'ffffffffffffffffc90fdaa22168c234c4c6628b80dc1cd129024e088a67cc74020bbea63b139b22514a08798e3404dd' +
   'ef9519b3cd3a431b302b0a6df25f14374fe1356d6d51c245e485b576625e7ec6f44c42e9a63a36210000000000090563'
 
 /** Created once, because validating the prime is the slowest step. */
-let group: DiffieHellman | null = null
+let cachedDhGroup: DiffieHellman | null = null
 
-const padded = (key: Buffer): Buffer => Buffer.concat([Buffer.alloc(PUBLIC_KEY_BYTES - key.length), key])
+const padToKeyLength = (key: Buffer): Buffer =>
+  Buffer.concat([Buffer.alloc(PUBLIC_KEY_BYTES - key.length), key])
 
 /** The key pair of one connection. */
 export type Keys = Pick<KeyPair, 'publicKey' | 'sharedSecret'>
@@ -23,40 +24,43 @@ export class KeyPair {
   readonly publicKey: Buffer
 
   constructor() {
-    group ??= createDiffieHellman(PRIME, 'hex', 2)
-    group.setPrivateKey(this.privateKey)
-    group.generateKeys()
-    this.publicKey = padded(group.getPublicKey())
+    cachedDhGroup ??= createDiffieHellman(DH_PRIME_HEX, 'hex', 2)
+    cachedDhGroup.setPrivateKey(this.privateKey)
+    cachedDhGroup.generateKeys()
+    this.publicKey = padToKeyLength(cachedDhGroup.getPublicKey())
   }
 
   /** Returns the shared secret, or null if the peer's public key is invalid. */
   sharedSecret(publicKey: Uint8Array): Buffer | null {
-    group!.setPrivateKey(this.privateKey)
+    cachedDhGroup!.setPrivateKey(this.privateKey)
     try {
-      return padded(group!.computeSecret(publicKey))
+      return padToKeyLength(cachedDhGroup!.computeSecret(publicKey))
     } catch {
       return null
     }
   }
 }
 
-export function hashOf(label: string, ...more: readonly Uint8Array[]): Buffer {
+export function hashWithLabel(label: string, ...more: readonly Uint8Array[]): Buffer {
   const hash = createHash('sha1').update(label)
   for (const bytes of more) hash.update(bytes)
   return hash.digest()
 }
 
 /** Returns HASH('req2', infohash), which identifies a torrent only to peers that know its infohash. */
-export const obfuscatedInfoHash = (infoHash: Uint8Array): Buffer => hashOf('req2', infoHash)
+export const obfuscatedInfoHash = (infoHash: Uint8Array): Buffer => hashWithLabel('req2', infoHash)
 
 /** XORs `name` with HASH('req3', secret). Applying it twice restores the input. */
 export function maskWithSecret(name: Uint8Array, secret: Uint8Array): Buffer {
-  const mask = hashOf('req3', secret)
+  const mask = hashWithLabel('req3', secret)
   return mask.map((byte, i) => byte ^ name[i]!) as Buffer
 }
 
 /** Returns the RC4 streams of the initiator (`initiator`) and the receiver (`receiver`). */
-export const streamsOf = (secret: Uint8Array, infoHash: Uint8Array): { initiator: Rc4; receiver: Rc4 } => ({
-  initiator: new Rc4(hashOf('keyA', secret, infoHash)),
-  receiver: new Rc4(hashOf('keyB', secret, infoHash)),
+export const deriveRc4Streams = (
+  secret: Uint8Array,
+  infoHash: Uint8Array,
+): { initiator: Rc4; receiver: Rc4 } => ({
+  initiator: new Rc4(hashWithLabel('keyA', secret, infoHash)),
+  receiver: new Rc4(hashWithLabel('keyB', secret, infoHash)),
 })

@@ -5,13 +5,13 @@
 import { randomBytes, randomInt } from 'node:crypto'
 import type { PeerTransport, TransportListener } from '../transport/transport.ts'
 import {
-  hashOf,
+  deriveRc4Streams,
+  hashWithLabel,
   KeyPair,
   type Keys,
   maskWithSecret,
   obfuscatedInfoHash,
   PUBLIC_KEY_BYTES,
-  streamsOf,
 } from './keys.ts'
 import type { Rc4 } from './rc4.ts'
 import { EncryptedTransport } from './rc4-transport.ts'
@@ -21,8 +21,8 @@ const HASH_BYTES = 20
 /** Length of the verification constant (VC), which is all zeros. */
 const VC_BYTES = 8
 /** Bits of `crypto_provide` and `crypto_select`. */
-const PLAIN = 1
-const ENCRYPTED = 2
+const CRYPTO_PLAINTEXT = 1
+const CRYPTO_RC4 = 2
 
 export type MseCallbacks = {
   /**
@@ -42,7 +42,7 @@ abstract class MseHandshake implements TransportListener {
   protected secret: Buffer = Buffer.alloc(0)
   protected buffered: Buffer = Buffer.alloc(0)
   /** The next step. It consumes buffered input and returns false if it needs more. */
-  protected next: (() => boolean) | null = () => this.readKey()
+  protected nextStep: (() => boolean) | null = () => this.readKey()
 
   constructor(transport: PeerTransport, result: MseCallbacks, keys: Keys) {
     this.transport = transport
@@ -55,16 +55,16 @@ abstract class MseHandshake implements TransportListener {
 
   onData(bytes: Buffer, from: number, to: number): void {
     this.buffered = Buffer.concat([this.buffered, bytes.subarray(from, to)])
-    while (this.next?.()) {}
+    while (this.nextStep?.()) {}
   }
 
   onClose(reason: string): void {
-    if (this.next !== null) this.callbacks.failed(reason)
-    this.next = null
+    if (this.nextStep !== null) this.callbacks.failed(reason)
+    this.nextStep = null
   }
 
   protected fail(reason: string): false {
-    this.next = null
+    this.nextStep = null
     this.transport.close()
     this.callbacks.failed(reason)
     return false
@@ -72,14 +72,14 @@ abstract class MseHandshake implements TransportListener {
 
   private readKey(): boolean {
     if (this.buffered.length < PUBLIC_KEY_BYTES) return false
-    const secret = this.keys.sharedSecret(this.take(PUBLIC_KEY_BYTES))
+    const secret = this.keys.sharedSecret(this.takeBytes(PUBLIC_KEY_BYTES))
     if (secret === null) return this.fail('invalid MSE public key')
     this.secret = secret
     this.onPeerKey()
     return true
   }
 
-  protected take(bytes: number): Buffer {
+  protected takeBytes(bytes: number): Buffer {
     const taken = this.buffered.subarray(0, bytes)
     this.buffered = this.buffered.subarray(bytes)
     return taken
@@ -90,12 +90,12 @@ abstract class MseHandshake implements TransportListener {
     const at = this.buffered.indexOf(mark)
     if (at > MAX_PADDING_BYTES || (at < 0 && this.buffered.length > MAX_PADDING_BYTES + mark.length))
       return this.fail('the peer does not support MSE')
-    if (at >= 0) this.take(at + mark.length)
+    if (at >= 0) this.takeBytes(at + mark.length)
     return at >= 0
   }
 
   protected decrypt(stream: Rc4, bytes: number): Buffer {
-    const taken = this.take(bytes)
+    const taken = this.takeBytes(bytes)
     stream.apply(taken, 0, taken.length)
     return taken
   }
@@ -111,9 +111,10 @@ abstract class MseHandshake implements TransportListener {
    * bytes.
    */
   protected complete(method: number, decryptor: Rc4, encryptor: Rc4, initialPayload: Buffer): false {
-    this.next = null
+    this.nextStep = null
     const rest = this.buffered
-    if (method === PLAIN) this.callbacks.onEstablished(this.transport, Buffer.concat([initialPayload, rest]))
+    if (method === CRYPTO_PLAINTEXT)
+      this.callbacks.onEstablished(this.transport, Buffer.concat([initialPayload, rest]))
     else {
       decryptor.apply(rest, 0, rest.length)
       const first = Buffer.concat([initialPayload, rest])
@@ -123,7 +124,7 @@ abstract class MseHandshake implements TransportListener {
   }
 }
 
-const number = (value: number, bytes: 2 | 4): Buffer => {
+const encodeUintBE = (value: number, bytes: 2 | 4): Buffer => {
   const buffer = Buffer.alloc(bytes)
   buffer.writeUIntBE(value, 0, bytes)
   return buffer
@@ -132,7 +133,7 @@ const number = (value: number, bytes: 2 | 4): Buffer => {
 /** The initiator's side. The receiver selects the crypto method. */
 export class MseInitiator extends MseHandshake {
   private readonly infoHash: Uint8Array
-  private readonly methods: number
+  private readonly offeredMethods: number
 
   /** If `requireEncryption` is true, only RC4 is offered. */
   constructor(
@@ -144,27 +145,27 @@ export class MseInitiator extends MseHandshake {
   ) {
     super(transport, result, keys)
     this.infoHash = infoHash
-    this.methods = requireEncryption ? ENCRYPTED : PLAIN | ENCRYPTED
+    this.offeredMethods = requireEncryption ? CRYPTO_RC4 : CRYPTO_PLAINTEXT | CRYPTO_RC4
     transport.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
   }
 
   protected onPeerKey(): void {
     const { secret, infoHash } = this
-    const { initiator, receiver } = streamsOf(secret, infoHash)
+    const { initiator, receiver } = deriveRc4Streams(secret, infoHash)
     this.transport.write(
-      Buffer.concat([hashOf('req1', secret), maskWithSecret(obfuscatedInfoHash(infoHash), secret)]),
+      Buffer.concat([hashWithLabel('req1', secret), maskWithSecret(obfuscatedInfoHash(infoHash), secret)]),
     )
     const padding = randomPadding()
     this.write(
       initiator,
-      ...[Buffer.alloc(VC_BYTES), number(this.methods, 4)],
-      ...[number(padding.length, 2), padding, number(0, 2)],
+      ...[Buffer.alloc(VC_BYTES), encodeUintBE(this.offeredMethods, 4)],
+      ...[encodeUintBE(padding.length, 2), padding, encodeUintBE(0, 2)],
     )
     const check = new Uint8Array(VC_BYTES)
     receiver.apply(check, 0, VC_BYTES)
-    this.next = () => {
+    this.nextStep = () => {
       if (!this.skipTo(check)) return false
-      this.next = () => this.readCryptoSelect(initiator, receiver)
+      this.nextStep = () => this.readCryptoSelect(initiator, receiver)
       return true
     }
   }
@@ -174,12 +175,12 @@ export class MseInitiator extends MseHandshake {
     const header = this.decrypt(receiver, 6)
     const [method, paddingBytes] = [header.readUInt32BE(0), header.readUInt16BE(4)]
     if (
-      (method !== PLAIN && method !== ENCRYPTED) ||
-      (method & this.methods) === 0 ||
+      (method !== CRYPTO_PLAINTEXT && method !== CRYPTO_RC4) ||
+      (method & this.offeredMethods) === 0 ||
       paddingBytes > MAX_PADDING_BYTES
     )
       return this.fail('the peer selected an MSE method that was not offered')
-    this.next = () => {
+    this.nextStep = () => {
       if (this.buffered.length < paddingBytes) return false
       this.decrypt(receiver, paddingBytes)
       return this.complete(method, receiver, initiator, Buffer.alloc(0))
@@ -210,30 +211,31 @@ export class MseReceiver extends MseHandshake {
 
   protected onPeerKey(): void {
     this.transport.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
-    const mark = hashOf('req1', this.secret)
-    this.next = () => {
+    const mark = hashWithLabel('req1', this.secret)
+    this.nextStep = () => {
       if (!this.skipTo(mark)) return false
-      this.next = () => this.readCryptoProvide()
+      this.nextStep = () => this.readCryptoProvide()
       return true
     }
   }
 
   private readCryptoProvide(): boolean {
     if (this.buffered.length < HASH_BYTES + VC_BYTES + 6) return false
-    const infoHash = this.findTorrent(maskWithSecret(this.take(HASH_BYTES), this.secret))
+    const infoHash = this.findTorrent(maskWithSecret(this.takeBytes(HASH_BYTES), this.secret))
     if (infoHash === null) return this.fail('unknown info-hash')
-    const { initiator, receiver } = streamsOf(this.secret, infoHash)
+    const { initiator, receiver } = deriveRc4Streams(this.secret, infoHash)
     const header = this.decrypt(initiator, VC_BYTES + 6)
     const methods = header.readUInt32BE(VC_BYTES)
     const paddingBytes = header.readUInt16BE(VC_BYTES + 4)
-    const method = (methods & PLAIN) !== 0 && !this.requireEncryption ? PLAIN : methods & ENCRYPTED
+    const method =
+      (methods & CRYPTO_PLAINTEXT) !== 0 && !this.requireEncryption ? CRYPTO_PLAINTEXT : methods & CRYPTO_RC4
     if (header.subarray(0, VC_BYTES).some((byte) => byte !== 0) || paddingBytes > MAX_PADDING_BYTES)
       return this.fail('invalid MSE handshake')
     if (method === 0) return this.fail('the peer offers no acceptable MSE method')
-    this.next = () => {
+    this.nextStep = () => {
       if (this.buffered.length < paddingBytes + 2) return false
       const firstBytes = this.decrypt(initiator, paddingBytes + 2).readUInt16BE(paddingBytes)
-      this.next = () => this.readInitialPayload(method, firstBytes, initiator, receiver)
+      this.nextStep = () => this.readInitialPayload(method, firstBytes, initiator, receiver)
       return true
     }
     return true
@@ -244,7 +246,13 @@ export class MseReceiver extends MseHandshake {
     if (this.buffered.length < bytes) return false
     const first = this.decrypt(initiator, bytes)
     const padding = randomPadding()
-    this.write(receiver, Buffer.alloc(VC_BYTES), number(method, 4), number(padding.length, 2), padding)
+    this.write(
+      receiver,
+      Buffer.alloc(VC_BYTES),
+      encodeUintBE(method, 4),
+      encodeUintBE(padding.length, 2),
+      padding,
+    )
     return this.complete(method, initiator, receiver, first)
   }
 }

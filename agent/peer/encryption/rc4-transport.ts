@@ -10,7 +10,7 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
   readonly incoming: boolean
   readonly encrypted = true
   listener: TransportListener = { onData: () => {}, onClose: () => {} }
-  private readonly inner: PeerTransport
+  private readonly innerTransport: PeerTransport
   private readonly decryptor: Rc4
   private readonly encryptor: Rc4
 
@@ -18,7 +18,7 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
     this.address = inner.address
     this.port = inner.port
     this.incoming = inner.incoming
-    this.inner = inner
+    this.innerTransport = inner
     this.decryptor = decryptor
     this.encryptor = encryptor
     inner.listener = this
@@ -34,32 +34,32 @@ export class EncryptedTransport implements PeerTransport, TransportListener {
   }
 
   get bufferedBytes(): number {
-    return this.inner.bufferedBytes
+    return this.innerTransport.bufferedBytes
   }
 
   cork(): void {
-    this.inner.cork()
+    this.innerTransport.cork()
   }
 
   send(): void {
-    this.inner.send()
+    this.innerTransport.send()
   }
 
   write(bytes: Uint8Array, onWritten?: () => void): void {
     const copy = Buffer.from(bytes)
     this.encryptor.apply(copy, 0, copy.length)
-    this.inner.write(copy, onWritten)
+    this.innerTransport.write(copy, onWritten)
   }
 
   pause(): void {
-    this.inner.pause()
+    this.innerTransport.pause()
   }
 
   resume(): void {
-    this.inner.resume()
+    this.innerTransport.resume()
   }
 
   close(): void {
-    this.inner.close()
+    this.innerTransport.close()
   }
 }

@@ -8,7 +8,7 @@ import type { PeerTransport, TransportListener } from './transport.ts'
  * Size of the shared buffer. It fits in a core's cache together with the copy's destination. Twice the size
  * costs three times the CPU.
  */
-const READ_BYTES = 256 * 1024
+const READ_BUFFER_BYTES = 256 * 1024
 /**
  * Maximum number of full reads per socket and event loop iteration. Node would do 32, which starves the
  * hashing and disk threads until the next iteration.
@@ -17,7 +17,7 @@ const MAX_READS_PER_TICK = 4
 let sharedReadBuffer: Buffer | null = null
 
 /** Prefix of IPv4-mapped addresses on a dual-stack socket. */
-const MAPPED = /^::ffff:(?=\d+\.)/i
+const IPV4_MAPPED_PREFIX = /^::ffff:(?=\d+\.)/i
 
 class TcpTransport implements PeerTransport {
   address: string
@@ -27,7 +27,7 @@ class TcpTransport implements PeerTransport {
   listener: TransportListener
   private readonly socket: Socket
   /** Number of consecutive reads that filled the buffer. */
-  private reads = 0
+  private consecutiveFullReads = 0
   private paused = false
   private closeReason = 'the peer closed the connection'
 
@@ -60,17 +60,17 @@ class TcpTransport implements PeerTransport {
   }
 
   /** Passes received bytes to the listener. */
-  read(buffer: Buffer, count: number): void {
+  onBytesRead(buffer: Buffer, count: number): void {
     this.listener.onData(buffer, 0, count)
-    if (count < READ_BYTES) this.reads = 0
-    else if (++this.reads === MAX_READS_PER_TICK) {
+    if (count < READ_BUFFER_BYTES) this.consecutiveFullReads = 0
+    else if (++this.consecutiveFullReads === MAX_READS_PER_TICK) {
       this.socket.pause()
       setImmediate(this.resumeReading)
     }
   }
 
   private readonly resumeReading = (): void => {
-    this.reads = 0
+    this.consecutiveFullReads = 0
     if (!this.paused) this.socket.resume()
   }
 
@@ -92,10 +92,10 @@ class TcpTransport implements PeerTransport {
 
 /** Returns the `onread` option for the shared buffer. `ref` is filled in after the socket is created. */
 function sharedOnRead(ref: { transport: TcpTransport | null }) {
-  sharedReadBuffer ??= Buffer.allocUnsafeSlow(READ_BYTES)
+  sharedReadBuffer ??= Buffer.allocUnsafeSlow(READ_BUFFER_BYTES)
   const buffer = sharedReadBuffer
   const callback = (count: number): boolean => {
-    ref.transport?.read(buffer, count)
+    ref.transport?.onBytesRead(buffer, count)
     return true
   }
   return { buffer, callback }
@@ -132,7 +132,7 @@ export function listenTcp(
   accept: (transport: PeerTransport) => void,
 ): Promise<Server> {
   const server = createServer({ pauseOnConnect: true, noDelay: true }, (accepted) => {
-    const address = accepted.remoteAddress?.replace(MAPPED, '')
+    const address = accepted.remoteAddress?.replace(IPV4_MAPPED_PREFIX, '')
     const remotePort = accepted.remotePort
     if (address === undefined || remotePort === undefined) accepted.destroy()
     else {
@@ -156,19 +156,19 @@ export function listenTcp(
 
 const NOOP_LISTENER: TransportListener = { onData: () => {}, onClose: () => {} }
 
-type WithHandle = { _handle?: object | null }
+type SocketWithHandle = { _handle?: object | null }
 
 /**
  * Node supports `onread` only when a socket is constructed, so this moves the accepted connection's handle to
  * a new socket. If the private `_handle` is unavailable, it falls back to ordinary `data` events.
  */
 function withSharedBuffer(accepted: Socket, ref: { transport: TcpTransport | null }): Socket {
-  const handle = (accepted as WithHandle)._handle
+  const handle = (accepted as SocketWithHandle)._handle
   if (handle === undefined || handle === null) {
     accepted.on('data', (chunk: Buffer) => ref.transport?.listener.onData(chunk, 0, chunk.length))
     return accepted
   }
-  ;(accepted as WithHandle)._handle = null
+  ;(accepted as SocketWithHandle)._handle = null
   accepted.destroy()
   return new Socket({ handle, onread: sharedOnRead(ref) } as ConstructorParameters<typeof Socket>[0])
 }

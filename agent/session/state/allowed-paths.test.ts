@@ -29,11 +29,11 @@ test('accepts only paths that resolve to a location inside the allowed directori
   ])
     await assert.rejects(allowedPaths.resolveAllowed(path), CommandError, path)
 
-  const { entries } = await allowedPaths.browse(downloads)
+  const { entries } = await allowedPaths.listDirectory(downloads)
   assert.deepEqual(entries, [{ name: 'there', folder: true, sizeBytes: 0 }])
-  assert.deepEqual((await allowedPaths.browse(shared)).entries, [
+  assert.deepEqual((await allowedPaths.listDirectory(shared)).entries, [
     { name: 'film', folder: false, sizeBytes: 4 },
   ])
-  assert.deepEqual((await allowedPaths.browse(undefined)).entries.length, 2)
-  await assert.rejects(allowedPaths.browse(top), CommandError)
+  assert.deepEqual((await allowedPaths.listDirectory(undefined)).entries.length, 2)
+  await assert.rejects(allowedPaths.listDirectory(top), CommandError)
 })

@@ -9,7 +9,7 @@ import { CommandError } from '../../api/auth/command-error.ts'
 import { Boundary } from '../../storage/guard/boundary.ts'
 
 /** Maximum number of entries in a directory listing. */
-const MAX_ENTRIES = 10_000
+const MAX_LISTING_ENTRIES = 10_000
 
 export class AllowedPaths {
   readonly boundary: Boundary
@@ -47,7 +47,7 @@ export class AllowedPaths {
    * Lists a directory, or the allowed directories themselves if `path` is undefined. Rejects if the path is
    * forbidden or unreadable.
    */
-  async browse(path: string | undefined): Promise<Folder> {
+  async listDirectory(path: string | undefined): Promise<Folder> {
     if (path === undefined)
       return { path: '', entries: this.roots.map((name) => ({ name, folder: true, sizeBytes: 0 })) }
     const resolved = await this.resolveAllowed(path)
@@ -55,7 +55,7 @@ export class AllowedPaths {
       throw new CommandError(error.code === 'ENOENT' ? 'unknown' : 'impossible', `${path}: ${error.message}`)
     })
     const entries: Folder['entries'][number][] = []
-    for (const name of names.sort().slice(0, MAX_ENTRIES)) {
+    for (const name of names.sort().slice(0, MAX_LISTING_ENTRIES)) {
       const found = await this.statAllowed(join(resolved, name))
       if (found !== null)
         entries.push({ name, folder: found.isDirectory(), sizeBytes: found.isFile() ? found.size : 0 })

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { TrackerView } from '../../discovery/trackers/trackers.ts'
 import { EventLog } from './event-log.ts'
 
-const view = (state: TrackerView['state'], message = ''): TrackerView => ({
+const makeTrackerView = (state: TrackerView['state'], message = ''): TrackerView => ({
   tracker: 'http://tracker.example',
   tier: 0,
   state,
@@ -18,15 +18,15 @@ const view = (state: TrackerView['state'], message = ''): TrackerView => ({
 
 test('keeps one entry per tracker and replaces it only when the status or error changes', () => {
   const eventLog = new EventLog(() => 7)
-  eventLog.recordTrackerStatus([view('announcing')])
-  eventLog.recordTrackerStatus([view('working')])
+  eventLog.recordTrackerStatus([makeTrackerView('announcing')])
+  eventLog.recordTrackerStatus([makeTrackerView('working')])
   eventLog.add('complete')
-  eventLog.recordTrackerStatus([view('working')])
-  eventLog.recordTrackerStatus([view('failing', 'timeout')])
-  eventLog.recordTrackerStatus([view('failing', 'timeout')])
-  eventLog.recordTrackerStatus([view('failing', 'unregistered torrent')])
-  eventLog.recordTrackerStatus([{ ...view('working'), tracker: 'http://tracker.example/2' }])
-  eventLog.recordTrackerStatus([view('failing', 'unregistered torrent')])
+  eventLog.recordTrackerStatus([makeTrackerView('working')])
+  eventLog.recordTrackerStatus([makeTrackerView('failing', 'timeout')])
+  eventLog.recordTrackerStatus([makeTrackerView('failing', 'timeout')])
+  eventLog.recordTrackerStatus([makeTrackerView('failing', 'unregistered torrent')])
+  eventLog.recordTrackerStatus([{ ...makeTrackerView('working'), tracker: 'http://tracker.example/2' }])
+  eventLog.recordTrackerStatus([makeTrackerView('failing', 'unregistered torrent')])
   assert.deepEqual(
     eventLog.entries.map(({ kind, detail }) => `${kind} ${detail}`.trim()),
     [

@@ -5,11 +5,11 @@ import type { FilePriority, PeerPriority } from '@skep/wire/agent/control.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { CommandError } from '../../api/auth/command-error.ts'
 import type { TorrentRun } from '../../engine/torrent-loop.ts'
-import type { Candidate, Rank } from '../../torrent/state/events.ts'
+import type { Candidate, PeerRank } from '../../torrent/state/events.ts'
 import type { TorrentRecord } from './state-store.ts'
 
 const PRIORITY_VALUES: { readonly [P in FilePriority]: number } = { skip: 0, low: 1, normal: 2, high: 3 }
-const RANKS: { readonly [P in PeerPriority]: Rank } = {
+const RANK_BY_PEER_PRIORITY: { readonly [P in PeerPriority]: PeerRank } = {
   ban: 'banned',
   normal: 'normal',
   boost: 'boosted',
@@ -115,7 +115,7 @@ export function applyPeerSettings(
 ): void {
   const { priority, down, up } = settings ?? DEFAULT_PEER_SETTINGS
   run.limitPeer(address, { down, up })
-  run.handleEvent({ kind: 'rank', address, rank: RANKS[priority] })
+  run.handleEvent({ kind: 'rank', address, rank: RANK_BY_PEER_PRIORITY[priority] })
   // Connect to a pinned peer right away. An unbanned peer must be added again, because the ban removed it.
   const { port } = settings ?? before ?? { port: 0 }
   const isUnbanned = before?.priority === 'ban' && priority !== 'ban'

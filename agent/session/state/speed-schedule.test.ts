@@ -5,28 +5,28 @@ import { test } from 'node:test'
 import { activeLimitsAt, isScheduled } from './speed-schedule.ts'
 
 const [SUNDAY, FRIDAY, SATURDAY] = [0, 5, 6]
-const at = (hour: number, minute = 0): number => hour * 60 + minute
+const minuteOfDay = (hour: number, minute = 0): number => hour * 60 + minute
 
 test('a schedule can span midnight and the end of the week', () => {
-  const night = { fromMinute: at(22), toMinute: at(6, 30), days: [FRIDAY, SATURDAY] }
+  const night = { fromMinute: minuteOfDay(22), toMinute: minuteOfDay(6, 30), days: [FRIDAY, SATURDAY] }
   const cases: [day: number, minute: number, holds: boolean][] = [
-    [FRIDAY, at(21, 59), false],
-    [FRIDAY, at(22), true],
-    [SATURDAY, at(6, 29), true],
-    [SATURDAY, at(6, 30), false],
-    [SUNDAY, at(3), true],
-    [SUNDAY, at(23), false],
+    [FRIDAY, minuteOfDay(21, 59), false],
+    [FRIDAY, minuteOfDay(22), true],
+    [SATURDAY, minuteOfDay(6, 29), true],
+    [SATURDAY, minuteOfDay(6, 30), false],
+    [SUNDAY, minuteOfDay(3), true],
+    [SUNDAY, minuteOfDay(23), false],
     // Thursday night is not scheduled.
-    [FRIDAY, at(3), false],
+    [FRIDAY, minuteOfDay(3), false],
   ]
   for (const [day, minute, holds] of cases)
     assert.equal(isScheduled(night, day, minute), holds, `${day} ${minute}`)
 })
 
 test('a schedule with equal start and end times lasts 24 hours', () => {
-  const sunday = { fromMinute: at(8), toMinute: at(8), days: [SUNDAY] }
-  assert.ok(isScheduled(sunday, SUNDAY, at(8)) && isScheduled(sunday, 1, at(7, 59)))
-  assert.ok(!isScheduled(sunday, SUNDAY, at(7, 59)) && !isScheduled(sunday, 1, at(8)))
+  const sunday = { fromMinute: minuteOfDay(8), toMinute: minuteOfDay(8), days: [SUNDAY] }
+  assert.ok(isScheduled(sunday, SUNDAY, minuteOfDay(8)) && isScheduled(sunday, 1, minuteOfDay(7, 59)))
+  assert.ok(!isScheduled(sunday, SUNDAY, minuteOfDay(7, 59)) && !isScheduled(sunday, 1, minuteOfDay(8)))
 })
 
 test('the lower of the normal and the alternative limit applies, by switch and by schedule', () => {

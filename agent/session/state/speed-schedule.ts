@@ -5,19 +5,20 @@ import type { Settings } from '@skep/wire/agent/control.ts'
 
 type Schedule = NonNullable<Settings['alternative']['schedule']>
 
-const DAY_MINUTES = 24 * 60
-const WEEK_DAYS = 7
+const MINUTES_PER_DAY = 24 * 60
+const DAYS_PER_WEEK = 7
 
 /**
  * True if the schedule covers the given local time. `day` is 0 for Sunday, and `minute` counts from midnight.
  */
 export function isScheduled({ fromMinute, toMinute, days }: Schedule, day: number, minute: number): boolean {
   // If the end is not after the start, the period ends on the next day.
-  const durationMinutes = toMinute > fromMinute ? toMinute - fromMinute : toMinute - fromMinute + DAY_MINUTES
-  const yesterday = (day + WEEK_DAYS - 1) % WEEK_DAYS
+  const durationMinutes =
+    toMinute > fromMinute ? toMinute - fromMinute : toMinute - fromMinute + MINUTES_PER_DAY
+  const yesterday = (day + DAYS_PER_WEEK - 1) % DAYS_PER_WEEK
   return (
     (days.includes(day) && minute >= fromMinute && minute < fromMinute + durationMinutes) ||
-    (days.includes(yesterday) && minute + DAY_MINUTES < fromMinute + durationMinutes)
+    (days.includes(yesterday) && minute + MINUTES_PER_DAY < fromMinute + durationMinutes)
   )
 }
 

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { folder } from '../../running-agent.case.ts'
+import { makeTempDir } from '../../running-agent.case.ts'
 import { RECORD_DEFAULTS, type TorrentRecord, TorrentRecordStore } from './state-store.ts'
 
 test('the keys of a stored record stay compatible with earlier versions', () => {
@@ -18,7 +18,7 @@ test('the keys of a stored record stay compatible with earlier versions', () => 
 
 test('concurrent saves of one torrent all reject if the record cannot be written', async (t) => {
   // The directory for the records does not exist.
-  const store = new TorrentRecordStore(await folder(t))
+  const store = new TorrentRecordStore(await makeTempDir(t))
   const record: TorrentRecord = {
     ...RECORD_DEFAULTS,
     infoHash: 'a'.repeat(40),

@@ -20,7 +20,7 @@ import type { PeerSettings } from './priorities.ts'
  * The source of a torrent in --publish-dir: its path, and in `look` a fingerprint of the files at creation
  * time.
  */
-export type Origin = { readonly path: string; readonly look: string }
+export type PublishOrigin = { readonly path: string; readonly look: string }
 
 export type TorrentRecord = {
   /** The info-hash as 40 hex digits, as in `TorrentRow`. */
@@ -75,7 +75,7 @@ export type TorrentRecord = {
   /** `verify` was requested and has not finished. The torrent's next start hashes all files. */
   readonly verifying: boolean
   /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
-  readonly origin: Origin | null
+  readonly origin: PublishOrigin | null
   /** Paths below `folder` that files get at the first start instead of their own. The ledger has the rest. */
   readonly names: Readonly<Record<number, string>>
 }
@@ -158,13 +158,13 @@ export function withWebSeeds({ webSeeds }: TorrentRecord, urls: readonly string[
 
 /** Number of state files that are read concurrently. */
 const CONCURRENT_READS = 16
-const NAME = /^([0-9a-f]{40})\.json$/
+const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
 
 export class TorrentRecordStore {
   private readonly folder: string
   /** The pending write for each torrent, and the state to write after it. */
-  private readonly writing = new Map<string, Promise<void>>()
-  private readonly next = new Map<string, TorrentRecord>()
+  private readonly pendingWrites = new Map<string, Promise<void>>()
+  private readonly queuedRecords = new Map<string, TorrentRecord>()
 
   constructor(dataDir: string) {
     this.folder = join(dataDir, 'torrents')
@@ -174,9 +174,9 @@ export class TorrentRecordStore {
    * Loads all torrents in the order they were added. `onError` is called for each unreadable file, which is
    * left in place.
    */
-  async all(onError: (path: string, reason: string) => void): Promise<TorrentRecord[]> {
+  async loadAll(onError: (path: string, reason: string) => void): Promise<TorrentRecord[]> {
     await makePrivateFolder(this.folder)
-    const names = (await readdir(this.folder)).filter((name) => NAME.test(name))
+    const names = (await readdir(this.folder)).filter((name) => STATE_FILE_NAME_PATTERN.test(name))
     const found: TorrentRecord[] = []
     const read = async (): Promise<void> => {
       for (let name = names.pop(); name !== undefined; name = names.pop()) {
@@ -204,23 +204,24 @@ export class TorrentRecordStore {
    */
   save(record: TorrentRecord): Promise<void> {
     const { infoHash } = record
-    this.next.set(infoHash, record)
-    const writing = this.writing.get(infoHash) ?? Promise.resolve()
+    this.queuedRecords.set(infoHash, record)
+    const writing = this.pendingWrites.get(infoHash) ?? Promise.resolve()
     const write: Promise<void> = writing
       .catch(() => {})
       .then(async () => {
-        const last = this.next.get(infoHash)
+        const last = this.queuedRecords.get(infoHash)
         if (last === undefined) return
-        this.next.delete(infoHash)
+        this.queuedRecords.delete(infoHash)
         await writeState(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
           // The callers whose changes this write has merged must try again, and not report success.
-          if (this.writing.get(infoHash) !== write && !this.next.has(infoHash)) this.next.set(infoHash, last)
+          if (this.pendingWrites.get(infoHash) !== write && !this.queuedRecords.has(infoHash))
+            this.queuedRecords.set(infoHash, last)
           throw error
         })
       })
-    this.writing.set(infoHash, write)
+    this.pendingWrites.set(infoHash, write)
     const done = (): void => {
-      if (this.writing.get(infoHash) === write) this.writing.delete(infoHash)
+      if (this.pendingWrites.get(infoHash) === write) this.pendingWrites.delete(infoHash)
     }
     write.then(done, done)
     return write
@@ -251,8 +252,8 @@ export class TorrentRecordStore {
   }
 
   async forget(infoHash: string): Promise<void> {
-    this.next.delete(infoHash)
-    await this.writing.get(infoHash)?.catch(() => {})
+    this.queuedRecords.delete(infoHash)
+    await this.pendingWrites.get(infoHash)?.catch(() => {})
     // Delete the JSON file first. Without it, the other files are ignored at startup.
     await removeFile(join(this.folder, `${infoHash}.json`))
     await removeFile(this.torrentPath(infoHash))

@@ -12,7 +12,7 @@ import type { TorrentRecord } from './state-store.ts'
  */
 const READ_CHUNK_BYTES = 64 * 1024
 
-let readers = 0
+let lastReaderId = 0
 
 /**
  * Returns a streamable file by its index in the torrent. Throws if the file is skipped and the torrent is
@@ -41,11 +41,11 @@ async function* readBytes(
 ): AsyncIterable<Uint8Array> {
   const { contents } = run
   const { pieceLengthBytes } = contents
-  const reader = ++readers
+  const reader = ++lastReaderId
   const last = Math.floor((to - 1) / pieceLengthBytes)
   let wake = (): void => {}
   const changed = (): void => wake()
-  run.readers.add(changed)
+  run.streamListeners.add(changed)
   signal.addEventListener('abort', changed)
   try {
     for (let at = from; at < to; ) {
@@ -53,7 +53,7 @@ async function* readBytes(
       const begin = at % pieceLengthBytes
       const stretch = READ_CHUNK_BYTES - (begin % READ_CHUNK_BYTES)
       const length = Math.min(to - at, stretch, pieceBytes(contents, piece) - begin)
-      const hasPiece = run.has(piece)
+      const hasPiece = run.hasPiece(piece)
       const lent = hasPiece ? run.lend(piece, begin, length) : null
       if (lent !== null) {
         // Copy the bytes. A slow client could otherwise pin the shared cache memory indefinitely.
@@ -73,7 +73,7 @@ async function* readBytes(
       if (signal.aborted || run.stopped) return
     }
   } finally {
-    run.readers.delete(changed)
+    run.streamListeners.delete(changed)
     signal.removeEventListener('abort', changed)
     if (!run.stopped) run.handleEvent({ kind: 'read', reader, first: 0, last: -1 })
   }

@@ -4,13 +4,13 @@
 import { statfs } from 'node:fs/promises'
 
 /** Minimum interval between refreshes, in milliseconds. */
-const REFRESH_MS = 2000
+const MIN_REFRESH_INTERVAL_MS = 2000
 /** Free space is rounded down to this many bytes, so that small writes do not cause state updates. */
-const STEP_BYTES = 1024 * 1024
+const ROUNDING_STEP_BYTES = 1024 * 1024
 
 export class FreeSpaceMonitor {
   private readonly folder: string
-  private free: number | null = null
+  private cachedFreeBytes: number | null = null
   private refreshing = false
   private refreshedAtMs = Number.NEGATIVE_INFINITY
 
@@ -23,14 +23,18 @@ export class FreeSpaceMonitor {
    * stale.
    */
   freeBytes(): number | null {
-    if (!this.refreshing && performance.now() - this.refreshedAtMs > REFRESH_MS) void this.refresh()
-    return this.free
+    if (!this.refreshing && performance.now() - this.refreshedAtMs > MIN_REFRESH_INTERVAL_MS)
+      void this.refresh()
+    return this.cachedFreeBytes
   }
 
   async refresh(): Promise<void> {
     this.refreshing = true
     const found = await statfs(this.folder).catch(() => null)
-    this.free = found === null ? null : Math.floor((found.bavail * found.bsize) / STEP_BYTES) * STEP_BYTES
+    this.cachedFreeBytes =
+      found === null
+        ? null
+        : Math.floor((found.bavail * found.bsize) / ROUNDING_STEP_BYTES) * ROUNDING_STEP_BYTES
     this.refreshedAtMs = performance.now()
     this.refreshing = false
   }

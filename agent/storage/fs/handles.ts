@@ -3,7 +3,7 @@
 
 import type { FileHandle } from 'node:fs/promises'
 
-type Entry = {
+type CachedFile = {
   readonly key: string
   readonly writable: boolean
   readonly opened: Promise<FileHandle>
@@ -19,17 +19,17 @@ const MAX_GROUP_FILES = 16
 export class FileHandleCache {
   /** Maximum `count` for `reserve`. */
   readonly groupLimit: number
-  private readonly limit: number
+  private readonly maxOpenFiles: number
   /** Least recently used first. */
-  private readonly entries = new Map<string, Entry>()
+  private readonly cachedFiles = new Map<string, CachedFile>()
   /** Descriptors that are open, being opened or being closed. */
-  private open = 0
-  private reserved = 0
-  private waiting: (() => void)[] = []
+  private openCount = 0
+  private reservedCount = 0
+  private slotWaiters: (() => void)[] = []
 
   /** `limit` is the maximum number of open files, at least 2. */
   constructor(limit: number) {
-    this.limit = limit
+    this.maxOpenFiles = limit
     this.groupLimit = Math.min(MAX_GROUP_FILES, limit >> 1)
   }
 
@@ -40,13 +40,13 @@ export class FileHandleCache {
     open: () => Promise<FileHandle>,
     work: (file: FileHandle) => Promise<T>,
   ): Promise<T> {
-    const entry = this.cached(key, writable) ?? this.add(key, writable, open)
+    const entry = this.findCached(key, writable) ?? this.openAndCache(key, writable, open)
     entry.users++
     try {
       return await work(await entry.opened)
     } finally {
       if (--entry.users === 0 && entry.stale) void this.closeEntry(entry)
-      else if (entry.users === 0) this.wake()
+      else if (entry.users === 0) this.wakeWaiters()
     }
   }
 
@@ -55,75 +55,75 @@ export class FileHandleCache {
    * cannot deadlock by each waiting for the files of another.
    */
   async reserve<T>(count: number, work: () => Promise<T>): Promise<T> {
-    while (this.reserved + count > this.limit >> 1) await this.waitForChange()
-    this.reserved += count
+    while (this.reservedCount + count > this.maxOpenFiles >> 1) await this.waitForChange()
+    this.reservedCount += count
     try {
       return await work()
     } finally {
-      this.reserved -= count
-      this.wake()
+      this.reservedCount -= count
+      this.wakeWaiters()
     }
   }
 
   /** Closes the file under `key`. A file in use is closed when its last user is done. */
   async forget(key: string): Promise<void> {
-    const entry = this.entries.get(key)
-    if (entry !== undefined) await this.retire(entry)
+    const entry = this.cachedFiles.get(key)
+    if (entry !== undefined) await this.evictEntry(entry)
   }
 
   async close(): Promise<void> {
-    await Promise.all([...this.entries.values()].map((entry) => this.retire(entry)))
+    await Promise.all([...this.cachedFiles.values()].map((entry) => this.evictEntry(entry)))
   }
 
-  private cached(key: string, writable: boolean): Entry | undefined {
-    const entry = this.entries.get(key)
+  private findCached(key: string, writable: boolean): CachedFile | undefined {
+    const entry = this.cachedFiles.get(key)
     if (entry === undefined) return undefined
     if (writable && !entry.writable) {
-      void this.retire(entry)
+      void this.evictEntry(entry)
       return undefined
     }
-    this.entries.delete(key)
-    this.entries.set(key, entry)
+    this.cachedFiles.delete(key)
+    this.cachedFiles.set(key, entry)
     return entry
   }
 
-  private add(key: string, writable: boolean, open: () => Promise<FileHandle>): Entry {
-    const entry: Entry = { key, writable, opened: this.takeSlot().then(open), users: 0, stale: false }
-    this.entries.set(key, entry)
-    entry.opened.catch(() => this.retire(entry))
+  private openAndCache(key: string, writable: boolean, open: () => Promise<FileHandle>): CachedFile {
+    const entry: CachedFile = { key, writable, opened: this.takeSlot().then(open), users: 0, stale: false }
+    this.cachedFiles.set(key, entry)
+    entry.opened.catch(() => this.evictEntry(entry))
     return entry
   }
 
   private async takeSlot(): Promise<void> {
-    while (this.open >= this.limit) {
-      const idle = this.entries.values().find(({ users }) => users === 0)
-      await (idle === undefined ? this.waitForChange() : this.retire(idle))
+    while (this.openCount >= this.maxOpenFiles) {
+      const idle = this.cachedFiles.values().find(({ users }) => users === 0)
+      await (idle === undefined ? this.waitForChange() : this.evictEntry(idle))
     }
-    this.open++
+    this.openCount++
   }
 
-  private async retire(entry: Entry): Promise<void> {
+  private async evictEntry(entry: CachedFile): Promise<void> {
     if (entry.stale) return
     entry.stale = true
-    this.entries.delete(entry.key)
+    this.cachedFiles.delete(entry.key)
     if (entry.users === 0) await this.closeEntry(entry)
   }
 
-  private async closeEntry(entry: Entry): Promise<void> {
+  private async closeEntry(entry: CachedFile): Promise<void> {
     await entry.opened.then((file) => file.close()).catch(() => {})
-    this.open--
-    this.wake()
+    this.openCount--
+    this.wakeWaiters()
   }
 
   /** Resolves when a file becomes idle or is closed, or a reservation ends. */
   private waitForChange(): Promise<void> {
-    return new Promise((resolve) => this.waiting.push(resolve))
+    return new Promise((resolve) => this.slotWaiters.push(resolve))
   }
 
-  private wake(): void {
-    if (this.waiting.length === 0) return
-    const { waiting } = this
-    this.waiting = []
-    for (const resolve of waiting) resolve()
+  private wakeWaiters(): void {
+    if (this.slotWaiters.length === 0) return
+    const { slotWaiters } = this
+    this.slotWaiters = []
+    for (const resolve of slotWaiters) resolve()
   }
 }

@@ -3,7 +3,7 @@
 
 /** A chunk holds four blocks. Pieces never share a chunk, so a piece's last chunk may be partly empty. */
 export const CHUNK_BYTES = 64 * 1024
-const NONE = -1
+const NO_CHUNK = -1
 /**
  * Offset of the first chunk. Large Node buffers start 16 bytes after a page boundary. There, AMD CPUs copy
  * from the page cache at a third of their speed, because `rep movsb` is slow if the destination is less than
@@ -14,7 +14,7 @@ const SLAB_OFFSET_BYTES = 1024
  * Maximum fraction of the chunks for incoming blocks, and also for chunks lent to sockets. This keeps either
  * use from starving the other.
  */
-const MAX_SHARE = 0.75
+const MAX_CHUNK_FRACTION = 0.75
 /**
  * Maximum number of spare chunks: cached chunks that were already sent, or were downloaded and not yet
  * requested. The limit is low because the OS page cache also has the data, and reusing recent memory is
@@ -28,20 +28,20 @@ export type ChunkOwner = { forget(key: number): void }
 export class Memory {
   readonly bytes: Buffer
   readonly chunksCount: number
-  private readonly unused: Int32Array
-  private unusedCount: number
+  private readonly freeChunks: Int32Array
+  private freeChunkCount: number
   /** For each cached chunk: its owner, its key, and the number of sockets that are reading it. */
   private readonly owners: (ChunkOwner | null)[]
-  private readonly keys: Float64Array
-  private readonly lent: Int32Array
+  private readonly cacheKeys: Float64Array
+  private readonly pinCounts: Int32Array
   /**
    * LRU list of the cached chunks that are not lent. It is circular, with its sentinel at index
    * `chunksCount`.
    */
-  private readonly next: Int32Array
-  private readonly previous: Int32Array
+  private readonly lruNext: Int32Array
+  private readonly lruPrevious: Int32Array
   /** 1 for spare chunks. They have their own LRU list (sentinel `chunksCount + 1`) and are evicted first. */
-  private readonly spare: Uint8Array
+  private readonly spareFlags: Uint8Array
   private spareCount = 0
   private incomingCount = 0
   private lentCount = 0
@@ -57,15 +57,15 @@ export class Memory {
     const memory = shared ? new SharedArrayBuffer(totalBytes) : new ArrayBuffer(totalBytes)
     this.bytes = Buffer.from(memory, SLAB_OFFSET_BYTES)
     // The free list is a stack with the lowest chunks on top, so pages that are never needed stay untouched.
-    this.unused = Int32Array.from({ length: count }, (_, i) => count - 1 - i)
-    this.unusedCount = count
+    this.freeChunks = Int32Array.from({ length: count }, (_, i) => count - 1 - i)
+    this.freeChunkCount = count
     this.owners = new Array(count).fill(null)
-    this.keys = new Float64Array(count)
-    this.lent = new Int32Array(count)
-    this.next = new Int32Array(count + 2).fill(NONE)
-    this.previous = new Int32Array(count + 2).fill(NONE)
-    for (const ring of [count, count + 1]) this.next[ring] = this.previous[ring] = ring
-    this.spare = new Uint8Array(count)
+    this.cacheKeys = new Float64Array(count)
+    this.pinCounts = new Int32Array(count)
+    this.lruNext = new Int32Array(count + 2).fill(NO_CHUNK)
+    this.lruPrevious = new Int32Array(count + 2).fill(NO_CHUNK)
+    for (const ring of [count, count + 1]) this.lruNext[ring] = this.lruPrevious[ring] = ring
+    this.spareFlags = new Uint8Array(count)
   }
 
   /**
@@ -73,8 +73,9 @@ export class Memory {
    * is then called later.
    */
   allocate(): number {
-    const chunk = this.incomingCount < this.chunksCount * MAX_SHARE ? this.find() : NONE
-    if (chunk === NONE) this.allocationFailed = true
+    const chunk =
+      this.incomingCount < this.chunksCount * MAX_CHUNK_FRACTION ? this.takeFreeOrEvict() : NO_CHUNK
+    if (chunk === NO_CHUNK) this.allocationFailed = true
     else this.incomingCount++
     return chunk
   }
@@ -82,16 +83,16 @@ export class Memory {
   /** Frees a chunk from `allocate` and discards its contents. */
   deallocate(chunk: number): void {
     this.incomingCount--
-    this.free(chunk)
+    this.returnToFreeList(chunk)
   }
 
   /** Moves a chunk from `allocate` into the read cache, where it stays until it is evicted. */
   moveToCache(chunk: number, owner: ChunkOwner, key: number): void {
     this.incomingCount--
     this.owners[chunk] = owner
-    this.keys[chunk] = key
-    this.spare[chunk] = 1
-    this.link(chunk)
+    this.cacheKeys[chunk] = key
+    this.spareFlags[chunk] = 1
+    this.addToLru(chunk)
   }
 
   /**
@@ -99,13 +100,13 @@ export class Memory {
    * available; `onMemoryAvailable` is then called later.
    */
   allocateForRead(owner: ChunkOwner, key: number): number {
-    const chunk = this.lentCount < this.chunksCount * MAX_SHARE ? this.find() : NONE
-    if (chunk === NONE) this.allocationFailed = true
+    const chunk = this.lentCount < this.chunksCount * MAX_CHUNK_FRACTION ? this.takeFreeOrEvict() : NO_CHUNK
+    if (chunk === NO_CHUNK) this.allocationFailed = true
     else {
       this.owners[chunk] = owner
-      this.keys[chunk] = key
-      this.lent[chunk] = 1
-      this.spare[chunk] = 0
+      this.cacheKeys[chunk] = key
+      this.pinCounts[chunk] = 1
+      this.spareFlags[chunk] = 0
       this.lentCount++
     }
     return chunk
@@ -113,45 +114,45 @@ export class Memory {
 
   /** Pins a cached chunk while a socket reads it, so that it cannot be reused. */
   lend(chunk: number): void {
-    if (this.lent[chunk]!++ > 0) return
+    if (this.pinCounts[chunk]!++ > 0) return
     this.lentCount++
-    this.unlink(chunk)
-    this.spare[chunk] = 1
+    this.removeFromLru(chunk)
+    this.spareFlags[chunk] = 1
   }
 
   /** Unpins a chunk after a socket has written it. */
   release(chunk: number): void {
-    if (--this.lent[chunk]! > 0) return
+    if (--this.pinCounts[chunk]! > 0) return
     this.lentCount--
-    if (this.owners[chunk] === null) this.free(chunk)
-    else this.link(chunk)
+    if (this.owners[chunk] === null) this.returnToFreeList(chunk)
+    else this.addToLru(chunk)
   }
 
   /** Removes a chunk from the cache. If it is still lent, it is freed on the last `release`. */
   drop(chunk: number): void {
     this.owners[chunk] = null
-    if (this.lent[chunk]! > 0) return
-    this.unlink(chunk)
-    this.free(chunk)
+    if (this.pinCounts[chunk]! > 0) return
+    this.removeFromLru(chunk)
+    this.returnToFreeList(chunk)
   }
 
-  private find(): number {
-    if (this.unusedCount > 0) return this.unused[--this.unusedCount]!
-    const [first, second] = [this.next[this.chunksCount + 1]!, this.next[this.chunksCount]!]
+  private takeFreeOrEvict(): number {
+    if (this.freeChunkCount > 0) return this.freeChunks[--this.freeChunkCount]!
+    const [first, second] = [this.lruNext[this.chunksCount + 1]!, this.lruNext[this.chunksCount]!]
     const chunk = first < this.chunksCount ? first : second
-    if (chunk === this.chunksCount) return NONE
+    if (chunk === this.chunksCount) return NO_CHUNK
     this.forget(chunk)
     return chunk
   }
 
   private forget(chunk: number): void {
-    this.unlink(chunk)
-    this.owners[chunk]!.forget(this.keys[chunk]!)
+    this.removeFromLru(chunk)
+    this.owners[chunk]!.forget(this.cacheKeys[chunk]!)
     this.owners[chunk] = null
   }
 
-  private free(chunk: number): void {
-    this.unused[this.unusedCount++] = chunk
+  private returnToFreeList(chunk: number): void {
+    this.freeChunks[this.freeChunkCount++] = chunk
     this.notifyAvailable()
   }
 
@@ -161,24 +162,24 @@ export class Memory {
     queueMicrotask(this.onMemoryAvailable)
   }
 
-  private link(chunk: number): void {
-    const ring = this.chunksCount + this.spare[chunk]!
-    const last = this.previous[ring]!
-    this.next[last] = this.previous[ring] = chunk
-    this.previous[chunk] = last
-    this.next[chunk] = ring
-    if (this.spare[chunk] === 1 && ++this.spareCount > MAX_SPARE_CHUNKS) {
-      const oldest = this.next[ring]!
+  private addToLru(chunk: number): void {
+    const ring = this.chunksCount + this.spareFlags[chunk]!
+    const last = this.lruPrevious[ring]!
+    this.lruNext[last] = this.lruPrevious[ring] = chunk
+    this.lruPrevious[chunk] = last
+    this.lruNext[chunk] = ring
+    if (this.spareFlags[chunk] === 1 && ++this.spareCount > MAX_SPARE_CHUNKS) {
+      const oldest = this.lruNext[ring]!
       this.forget(oldest)
-      this.free(oldest)
+      this.returnToFreeList(oldest)
     }
     this.notifyAvailable()
   }
 
-  private unlink(chunk: number): void {
-    if (this.spare[chunk] === 1) this.spareCount--
-    const [before, after] = [this.previous[chunk]!, this.next[chunk]!]
-    this.next[before] = after
-    this.previous[after] = before
+  private removeFromLru(chunk: number): void {
+    if (this.spareFlags[chunk] === 1) this.spareCount--
+    const [before, after] = [this.lruPrevious[chunk]!, this.lruNext[chunk]!]
+    this.lruNext[before] = after
+    this.lruPrevious[after] = before
   }
 }

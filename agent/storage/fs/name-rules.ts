@@ -12,7 +12,7 @@ const SHORT_NAME_BYTES = 128
 const MAX_PATH_BYTES = process.platform === 'darwin' ? 1024 : 4096
 /** Reserved in a path for the file name, and for numbers that resolve conflicts. */
 const PATH_MARGIN_BYTES = 300
-const WINDOWS_REJECTS = ['a:b', 'c?', 'd.']
+const NAMES_INVALID_ON_WINDOWS = ['a:b', 'c?', 'd.']
 
 /**
  * Returns the rules of the file system that holds the directory `root`. It only probes the file system if the
@@ -21,7 +21,7 @@ const WINDOWS_REJECTS = ['a:b', 'c?', 'd.']
 export async function nameRulesAt(root: string, paths: readonly (readonly string[])[]): Promise<NameRules> {
   const lenient: NameRules = {
     ...POSIX_RULES,
-    fits: (name) => Buffer.byteLength(name) <= SHORT_NAME_BYTES || acceptsLength(root, name),
+    fits: (name) => Buffer.byteLength(name) <= SHORT_NAME_BYTES || acceptsNameLength(root, name),
     maxDirectoryBytes: MAX_PATH_BYTES - PATH_MARGIN_BYTES - Buffer.byteLength(root),
   }
   const strict = { ...lenient, windows: true, fold: foldCase }
@@ -30,10 +30,10 @@ export async function nameRulesAt(root: string, paths: readonly (readonly string
   if (adaptPaths(paths, lenient).every((path, i) => path.join('/') === strictPaths[i]!.join('/')))
     return lenient
   // The probe fails in a read-only directory. Files can only be found there under their own spelling.
-  return { ...lenient, ...(await probe(root).catch(() => ({}))) }
+  return { ...lenient, ...(await probeNameRules(root).catch(() => ({}))) }
 }
 
-function acceptsLength(root: string, name: string): boolean {
+function acceptsNameLength(root: string, name: string): boolean {
   // Some file systems, such as FAT, only report a long name when it is created. None takes more than this.
   if (name.length > 255) return false
   try {
@@ -44,16 +44,16 @@ function acceptsLength(root: string, name: string): boolean {
   return true
 }
 
-async function probe(root: string): Promise<Pick<NameRules, 'windows' | 'fold'>> {
+async function probeNameRules(root: string): Promise<Pick<NameRules, 'windows' | 'fold'>> {
   const directory = await mkdtemp(join(root, '.skep-probe-'))
   try {
-    for (const name of [...WINDOWS_REJECTS, 'case', '\u00e9'])
+    for (const name of [...NAMES_INVALID_ON_WINDOWS, 'case', '\u00e9'])
       await mkdir(join(directory, name)).catch(() => {})
     const created = await readdir(directory)
     const foldsCase = await exists(join(directory, 'CASE'))
     const normalizes = await exists(join(directory, 'e\u0301'))
     return {
-      windows: WINDOWS_REJECTS.some((name) => !created.includes(name)),
+      windows: NAMES_INVALID_ON_WINDOWS.some((name) => !created.includes(name)),
       fold: foldsCase ? foldCase : normalizes ? (name) => name.normalize('NFC') : POSIX_RULES.fold,
     }
   } finally {

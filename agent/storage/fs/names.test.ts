@@ -21,7 +21,7 @@ const contentsWith = (name: string, ...paths: string[][]): Contents => {
   return { ...contents, name, files: contents.files.map((file, i) => ({ ...file, path: paths[i]! })) }
 }
 const WINDOWS_RULES = { ...POSIX_RULES, windows: true, fold: foldCase }
-const pathsOf = (...paths: string[][]): string[] =>
+const sanitizedPaths = (...paths: string[][]): string[] =>
   namesOf(contentsWith('t', ...paths), WINDOWS_RULES).map((path) => path.slice(1).join('/'))
 
 test('a POSIX file system gets names as the torrent spells them, up to its own length limit', async () => {
@@ -78,14 +78,14 @@ test('names that are not safe on Windows are replaced there', () => {
     ['.hidden', '.hidden'],
     ['日本語 – ok.txt', '日本語 – ok.txt'],
   ] as const)
-    assert.deepEqual(pathsOf([from]), [to], JSON.stringify(from))
+    assert.deepEqual(sanitizedPaths([from]), [to], JSON.stringify(from))
 })
 
 test('numbers names that are equal after case folding or Unicode normalization', () => {
-  assert.deepEqual(pathsOf(['a.txt'], ['A.TXT'], ['a.txt']), ['a.txt', 'A (2).TXT', 'a (3).txt'])
-  assert.deepEqual(pathsOf(['caf\u00e9'], ['cafe\u0301']), ['caf\u00e9', 'cafe\u0301 (2)'])
+  assert.deepEqual(sanitizedPaths(['a.txt'], ['A.TXT'], ['a.txt']), ['a.txt', 'A (2).TXT', 'a (3).txt'])
+  assert.deepEqual(sanitizedPaths(['caf\u00e9'], ['cafe\u0301']), ['caf\u00e9', 'cafe\u0301 (2)'])
   // Directories that differ only in case are merged. A file with a directory's name is numbered.
-  assert.deepEqual(pathsOf(['Sub', 'x'], ['sub', 'y'], ['SUB']), ['Sub/x', 'Sub/y', 'SUB (2)'])
+  assert.deepEqual(sanitizedPaths(['Sub', 'x'], ['sub', 'y'], ['SUB']), ['Sub/x', 'Sub/y', 'SUB (2)'])
 })
 
 test('random names never produce a duplicate path or escape the directory, on POSIX or Windows', () => {

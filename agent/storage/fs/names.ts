@@ -28,11 +28,11 @@ const MAX_EXTENSION_LENGTH = 16
 const MAX_NAME_LENGTH = 1024
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern looks for control characters
-const UNSAFE = /[\u0000-\u001f\u007f\u202d\u202e/]/g
-const WINDOWS_FORBIDDEN = /[\\<>:"|?*]/g
-const WINDOWS_DEVICE = /^(con|prn|aux|nul|conin\$|conout\$|com[0-9¹²³]|lpt[0-9¹²³])\s*(\.|$)/i
+const UNSAFE_CHARACTERS = /[\u0000-\u001f\u007f\u202d\u202e/]/g
+const WINDOWS_FORBIDDEN_CHARACTERS = /[\\<>:"|?*]/g
+const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|conin\$|conout\$|com[0-9¹²³]|lpt[0-9¹²³])\s*(\.|$)/i
 /** Versions up to 0.4.0 also replaced these. */
-const LEGACY_UNSAFE = /[\u0080-\u009f\u200e\u200f\u202a-\u202e\u2066-\u2069\u2028\u2029\ufeff]/g
+const LEGACY_UNSAFE_CHARACTERS = /[\u0080-\u009f\u200e\u200f\u202a-\u202e\u2066-\u2069\u2028\u2029\ufeff]/g
 
 /** Folds case and Unicode normalization, as the most restrictive file systems do. */
 export const foldCase = (name: string): string =>
@@ -67,7 +67,7 @@ export const namesOf = (contents: Contents, rules: NameRules): string[][] =>
 /** Returns the paths that versions up to 0.4.0 used. */
 export const legacyNamesOf = (contents: Contents): string[][] =>
   uniquePaths(originalPaths(contents), LEGACY_RULES, (name) =>
-    safeName(name.replace(LEGACY_UNSAFE, '_'), LEGACY_RULES),
+    safeName(name.replace(LEGACY_UNSAFE_CHARACTERS, '_'), LEGACY_RULES),
   )
 
 /** Adapts paths that exist on one file system to the rules of another. */
@@ -76,19 +76,19 @@ export const adaptPaths = (paths: readonly (readonly string[])[], rules: NameRul
 
 /** Returns a name that stays inside its directory and that the file system accepts. */
 export function safeName(text: string, rules: NameRules): string {
-  const name = shorten(text, (part) => part.length <= MAX_NAME_LENGTH)
+  const name = shortenName(text, (part) => part.length <= MAX_NAME_LENGTH)
     .toWellFormed()
-    .replace(UNSAFE, '_')
+    .replace(UNSAFE_CHARACTERS, '_')
   if (name === '' || name === '.' || name === '..') return '_'.repeat(name.length || 1)
   return adaptName(/^\.skep-/i.test(name) ? `_${name}` : name, rules)
 }
 
 function adaptName(name: string, { windows, fits }: NameRules): string {
-  if (!windows) return shorten(name, fits)
+  if (!windows) return shortenName(name, fits)
   const sanitized = name
-    .replace(WINDOWS_FORBIDDEN, '_')
+    .replace(WINDOWS_FORBIDDEN_CHARACTERS, '_')
     .replace(/[. ]+$/, (end) => '_'.repeat(Math.min(end.length, 3)))
-  return shorten(WINDOWS_DEVICE.test(sanitized) ? `_${sanitized}` : sanitized, fits)
+  return shortenName(WINDOWS_DEVICE_NAME.test(sanitized) ? `_${sanitized}` : sanitized, fits)
 }
 
 /** Returns `name (number)`. For a file, the number goes before the extension. */
@@ -104,7 +104,7 @@ function splitExtension(name: string): [stem: string, extension: string] {
     : [name, '']
 }
 
-const shorten = (name: string, fits: NameRules['fits']): string =>
+const shortenName = (name: string, fits: NameRules['fits']): string =>
   fits(name) ? name : cutToFit(...splitExtension(name), fits)
 
 /** Returns the longest prefix of `stem` that fits together with `suffix`, followed by `suffix`. */

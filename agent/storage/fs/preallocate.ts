@@ -9,7 +9,7 @@ import { failure } from './file-state.ts'
 import { openNative } from './native.ts'
 
 /** The unit of `st_blocks` (stat(2)). */
-const BLOCK_BYTES = 512
+const STAT_BLOCK_BYTES = 512
 /** Error codes of file systems that do not support preallocation. Their files stay sparse. */
 const UNSUPPORTED_CODES = ['ENOTSUP', 'EINVAL']
 
@@ -20,12 +20,12 @@ const UNSUPPORTED_CODES = ['ENOTSUP', 'EINVAL']
 export type Preallocate = (file: FileHandle, path: string, lengthBytes: number) => Promise<void>
 
 /** Returns the preallocation function, or null if the platform does not support it. */
-export function preallocator(): Preallocate | null {
+export function createPreallocator(): Preallocate | null {
   const fallocate = openNative()?.func('int posix_fallocate(int, int64_t, int64_t)')
   if (fallocate === undefined) return null
   return async (file, path, lengthBytes) => {
     const [has, disk] = await Promise.all([file.stat(), statfs(dirname(path))])
-    const neededBytes = lengthBytes - has.blocks * BLOCK_BYTES
+    const neededBytes = lengthBytes - has.blocks * STAT_BLOCK_BYTES
     // Some file systems report no size at all.
     if (disk.blocks > 0 && neededBytes > disk.bavail * disk.bsize)
       throw new Error(

@@ -4,7 +4,7 @@
  * Resolves to true after `ms`, or to false if `signal` aborts first. The timer does not keep the process
  * alive.
  */
-export function pause(ms: number, signal: AbortSignal): Promise<boolean> {
+export function sleepUnlessAborted(ms: number, signal: AbortSignal): Promise<boolean> {
   if (signal.aborted) return Promise.resolve(false)
   return new Promise((resolve) => {
     const onAbort = (): void => {

@@ -17,15 +17,15 @@ export const makePrivateFolder = async (path: string): Promise<void> => {
 }
 
 /** The last pending write for each path. */
-const writing = new Map<string, Promise<void>>()
+const pendingWriteByPath = new Map<string, Promise<void>>()
 
 /** Replaces a file atomically and resolves once it is durable. Writes to the same path run in call order. */
 export function writeFileAtomic(path: string, bytes: string | Uint8Array): Promise<void> {
-  const before = writing.get(path) ?? Promise.resolve()
+  const before = pendingWriteByPath.get(path) ?? Promise.resolve()
   const write = before.catch(() => {}).then(() => replaceFile(path, bytes))
-  writing.set(path, write)
+  pendingWriteByPath.set(path, write)
   const done = (): void => {
-    if (writing.get(path) === write) writing.delete(path)
+    if (pendingWriteByPath.get(path) === write) pendingWriteByPath.delete(path)
   }
   write.then(done, done)
   return write

@@ -1,7 +1,7 @@
 // Batches pieces for multi-buffer SHA-1 (see multi-buffer.ts). A complete piece waits briefly for others of
 // the same length. A batch is flushed when it is full, reaches its memory limit, or stops growing.
 
-import { hashMany, hashManyAsync, lanesCount, lengthOf, type Parts } from './multi-buffer.ts'
+import { hashMany, hashManyAsync, optimalLaneCount, type Parts, totalBytesOf } from './multi-buffer.ts'
 
 /** Time that a batch waits for another piece. At high download rates, the next piece arrives sooner. */
 const BATCH_WAIT_MS = 10
@@ -9,8 +9,8 @@ const BATCH_WAIT_MS = 10
  * Batching is enabled only while `FAST_BYTES` arrive within `FAST_MS`. At lower rates hashing is cheap, and
  * waiting pieces would be lost in a crash.
  */
-const FAST_BYTES = 16 * 1024 * 1024
-const FAST_MS = 400
+const HIGH_RATE_BYTES = 16 * 1024 * 1024
+const HIGH_RATE_WINDOW_MS = 400
 
 type Batch = {
   readonly pieces: Parts[]
@@ -25,34 +25,35 @@ export class HashBatcher {
   /** Pending batches by piece length. */
   private readonly batches = new Map<number, Batch>()
   private timer: NodeJS.Timeout | null = null
-  private fast = false
-  private sinceMs = performance.now()
-  private sinceBytes = 0
+  private isHighRate = false
+  private windowStartMs = performance.now()
+  private windowBytes = 0
 
   /** Returns the SHA-1 hash of `parts`, which must not be modified until the promise resolves. */
   sha1(parts: Parts): Promise<Uint8Array> {
     return new Promise((resolve) => {
-      const lengthBytes = lengthOf(parts)
+      const lengthBytes = totalBytesOf(parts)
       const batch = this.batches.get(lengthBytes) ?? { pieces: [], callbacks: [], grown: false }
       this.batches.set(lengthBytes, batch)
       batch.grown = this.timer !== null
       batch.callbacks.push(resolve)
       const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.maxBytes / lengthBytes)) : 1
-      if (batch.pieces.push(parts) >= Math.min(lanesCount(), fit)) void this.hashBatch(lengthBytes, batch)
+      if (batch.pieces.push(parts) >= Math.min(optimalLaneCount(), fit))
+        void this.hashBatch(lengthBytes, batch)
       else this.timer ??= setTimeout(this.flushIdle, BATCH_WAIT_MS)
     })
   }
 
   private isFast(moreBytes: number): boolean {
     const nowMs = performance.now()
-    const windowExpired = nowMs - this.sinceMs > FAST_MS
-    this.sinceBytes += moreBytes
-    if (windowExpired || this.sinceBytes >= FAST_BYTES) {
-      this.fast = !windowExpired
-      this.sinceMs = nowMs
-      this.sinceBytes = 0
+    const windowExpired = nowMs - this.windowStartMs > HIGH_RATE_WINDOW_MS
+    this.windowBytes += moreBytes
+    if (windowExpired || this.windowBytes >= HIGH_RATE_BYTES) {
+      this.isHighRate = !windowExpired
+      this.windowStartMs = nowMs
+      this.windowBytes = 0
     }
-    return this.fast
+    return this.isHighRate
   }
 
   /** Flushes the batches that have not grown since the last tick. All batches share one timer. */

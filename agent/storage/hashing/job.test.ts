@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { LEAF_BYTES, leavesOf, merkleRoot } from '../../../wire/bittorrent/merkle.ts'
-import { HASH_BYTES, type HashKind, hashRun } from './job.ts'
+import { HASH_BYTES, type HashKind, runHashJob } from './job.ts'
 import { hashLeaves } from './multi-buffer.ts'
 
 const PIECE_BYTES = 4 * LEAF_BYTES
@@ -37,7 +37,7 @@ test('hashes adjacent pieces, holes, padding, a truncated file and a short last 
   }
   for (const kind of ['sha1', 'merkle', 'both'] as const)
     assert.deepEqual(
-      Buffer.from(hashRun({ parts: [isComplete], pieceLengthBytes: PIECE_BYTES, kind })),
+      Buffer.from(runHashJob({ parts: [isComplete], pieceLengthBytes: PIECE_BYTES, kind })),
       Buffer.concat(expected[kind]),
       kind,
     )
@@ -46,14 +46,14 @@ test('hashes adjacent pieces, holes, padding, a truncated file and a short last 
   const half = { file, offsetBytes: 2 * PIECE_BYTES, lengthBytes: PIECE_BYTES / 2 }
   const padding = { file: null, offsetBytes: 0, lengthBytes: PIECE_BYTES / 2 }
   const first = { ...isComplete, lengthBytes: PIECE_BYTES }
-  const padded = hashRun({ parts: [first, half, padding], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
+  const padded = runHashJob({ parts: [first, half, padding], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
   const data = pieces[2]!.subarray(0, PIECE_BYTES / 2)
   const second = [sha('sha1', Buffer.concat([data, Buffer.alloc(PIECE_BYTES / 2)]))]
   second.push(Buffer.from(merkleRoot(leavesOf(data, sha), 2, sha)))
   assert.deepEqual(Buffer.from(padded), Buffer.concat([expected.both[0]!, ...second]))
 
   const short = { file, offsetBytes: bytes.length - 5, lengthBytes: PIECE_BYTES }
-  const cut = hashRun({ parts: [short, first], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
+  const cut = runHashJob({ parts: [short, first], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
   const none = Buffer.alloc(HASH_BYTES.both)
   assert.deepEqual(Buffer.from(cut), Buffer.concat([none, expected.both[0]!]))
 })

@@ -3,8 +3,8 @@
 
 import { createHash, type Hash, hash as sumOf } from 'node:crypto'
 import { readSync } from 'node:fs'
-import { merkleRoot, NODE_BYTES, widthOf } from '../../../wire/bittorrent/merkle.ts'
-import { hashLeaves, hashMany, lanesCount } from './multi-buffer.ts'
+import { merkleRoot, NODE_BYTES, treeWidthFor } from '../../../wire/bittorrent/merkle.ts'
+import { hashLeaves, hashMany, optimalLaneCount } from './multi-buffer.ts'
 
 export type HashJob = {
   /** The parts of the run, in order. */
@@ -38,23 +38,24 @@ export const HASH_BYTES: Readonly<Record<HashKind, number>> = { sha1: 20, merkle
 export type Hashes = Uint8Array
 
 /** Size of one read. Must be a multiple of the block size. */
-const READ_BYTES = 1024 * 1024
+const READ_BUFFER_BYTES = 1024 * 1024
 /** Maximum total size of the pieces that are hashed in one batch. */
 const MAX_BATCH_BYTES = 8 * 1024 * 1024
 
-const buffer = Buffer.allocUnsafeSlow(READ_BYTES)
-const zeros = Buffer.alloc(READ_BYTES)
+const readBuffer = Buffer.allocUnsafeSlow(READ_BUFFER_BYTES)
+const zeroBuffer = Buffer.alloc(READ_BUFFER_BYTES)
 /** The pages of this buffer use no physical memory until they are first touched. */
 const batchBuffer = Buffer.allocUnsafeSlow(MAX_BATCH_BYTES)
 /** Cached hash of the most recent all-zero piece. Most pieces of a new sparse file are all zeros. */
-let zeroPiece = { lengthBytes: -1, hash: zeros }
+let cachedZeroPieceHash = { lengthBytes: -1, hash: zeroBuffer }
 
-export function hashRun({ parts, pieceLengthBytes, kind }: HashJob): Hashes {
+export function runHashJob({ parts, pieceLengthBytes, kind }: HashJob): Hashes {
   const lengthBytes = parts.reduce((sum, part) => sum + part.lengthBytes, 0)
   const hashBytes = HASH_BYTES[kind]
   const hashes = new Uint8Array(Math.ceil(lengthBytes / pieceLengthBytes) * hashBytes)
-  const reader = new Reader(parts)
-  const maxBatchSize = kind === 'merkle' ? 1 : Math.min(lanesCount(), MAX_BATCH_BYTES / pieceLengthBytes)
+  const reader = new PartsReader(parts)
+  const maxBatchSize =
+    kind === 'merkle' ? 1 : Math.min(optimalLaneCount(), MAX_BATCH_BYTES / pieceLengthBytes)
   const into = (piece: number): Uint8Array => hashes.subarray(piece * hashBytes, (piece + 1) * hashBytes)
   for (let piece = 0; piece * pieceLengthBytes < lengthBytes; ) {
     const leftBytes = lengthBytes - piece * pieceLengthBytes
@@ -68,12 +69,17 @@ export function hashRun({ parts, pieceLengthBytes, kind }: HashJob): Hashes {
 }
 
 /** Batched version of `hashPiece`. Hashes one piece for each entry of `into`. */
-function hashBatch(reader: Reader, lengthBytes: number, kind: HashKind, into: readonly Uint8Array[]): void {
+function hashBatch(
+  reader: PartsReader,
+  lengthBytes: number,
+  kind: HashKind,
+  into: readonly Uint8Array[],
+): void {
   const found: { readonly bytes: Buffer; readonly into: Uint8Array }[] = []
   for (const i of into.keys()) {
     const bytes = batchBuffer.subarray(i * lengthBytes, (i + 1) * lengthBytes)
     if (!reader.fill(bytes)) continue
-    if (kind === 'both') setRoot(hashLeaves(bytes.subarray(0, reader.filledBytes)), into[i]!)
+    if (kind === 'both') writeMerkleRoot(hashLeaves(bytes.subarray(0, reader.filledBytes)), into[i]!)
     if (isAllZeros(bytes)) into[i]!.set(hashOfZeros(lengthBytes))
     else found.push({ bytes, into: into[i]! })
   }
@@ -86,60 +92,60 @@ function hashBatch(reader: Reader, lengthBytes: number, kind: HashKind, into: re
 
 /** True if all bytes are zero. Real data usually fails the comparison in the first bytes. */
 function isAllZeros(bytes: Buffer): boolean {
-  for (let at = 0; at < bytes.length; at += READ_BYTES) {
-    const part = bytes.subarray(at, at + READ_BYTES)
-    if (!part.equals(zeros.subarray(0, part.length))) return false
+  for (let at = 0; at < bytes.length; at += READ_BUFFER_BYTES) {
+    const part = bytes.subarray(at, at + READ_BUFFER_BYTES)
+    if (!part.equals(zeroBuffer.subarray(0, part.length))) return false
   }
   return true
 }
 
-function setRoot(leaves: Uint8Array, into: Uint8Array): void {
-  into.set(merkleRoot(leaves, widthOf(leaves.length / NODE_BYTES), sha), into.length - NODE_BYTES)
+function writeMerkleRoot(leaves: Uint8Array, into: Uint8Array): void {
+  into.set(merkleRoot(leaves, treeWidthFor(leaves.length / NODE_BYTES), sha), into.length - NODE_BYTES)
 }
 
 /**
  * Hashes the next piece into `into`. If the piece cannot be read completely, `into` is unchanged, but the
  * reader still advances past it.
  */
-function hashPiece(reader: Reader, lengthBytes: number, kind: HashKind, into: Uint8Array): void {
+function hashPiece(reader: PartsReader, lengthBytes: number, kind: HashKind, into: Uint8Array): void {
   let hash: Hash | null = null
   let isComplete = true
   const leaves: Uint8Array[] = []
-  for (let done = 0; done < lengthBytes; done += READ_BYTES) {
-    const bytes = buffer.subarray(0, Math.min(READ_BYTES, lengthBytes - done))
+  for (let done = 0; done < lengthBytes; done += READ_BUFFER_BYTES) {
+    const bytes = readBuffer.subarray(0, Math.min(READ_BUFFER_BYTES, lengthBytes - done))
     isComplete = reader.fill(bytes) && isComplete
     if (kind !== 'sha1') leaves.push(hashLeaves(bytes.subarray(0, reader.filledBytes)))
     if (kind === 'merkle' || (hash === null && isAllZeros(bytes))) continue
-    hash ??= zerosHashed(done)
+    hash ??= hasherFedWithZeros(done)
     hash.update(bytes)
   }
   if (!isComplete) return
   if (kind !== 'merkle') into.set(hash?.digest() ?? hashOfZeros(lengthBytes))
   if (kind === 'sha1') return
-  setRoot(Buffer.concat(leaves), into)
+  writeMerkleRoot(Buffer.concat(leaves), into)
 }
 
 const sha = (name: 'sha1' | 'sha256', bytes: Uint8Array): Uint8Array => sumOf(name, bytes, 'buffer')
 
 function hashOfZeros(lengthBytes: number): Buffer {
-  if (zeroPiece.lengthBytes !== lengthBytes)
-    zeroPiece = { lengthBytes, hash: zerosHashed(lengthBytes).digest() }
-  return zeroPiece.hash
+  if (cachedZeroPieceHash.lengthBytes !== lengthBytes)
+    cachedZeroPieceHash = { lengthBytes, hash: hasherFedWithZeros(lengthBytes).digest() }
+  return cachedZeroPieceHash.hash
 }
 
-function zerosHashed(lengthBytes: number): Hash {
+function hasherFedWithZeros(lengthBytes: number): Hash {
   const hash = createHash('sha1')
-  for (let done = 0; done < lengthBytes; done += READ_BYTES)
-    hash.update(zeros.subarray(0, lengthBytes - done))
+  for (let done = 0; done < lengthBytes; done += READ_BUFFER_BYTES)
+    hash.update(zeroBuffer.subarray(0, lengthBytes - done))
   return hash
 }
 
 /** Reads the parts of a run sequentially. */
-class Reader {
+class PartsReader {
   private readonly parts: readonly Part[]
-  private part = 0
+  private partIndex = 0
   /** Bytes consumed of the current part. */
-  private read = 0
+  private partOffsetBytes = 0
   /** Number of bytes from the last `fill`, excluding trailing padding. */
   filledBytes = 0
 
@@ -152,25 +158,26 @@ class Reader {
     let isComplete = true
     this.filledBytes = 0
     for (let done = 0; done < into.length; ) {
-      const { file, offsetBytes, lengthBytes } = this.parts[this.part]!
-      const length = Math.min(into.length - done, lengthBytes - this.read)
+      const { file, offsetBytes, lengthBytes } = this.parts[this.partIndex]!
+      const length = Math.min(into.length - done, lengthBytes - this.partOffsetBytes)
       const view = into.subarray(done, done + length)
       if (file === null) view.fill(0)
-      else if (typeof file !== 'number') view.set(file.subarray(this.read, this.read + length))
-      else isComplete = readWhole(file, view, offsetBytes + this.read) && isComplete
+      else if (typeof file !== 'number')
+        view.set(file.subarray(this.partOffsetBytes, this.partOffsetBytes + length))
+      else isComplete = readFully(file, view, offsetBytes + this.partOffsetBytes) && isComplete
       done += length
       if (file !== null) this.filledBytes = done
-      this.read += length
-      if (this.read === lengthBytes) {
-        this.part++
-        this.read = 0
+      this.partOffsetBytes += length
+      if (this.partOffsetBytes === lengthBytes) {
+        this.partIndex++
+        this.partOffsetBytes = 0
       }
     }
     return isComplete
   }
 }
 
-function readWhole(file: number, into: Buffer, offsetBytes: number): boolean {
+function readFully(file: number, into: Buffer, offsetBytes: number): boolean {
   for (let done = 0; done < into.length; ) {
     let count = 0
     try {

@@ -13,7 +13,7 @@ import { type Native, openNative } from '../fs/native.ts'
 /** Maximum number of inputs that are hashed in parallel. */
 const MAX_LANES = 8
 /** The optimal and the smallest worthwhile number of lanes, by CPU flag. The first supported flag applies. */
-const WIDTHS = [
+const LANE_COUNTS_BY_CPU = [
   { flag: 'sha_ni', widest: 2, min: 2 },
   { flag: 'avx2', widest: 8, min: 3 },
 ] as const
@@ -35,7 +35,7 @@ export type Parts = readonly Uint8Array[]
  * input descriptors, and the number of four-lane groups (1 or 2).
  */
 type NativeBindings = {
-  readonly width: (typeof WIDTHS)[number]
+  readonly width: (typeof LANE_COUNTS_BY_CPU)[number]
   addressOf(bytes: ArrayBufferView): number
   readonly functions: Readonly<Record<Algorithm, ReturnType<Native['func']>>>
 }
@@ -47,7 +47,7 @@ const DESCRIPTOR_WORDS = 4
 let nativeBindings: NativeBindings | null | undefined
 
 /** Returns the optimal number of lanes, or 1 if the native functions are missing or fail a self-test. */
-export function lanesCount(): number {
+export function optimalLaneCount(): number {
   if (nativeBindings === undefined) {
     nativeBindings = loadNativeBindings()
     const known = Array.from({ length: MAX_LANES }, (_, i) => [Buffer.alloc(3 * BLOCK_BYTES + 5, i)])
@@ -66,7 +66,7 @@ function loadNativeBindings(): NativeBindings | null {
   if (platform !== 'linux' || arch !== 'x64' || !/^3\./.test(versions.openssl)) return null
   try {
     const processor = readFileSync('/proc/cpuinfo', 'utf8')
-    const width = WIDTHS.find(({ flag }) => processor.includes(` ${flag}`))
+    const width = LANE_COUNTS_BY_CPU.find(({ flag }) => processor.includes(` ${flag}`))
     const native = openNative()
     if (width === undefined || native === null) return null
     const bind = (name: Algorithm) => native.func(`void ${name}_multi_block(uintptr_t, uintptr_t, int)`)
@@ -78,7 +78,7 @@ function loadNativeBindings(): NativeBindings | null {
 
 /** Hashes up to eight inputs of equal length with the fastest available method. */
 export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] {
-  if (lanesCount() > 1 && runs.length >= nativeBindings!.width.min) return hashMultiBuffer(name, runs)
+  if (optimalLaneCount() > 1 && runs.length >= nativeBindings!.width.min) return hashMultiBuffer(name, runs)
   return runs.map((parts) => parts.reduce((digest, part) => digest.update(part), createHash(name)).digest())
 }
 
@@ -87,8 +87,8 @@ export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] 
  * promise resolves.
  */
 export async function hashManyAsync(name: Algorithm, runs: readonly Parts[]): Promise<Uint8Array[]> {
-  if (lanesCount() === 1 || runs.length < nativeBindings!.width.min) return hashMany(name, runs)
-  const hasher = (idle.pop() ?? new MultiBufferHash()).begin(name, runs)
+  if (optimalLaneCount() === 1 || runs.length < nativeBindings!.width.min) return hashMany(name, runs)
+  const hasher = (idleHashers.pop() ?? new MultiBufferHash()).begin(name, runs)
   for (let bytes = hasher.next(); bytes > 0; bytes = hasher.next())
     if (bytes < MIN_ASYNC_BYTES) hasher.run()
     else await hasher.runAsync()
@@ -96,12 +96,12 @@ export async function hashManyAsync(name: Algorithm, runs: readonly Parts[]): Pr
 }
 
 function hashMultiBuffer(name: Algorithm, runs: readonly Parts[]): Uint8Array[] {
-  const hasher = (idle.pop() ?? new MultiBufferHash()).begin(name, runs)
+  const hasher = (idleHashers.pop() ?? new MultiBufferHash()).begin(name, runs)
   while (hasher.next() > 0) hasher.run()
   return hasher.end()
 }
 
-const idle: MultiBufferHash[] = []
+const idleHashers: MultiBufferHash[] = []
 /** Allocates a buffer large enough to be stored outside the V8 heap, so that its address is stable. */
 const allocateOffHeap = (): ArrayBuffer => new ArrayBuffer(4096)
 
@@ -121,8 +121,8 @@ class MultiBufferHash {
   private readonly stateAddress = nativeBindings!.addressOf(this.state)
   private readonly descriptorsAddress = nativeBindings!.addressOf(this.descriptors)
   private readonly finalBlocksAddress = nativeBindings!.addressOf(this.finalBlocks)
-  private name: Algorithm = 'sha1'
-  private readers: Reader[] = []
+  private algorithm: Algorithm = 'sha1'
+  private readers: LaneReader[] = []
   private lengthBytes = 0
   /** Bytes per lane that remain in full blocks. */
   private leftBytes = 0
@@ -131,9 +131,9 @@ class MultiBufferHash {
     for (const [i, word] of INITIAL_STATE[name].entries())
       this.state.fill(word, i * MAX_LANES, (i + 1) * MAX_LANES)
     this.descriptors.fill(0, 0, MAX_LANES * DESCRIPTOR_WORDS)
-    this.name = name
-    this.readers = runs.map((parts) => new Reader(parts))
-    this.lengthBytes = lengthOf(runs[0]!)
+    this.algorithm = name
+    this.readers = runs.map((parts) => new LaneReader(parts))
+    this.lengthBytes = totalBytesOf(runs[0]!)
     this.leftBytes = this.lengthBytes - (this.lengthBytes % BLOCK_BYTES)
     return this
   }
@@ -154,12 +154,12 @@ class MultiBufferHash {
   }
 
   run(): void {
-    nativeBindings!.functions[this.name](this.stateAddress, this.descriptorsAddress, this.laneGroups)
+    nativeBindings!.functions[this.algorithm](this.stateAddress, this.descriptorsAddress, this.laneGroups)
   }
 
   runAsync(): Promise<void> {
     return new Promise((done, failed) =>
-      nativeBindings!.functions[this.name].async(
+      nativeBindings!.functions[this.algorithm].async(
         this.stateAddress,
         this.descriptorsAddress,
         this.laneGroups,
@@ -179,7 +179,7 @@ class MultiBufferHash {
       )
     }
     this.run()
-    idle.push(this)
+    idleHashers.push(this)
     return this.readers.splice(0).map((_, lane) => this.digestAt(lane))
   }
 
@@ -194,7 +194,7 @@ class MultiBufferHash {
   }
 
   private digestAt(lane: number): Uint8Array {
-    const digest = Buffer.alloc(INITIAL_STATE[this.name].length * 4)
+    const digest = Buffer.alloc(INITIAL_STATE[this.algorithm].length * 4)
     for (let i = 0; i < digest.length / 4; i++) digest.writeUInt32BE(this.state[i * MAX_LANES + lane]!, i * 4)
     return digest
   }
@@ -202,7 +202,7 @@ class MultiBufferHash {
 
 /** Returns the same leaf hashes as `leavesOf` (BEP 52), using multi-buffer hashing. */
 export function hashLeaves(bytes: Uint8Array): Uint8Array {
-  if (lanesCount() === 1) return leavesOf(bytes, hashOne)
+  if (optimalLaneCount() === 1) return leavesOf(bytes, hashOne)
   const leaves = new Uint8Array(Math.ceil(bytes.length / LEAF_BYTES) * NODE_BYTES)
   const fullLeaves = Math.floor(bytes.length / LEAF_BYTES)
   for (let leaf = 0; leaf < fullLeaves; ) {
@@ -218,13 +218,13 @@ export function hashLeaves(bytes: Uint8Array): Uint8Array {
 
 const hashOne = (name: Algorithm, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
 
-export const lengthOf = (parts: Parts): number => parts.reduce((digest, part) => digest + part.length, 0)
+export const totalBytesOf = (parts: Parts): number => parts.reduce((digest, part) => digest + part.length, 0)
 
 /** Iterates over the memory addresses of an input's parts. */
-class Reader {
+class LaneReader {
   readonly parts: Parts
-  private part = -1
-  private left = 0
+  private partIndex = -1
+  private bytesLeftInPart = 0
   private address = 0
 
   constructor(parts: Parts) {
@@ -233,18 +233,18 @@ class Reader {
 
   /** Returns the number of contiguous bytes at the current position. */
   next(): number {
-    while (this.left === 0) {
-      const part = this.parts[++this.part]!
-      this.left = part.length
+    while (this.bytesLeftInPart === 0) {
+      const part = this.parts[++this.partIndex]!
+      this.bytesLeftInPart = part.length
       this.address = nativeBindings!.addressOf(part)
     }
-    return this.left
+    return this.bytesLeftInPart
   }
 
   take(bytes: number): number {
     const address = this.address
     this.address += bytes
-    this.left -= bytes
+    this.bytesLeftInPart -= bytes
     return address
   }
 }

@@ -8,7 +8,7 @@ import type { Hashes, HashJob } from './job.ts'
 
 const MAX_THREADS = 16
 /** Idle time after which a thread exits. Each thread uses several megabytes. */
-const IDLE_MS = 3000
+const THREAD_IDLE_TIMEOUT_MS = 3000
 
 type Thread = {
   readonly worker: Worker
@@ -23,7 +23,7 @@ export class HashPool {
   /** Maximum number of concurrent jobs. */
   readonly maxThreads: number
   private readonly threads = new Set<Thread>()
-  private readonly waiting: QueuedJob[] = []
+  private readonly queuedJobs: QueuedJob[] = []
   private closed = false
 
   constructor(maxThreads = Math.min(MAX_THREADS, availableParallelism())) {
@@ -38,20 +38,20 @@ export class HashPool {
         if (hashes instanceof Error) reject(hashes)
         else resolve(hashes)
       }
-      this.waiting.push({ job, onResult })
-      this.next([...this.threads].find((thread) => thread.onResult === null) ?? this.spawnThread())
+      this.queuedJobs.push({ job, onResult })
+      this.dispatchNextJob([...this.threads].find((thread) => thread.onResult === null) ?? this.spawnThread())
     })
   }
 
   /** Lets running jobs finish and rejects the queued ones. */
   async close(): Promise<void> {
     this.closed = true
-    for (const { onResult } of this.waiting.splice(0)) onResult(closedError())
-    await Promise.all([...this.threads].map((thread) => this.end(thread)))
+    for (const { onResult } of this.queuedJobs.splice(0)) onResult(closedError())
+    await Promise.all([...this.threads].map((thread) => this.stopThread(thread)))
   }
 
   /** Asks a thread to exit. Terminating a thread while it loads native code would crash the process. */
-  private async end(thread: Thread): Promise<void> {
+  private async stopThread(thread: Thread): Promise<void> {
     const { worker, idle } = thread
     // Remove it first so that it gets no new jobs.
     this.threads.delete(thread)
@@ -71,27 +71,27 @@ export class HashPool {
       const onResult = thread.onResult
       thread.onResult = null
       onResult?.(hashes)
-      this.next(thread)
+      this.dispatchNextJob(thread)
     })
     const ended = (error: Error): void => {
       this.threads.delete(thread)
       thread.onResult?.(error)
       thread.onResult = null
-      if (this.waiting.length > 0 && this.threads.size === 0) this.next(this.spawnThread())
+      if (this.queuedJobs.length > 0 && this.threads.size === 0) this.dispatchNextJob(this.spawnThread())
     }
     worker.on('error', ended)
     worker.on('exit', () => ended(new Error('a hashing thread exited unexpectedly')))
     return thread
   }
 
-  private next(thread: Thread | undefined): void {
+  private dispatchNextJob(thread: Thread | undefined): void {
     if (thread === undefined || thread.onResult !== null || !this.threads.has(thread)) return
     if (thread.idle !== null) clearTimeout(thread.idle)
     thread.idle = null
-    const queued = this.waiting.shift()
+    const queued = this.queuedJobs.shift()
     if (queued === undefined) {
       thread.worker.unref()
-      thread.idle = setTimeout(() => void this.end(thread), IDLE_MS).unref()
+      thread.idle = setTimeout(() => void this.stopThread(thread), THREAD_IDLE_TIMEOUT_MS).unref()
       return
     }
     thread.onResult = queued.onResult

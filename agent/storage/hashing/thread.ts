@@ -1,13 +1,13 @@
 // Entry point of a hashing thread. It runs one job at a time and exits when it receives null.
 
 import { parentPort } from 'node:worker_threads'
-import { type HashJob, hashRun } from './job.ts'
+import { type HashJob, runHashJob } from './job.ts'
 
 parentPort!.on('message', (job: HashJob | null) => {
   if (job === null) {
     parentPort!.close()
     return
   }
-  const hashes = hashRun(job)
+  const hashes = runHashJob(job)
   parentPort!.postMessage(hashes, [hashes.buffer as ArrayBuffer])
 })

@@ -10,7 +10,7 @@ import type { Folder } from './file-set.ts'
  * Target size of one hashing job: large enough to amortize the thread message, small enough to cancel
  * quickly.
  */
-const RUN_BYTES = 8 * 1024 * 1024
+const TARGET_JOB_BYTES = 8 * 1024 * 1024
 /** A run that spans more files than this is hashed one piece at a time. */
 const MAX_RUN_FILES = 32
 
@@ -32,7 +32,7 @@ export type CheckOptions = Omit<HashPiecesOptions, 'hashKind' | 'onHashed'> & {
 }
 
 /** Hashes pieces and compares them with their expected hashes. */
-export const check = ({ verifier, onChecked, ...options }: CheckOptions): Promise<void> =>
+export const verifyPieces = ({ verifier, onChecked, ...options }: CheckOptions): Promise<void> =>
   hashPieces({
     ...options,
     hashKind: verifier.hashKind,
@@ -41,23 +41,23 @@ export const check = ({ verifier, onChecked, ...options }: CheckOptions): Promis
 
 /** Resolves when all pieces are hashed, or shortly after `signal` aborts, leaving the rest unhashed. */
 export async function hashPieces(options: HashPiecesOptions): Promise<void> {
-  const runs = runsOf(options)
+  const runs = consecutivePieceRuns(options)
   const worker = async (): Promise<void> => {
     for (const run of runs) {
       if (options.signal.aborted) return
-      await hashRun(options, run.first, run.count)
+      await hashPieceRun(options, run.first, run.count)
     }
   }
   // Keep one more job in flight than there are threads, so that no thread idles.
   await Promise.all(Array.from({ length: options.pool.maxThreads + 1 }, worker))
 }
 
-type Run = { readonly first: number; readonly count: number }
+type PieceRun = { readonly first: number; readonly count: number }
 
 /** Yields runs of consecutive pieces. All workers pull from the same generator. */
-function* runsOf({ files, pieces }: HashPiecesOptions): Generator<Run> {
+function* consecutivePieceRuns({ files, pieces }: HashPiecesOptions): Generator<PieceRun> {
   const { pieceLengthBytes } = files.layout.contents
-  const maxCount = Math.max(1, Math.floor(RUN_BYTES / pieceLengthBytes))
+  const maxCount = Math.max(1, Math.floor(TARGET_JOB_BYTES / pieceLengthBytes))
   for (let i = 0; i < pieces.length; ) {
     const first = pieces[i]!
     let count = 1
@@ -69,7 +69,7 @@ function* runsOf({ files, pieces }: HashPiecesOptions): Generator<Run> {
   }
 }
 
-async function hashRun(options: HashPiecesOptions, first: number, count: number): Promise<void> {
+async function hashPieceRun(options: HashPiecesOptions, first: number, count: number): Promise<void> {
   const { files, pool, hashKind, signal } = options
   const { pieceLengthBytes, lengthBytes } = files.layout.contents
   const begin = first * pieceLengthBytes
@@ -79,7 +79,7 @@ async function hashRun(options: HashPiecesOptions, first: number, count: number)
     .catch(() => null)
   if (hashes === null && count > 1) {
     // A file is missing or cannot be opened. Retry piece by piece, since other files may be readable.
-    for (let i = 0; i < count && !signal.aborted; i++) await hashRun(options, first + i, 1)
+    for (let i = 0; i < count && !signal.aborted; i++) await hashPieceRun(options, first + i, 1)
     return
   }
   const hashBytes = HASH_BYTES[hashKind]

@@ -3,11 +3,11 @@
 
 import { createHash, type Hash, hash } from 'node:crypto'
 import { type Contents, pieceBytes } from '../../../wire/bittorrent/contents.ts'
-import { heightOf, LEAF_BYTES, merkleRoot, widthOf } from '../../../wire/bittorrent/merkle.ts'
+import { LEAF_BYTES, merkleRoot, treeHeightFor, treeWidthFor } from '../../../wire/bittorrent/merkle.ts'
 import type { PieceRoots } from '../../torrent/state/piece-layers.ts'
 import type { HashBatcher } from '../hashing/batcher.ts'
 import type { HashKind } from '../hashing/job.ts'
-import { hashLeaves, lanesCount, type Parts } from '../hashing/multi-buffer.ts'
+import { hashLeaves, optimalLaneCount, type Parts } from '../hashing/multi-buffer.ts'
 
 const SHA1_BYTES = 20
 
@@ -76,8 +76,8 @@ export function createPieceVerifier(
     matches(piece, actual) {
       const expected = roots.get(piece)
       if (actual === null || expected === null) return false
-      const width = widthOf(Math.ceil(pieceBytes(contents, piece) / LEAF_BYTES))
-      const root = merkleRoot(actual, expected.width / width, hashBytes, heightOf(width))
+      const width = treeWidthFor(Math.ceil(pieceBytes(contents, piece) / LEAF_BYTES))
+      const root = merkleRoot(actual, expected.width / width, hashBytes, treeHeightFor(width))
       return Buffer.compare(root, expected.root) === 0
     },
   }
@@ -87,7 +87,7 @@ export function createPieceVerifier(
  * The expected Merkle root of a piece and its number of leaves (`width`). Null if the root will never be
  * known.
  */
-type Expected = ReturnType<PieceRoots['get']>
+type ExpectedRoot = ReturnType<PieceRoots['get']>
 
 const hashBytes = (name: string, bytes: Uint8Array): Uint8Array => hash(name, bytes, 'buffer')
 
@@ -98,12 +98,14 @@ function sha1Digest(expected: Uint8Array, batcher: HashBatcher): Digest {
     update: (bytes) => void (hash ??= createHash('sha1')).update(bytes),
     matches: () => hash?.digest().equals(expected) ?? false,
     verifyInMemory:
-      lanesCount() > 1 ? async (parts) => Buffer.compare(await batcher.sha1(parts), expected) === 0 : null,
+      optimalLaneCount() > 1
+        ? async (parts) => Buffer.compare(await batcher.sha1(parts), expected) === 0
+        : null,
   }
 }
 
 /** Returns a digest for a v2 piece (BEP 52). `expected` is called only after all data has been hashed. */
-export function merkleDigest(expected: () => Expected | Promise<Expected>): Digest {
+export function merkleDigest(expected: () => ExpectedRoot | Promise<ExpectedRoot>): Digest {
   const leaves: Uint8Array[] = []
   /** Hash state of the current leaf if only part of it has arrived. */
   let partialLeaf: Hash | null = null

@@ -27,7 +27,7 @@ const DEFAULT_MAX_OPEN_FILES = 128
 /** Memory budget, in chunks, of a large piece that is written as it arrives. */
 const LARGE_PIECE_CHUNKS = 64
 /** Fraction of the memory that incoming blocks may use. */
-const INCOMING_SHARE = 0.75
+const INCOMING_MEMORY_FRACTION = 0.75
 /**
  * Minimum number of partial pieces per torrent. If they exceed its share, they are written to disk before
  * they complete.
@@ -55,7 +55,7 @@ export class Disk {
   onMemoryAvailable: () => void = () => {}
   private readonly consumers = new Set<MemoryConsumer>()
   /** The consumers that are still downloading. */
-  private readonly downloading = new Set<MemoryConsumer>()
+  private readonly downloadingConsumers = new Set<MemoryConsumer>()
 
   constructor({ memoryBytes, maxOpenFiles, recheckAll, preallocate, boundary }: DiskOptions = {}) {
     this.registry = new Registry(boundary)
@@ -86,21 +86,23 @@ export class Disk {
    */
   register(consumer: MemoryConsumer, isDownloading: boolean): void {
     this.consumers.add(consumer)
-    if (isDownloading === this.downloading.has(consumer)) return
-    if (isDownloading) this.downloading.add(consumer)
-    else this.downloading.delete(consumer)
-    this.rebalance()
+    if (isDownloading === this.downloadingConsumers.has(consumer)) return
+    if (isDownloading) this.downloadingConsumers.add(consumer)
+    else this.downloadingConsumers.delete(consumer)
+    this.rebalanceMemory()
   }
 
   unregister(consumer: MemoryConsumer): void {
     this.consumers.delete(consumer)
-    if (this.downloading.delete(consumer)) this.rebalance()
+    if (this.downloadingConsumers.delete(consumer)) this.rebalanceMemory()
   }
 
-  private rebalance(): void {
-    const chunks = Math.floor((this.slab.chunksCount * INCOMING_SHARE) / this.downloading.size)
+  private rebalanceMemory(): void {
+    const chunks = Math.floor(
+      (this.slab.chunksCount * INCOMING_MEMORY_FRACTION) / this.downloadingConsumers.size,
+    )
     this.hashBatcher.maxBytes = (chunks * CHUNK_BYTES) / 2
-    for (const consumer of this.downloading) {
+    for (const consumer of this.downloadingConsumers) {
       const needs = Math.min(LARGE_PIECE_CHUNKS, Math.ceil(consumer.pieceLengthBytes / CHUNK_BYTES))
       consumer.setMaxPartialPieces(Math.max(MIN_PARTIAL_PIECES, Math.floor(chunks / needs)))
     }

@@ -21,8 +21,8 @@ export class Folder {
   /** Files that were written since the caller last cleared this set. */
   readonly dirty = new Set<number>()
   private readonly resources: FolderResources
-  private readonly allocated = new Set<number>()
-  private writes = 0
+  private readonly preallocatedFiles = new Set<number>()
+  private activeWriteCount = 0
   /** Set while `withWritesPaused` holds back writes. */
   private writeBarrier: Promise<void> | null = null
   private onWritesDrained: () => void = () => {}
@@ -41,14 +41,14 @@ export class Folder {
   async write(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     while (this.writeBarrier !== null) await this.writeBarrier
     const piece = Math.floor(offsetBytes / this.layout.contents.pieceLengthBytes)
-    this.writes++
+    this.activeWriteCount++
     try {
-      for (const range of this.layout.fileRanges(offsetBytes, lengthOf(views))) {
-        const { file, at } = this.locate(range)
-        await this.writeFile(file, at, cut(views, range), piece)
+      for (const range of this.layout.fileRanges(offsetBytes, totalBytesOf(views))) {
+        const { file, at } = this.locateRange(range)
+        await this.writeFile(file, at, sliceViews(views, range), piece)
       }
     } finally {
-      if (--this.writes === 0) this.onWritesDrained()
+      if (--this.activeWriteCount === 0) this.onWritesDrained()
     }
   }
 
@@ -59,43 +59,43 @@ export class Folder {
       // An inspection does not look at the path of a file that is aside.
       renameOnConflict: this.skipped.has(file),
       matches: async (handle) => {
-        const existing = Buffer.allocUnsafe(lengthOf(views))
+        const existing = Buffer.allocUnsafe(totalBytesOf(views))
         const { bytesRead } = await handle.read(existing, 0, existing.length, at)
         return existing.subarray(0, bytesRead).equals(Buffer.concat(views))
       },
       apply: async (handle) => {
-        if (views.length > 0) await this.allocate(file, handle)
-        await transfer(handle, 'writev', views, at)
+        if (views.length > 0) await this.preallocateFile(file, handle)
+        await readOrWriteFully(handle, 'writev', views, at)
         this.dirty.add(file)
       },
     })
   }
 
   /** The parts file is not preallocated, because it is nearly all holes. */
-  private async allocate(file: number, handle: FileHandle): Promise<void> {
+  private async preallocateFile(file: number, handle: FileHandle): Promise<void> {
     const { preallocate } = this.resources
     const lengthBytes = this.layout.contents.files[file]?.lengthBytes
-    if (preallocate === null || lengthBytes === undefined || this.allocated.has(file)) return
+    if (preallocate === null || lengthBytes === undefined || this.preallocatedFiles.has(file)) return
     await preallocate(handle, this.guard.ledger.pathOf(file), lengthBytes)
-    this.allocated.add(file)
+    this.preallocatedFiles.add(file)
   }
 
   /** Throws `FileChangedError`, ENODATA if a file is too short, or the file system's error. */
   async read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
-    const ranges = this.layout.fileRanges(offsetBytes, lengthOf(views))
+    const ranges = this.layout.fileRanges(offsetBytes, totalBytesOf(views))
     let covered = 0
     for (const { lengthBytes } of ranges) covered += lengthBytes
-    if (covered < lengthOf(views)) for (const view of views) view.fill(0)
+    if (covered < totalBytesOf(views)) for (const view of views) view.fill(0)
     for (const range of ranges) {
-      const { file, at } = this.locate(range)
-      await this.readFile(file, at, cut(views, range))
+      const { file, at } = this.locateRange(range)
+      await this.readFile(file, at, sliceViews(views, range))
     }
   }
 
   /** Reads from one file. Throws like `read`. */
   async readFile(file: number, at: number, views: readonly Uint8Array[]): Promise<void> {
     try {
-      await this.guard.read(file, (handle) => transfer(handle, 'readv', views, at))
+      await this.guard.read(file, (handle) => readOrWriteFully(handle, 'readv', views, at))
     } catch (error) {
       throw (await this.guard.hasChanged(file)) ? new FileChangedError(this.guard.ledger.pathOf(file)) : error
     }
@@ -115,15 +115,15 @@ export class Folder {
     const bySize = ranges.toSorted((a, b) => b.lengthBytes - a.lengthBytes)
     const sources = new Map<FileRange, Pick<Part, 'file' | 'offsetBytes'>>()
     for (const range of bySize.splice(handles.groupLimit)) {
-      const { file, at } = this.locate(range)
+      const { file, at } = this.locateRange(range)
       const bytes = new Uint8Array(range.lengthBytes)
       await this.readFile(file, at, [bytes])
       sources.set(range, { file: bytes, offsetBytes: 0 })
     }
     const openFrom = (index: number): Promise<T> => {
       const range = bySize[index]
-      if (range === undefined) return work(partsOf(ranges, sources, lengthBytes))
-      const { file, at } = this.locate(range)
+      if (range === undefined) return work(partsWithZeroGaps(ranges, sources, lengthBytes))
+      const { file, at } = this.locateRange(range)
       return this.guard.read(file, ({ fd }) => {
         sources.set(range, { file: fd, offsetBytes: at })
         return openFrom(index + 1)
@@ -166,7 +166,7 @@ export class Folder {
       const buffer = Buffer.allocUnsafe(range.lengthBytes)
       // The end of a partial piece may not have been written yet.
       const { bytesRead } = await this.guard.read(partsFile, (parts) =>
-        parts.read(buffer, 0, buffer.length, this.locate(range).at),
+        parts.read(buffer, 0, buffer.length, this.locateRange(range).at),
       )
       await this.writeFile(file, range.offsetBytes, [buffer.subarray(0, bytesRead)])
     }
@@ -179,7 +179,7 @@ export class Folder {
     const { promise, resolve } = Promise.withResolvers<void>()
     this.writeBarrier = promise
     try {
-      if (this.writes > 0)
+      if (this.activeWriteCount > 0)
         await new Promise<void>((onWritesDrained) => (this.onWritesDrained = onWritesDrained))
       return await work()
     } finally {
@@ -204,7 +204,7 @@ export class Folder {
   }
 
   /** Returns the file that stores a range, which may be the parts file, and the offset in it. */
-  private locate({ file, offsetBytes }: FileRange): { file: number; at: number } {
+  private locateRange({ file, offsetBytes }: FileRange): { file: number; at: number } {
     if (!this.skipped.has(file)) return { file, at: offsetBytes }
     return {
       file: this.guard.ledger.partsFile,
@@ -213,10 +213,11 @@ export class Folder {
   }
 }
 
-const lengthOf = (views: readonly Uint8Array[]): number => views.reduce((sum, view) => sum + view.length, 0)
+const totalBytesOf = (views: readonly Uint8Array[]): number =>
+  views.reduce((sum, view) => sum + view.length, 0)
 
 /** Lists the parts of a range in order, with zeros for the gaps between its stretches. */
-function partsOf(
+function partsWithZeroGaps(
   ranges: readonly FileRange[],
   sources: ReadonlyMap<FileRange, Pick<Part, 'file' | 'offsetBytes'>>,
   lengthBytes: number,
@@ -236,15 +237,15 @@ function partsOf(
 }
 
 /** Reads or writes all of `views`, repeating the call after a short transfer. */
-async function transfer(
+async function readOrWriteFully(
   file: FileHandle,
   method: 'readv' | 'writev',
   views: readonly Uint8Array[],
   offsetBytes: number,
 ): Promise<void> {
-  const lengthBytes = lengthOf(views)
+  const lengthBytes = totalBytesOf(views)
   for (let done = 0; done < lengthBytes; ) {
-    const rest = done === 0 ? views : cut(views, { fromBytes: done, lengthBytes: lengthBytes - done })
+    const rest = done === 0 ? views : sliceViews(views, { fromBytes: done, lengthBytes: lengthBytes - done })
     const result = await (method === 'readv'
       ? file.readv(rest, offsetBytes + done)
       : file.writev(rest, offsetBytes + done))
@@ -255,7 +256,7 @@ async function transfer(
 }
 
 /** Returns the views that cover a range of the concatenation of `views`. */
-function cut(
+function sliceViews(
   views: readonly Uint8Array[],
   { fromBytes, lengthBytes }: Pick<FileRange, 'fromBytes' | 'lengthBytes'>,
 ): Uint8Array[] {

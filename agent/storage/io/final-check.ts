@@ -4,11 +4,11 @@
 
 import type { FileHandle } from 'node:fs/promises'
 import { setImmediate as turn } from 'node:timers/promises'
-import { pause } from '../fs/sleep.ts'
-import { type CheckOptions, check } from './check.ts'
+import { sleepUnlessAborted } from '../fs/sleep.ts'
+import { type CheckOptions, verifyPieces } from './check.ts'
 
 /** Delay before a changed file is checked again. Its disk may come back. */
-const RETRY_MS = 1000
+const RECHECK_DELAY_MS = 1000
 
 export type ReadBackOptions = Omit<CheckOptions, 'pieces' | 'onChecked'> & {
   has(piece: number): boolean
@@ -31,10 +31,10 @@ export class ReadBackCheck {
   progress = 0
   private readonly options: ReadBackOptions
   /** Number of missing pieces per file. Computed on first use. */
-  private missing: Int32Array | null = null
+  private missingPiecesByFile: Int32Array | null = null
   /** The files in the current read-back that have stayed complete since it started. */
-  private reading = new Set<number>()
-  private running: Promise<void> | null = null
+  private filesBeingRead = new Set<number>()
+  private runningCheck: Promise<void> | null = null
 
   constructor(options: ReadBackOptions, unverified: ReadonlySet<number>) {
     this.options = options
@@ -64,32 +64,32 @@ export class ReadBackCheck {
     for (const file of this.options.files.layout.filesOf(piece)) {
       missing[file]!++
       this.unverified.delete(file)
-      this.reading.delete(file)
+      this.filesBeingRead.delete(file)
     }
   }
 
   /** Resolves when the running check ends, which happens shortly after the signal aborts. */
   async whenIdle(): Promise<void> {
-    await this.running
+    await this.runningCheck
   }
 
   /** Returns the number of missing pieces per file. */
   private missingCounts(): Int32Array {
-    if (this.missing !== null) return this.missing
+    if (this.missingPiecesByFile !== null) return this.missingPiecesByFile
     const { layout } = this.options.files
-    this.missing = new Int32Array(layout.contents.files.length)
-    for (const file of this.missing.keys()) {
+    this.missingPiecesByFile = new Int32Array(layout.contents.files.length)
+    for (const file of this.missingPiecesByFile.keys()) {
       const pieces = layout.piecesOf(file)
       if (pieces === null) continue
       for (let piece = pieces.first; piece <= pieces.last; piece++)
-        if (!this.options.has(piece)) this.missing[file]!++
+        if (!this.options.has(piece)) this.missingPiecesByFile[file]!++
     }
-    return this.missing
+    return this.missingPiecesByFile
   }
 
   private start(): void {
-    this.running ??= this.checkFiles().finally(() => {
-      this.running = null
+    this.runningCheck ??= this.checkFiles().finally(() => {
+      this.runningCheck = null
       if (!this.options.signal.aborted) this.options.onDone()
     })
   }
@@ -99,19 +99,19 @@ export class ReadBackCheck {
     while (this.unverified.size > 0) {
       // Yield first, so that small files completed by the same piece are checked together.
       await turn()
-      this.reading = new Set(this.unverified)
-      const completeFiles = [...this.reading].sort((a, b) => a - b)
-      let changed = await this.firstChanged(completeFiles, (file) => this.flush(file))
+      this.filesBeingRead = new Set(this.unverified)
+      const completeFiles = [...this.filesBeingRead].sort((a, b) => a - b)
+      let changed = await this.firstChanged(completeFiles, (file) => this.syncCompleteFile(file))
       const failedPieces = changed === null ? await this.readBack(completeFiles) : []
       if (signal.aborted) return
       if (failedPieces.length > 0) changed = await this.firstChanged(completeFiles, async () => true)
       if (changed !== null) {
         this.options.onFileChanged(files.guard.ledger.pathOf(changed))
-        if (!(await pause(RETRY_MS, signal))) return
+        if (!(await sleepUnlessAborted(RECHECK_DELAY_MS, signal))) return
         continue
       }
       for (const piece of failedPieces) onHashFailure(piece)
-      for (const file of this.reading) this.unverified.delete(file)
+      for (const file of this.filesBeingRead) this.unverified.delete(file)
     }
   }
 
@@ -129,7 +129,7 @@ export class ReadBackCheck {
     const failedPieces: number[] = []
     let count = 0
     this.progress = 0
-    await check({
+    await verifyPieces({
       ...this.options,
       pieces: [...pieces],
       onChecked: (piece, matches) => {
@@ -154,7 +154,7 @@ export class ReadBackCheck {
    * Syncs a complete file and applies its executable flag (BEP 47). Returns false if that or its length
    * fails.
    */
-  private async flush(file: number): Promise<boolean> {
+  private async syncCompleteFile(file: number): Promise<boolean> {
     const { files } = this.options
     const { guard } = files
     const { executable, lengthBytes } = files.layout.contents.files[file]!

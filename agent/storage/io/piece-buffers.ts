@@ -11,15 +11,15 @@ const BLOCKS_PER_CHUNK = CHUNK_BYTES / BLOCK_BYTES
 /** Larger pieces are written before their hash is known. */
 const MAX_BUFFERED_PIECE_BYTES = 4 * 1024 * 1024
 /** Number of chunks per disk operation when a piece is written early or read back for hashing. */
-const RUN_CHUNKS = 16
+const CHUNKS_PER_DISK_OPERATION = 16
 /** Length of a block hash (the size of a SHA-1 digest). */
 const BLOCK_HASH_BYTES = 20
-const NONE = -1
+const NO_CHUNK = -1
 
 /** Block state flags: being received, complete in memory, written to disk. */
-const RECEIVING = 1
-const IN_MEMORY = 2
-const ON_DISK = 4
+const BLOCK_RECEIVING = 1
+const BLOCK_IN_MEMORY = 2
+const BLOCK_ON_DISK = 4
 
 type PartialPiece = {
   readonly piece: number
@@ -59,15 +59,15 @@ export type VerifyResult = { readonly ok: boolean; readonly blockHashes: Uint8Ar
 export class PieceBuffers {
   private readonly memory: Memory
   private readonly backend: PieceBackend
-  private readonly open = new Map<number, PartialPiece>()
-  private latest: PartialPiece | null = null
+  private readonly partialPieces = new Map<number, PartialPiece>()
+  private lastUsedPiece: PartialPiece | null = null
   /**
    * Unfinished writes of discarded pieces. The next attempt at such a piece queues its writes behind them.
    */
-  private readonly draining = new Map<number, Promise<void>>()
+  private readonly discardedPieceWrites = new Map<number, Promise<void>>()
   /** Pieces that are being verified or written. Their memory will be released soon. */
-  private readonly verifying = new Map<number, Promise<VerifyResult>>()
-  private spilling = false
+  private readonly pendingVerifications = new Map<number, Promise<VerifyResult>>()
+  private isSpilling = false
 
   constructor(memory: Memory, backend: PieceBackend) {
     this.memory = memory
@@ -79,25 +79,25 @@ export class PieceBuffers {
    * `Memory.onMemoryAvailable` is called once there is space.
    */
   offsetFor(piece: number, begin: number): number {
-    const partial = this.latest?.piece === piece ? this.latest : this.partial(piece)
+    const partial = this.lastUsedPiece?.piece === piece ? this.lastUsedPiece : this.getOrCreatePartial(piece)
     const index = Math.floor(begin / CHUNK_BYTES)
     let chunk = partial.chunks[index]!
-    if (chunk === NONE) {
+    if (chunk === NO_CHUNK) {
       chunk = this.memory.allocate()
-      if (chunk === NONE) {
-        void this.spill()
-        return NONE
+      if (chunk === NO_CHUNK) {
+        void this.spillToDisk()
+        return NO_CHUNK
       }
       partial.chunks[index] = chunk
     }
     const block = Math.floor(begin / BLOCK_BYTES)
-    if ((partial.blocks[block]! & (IN_MEMORY | ON_DISK)) !== 0) this.replace(partial, block)
-    partial.blocks[block]! |= RECEIVING
+    if ((partial.blocks[block]! & (BLOCK_IN_MEMORY | BLOCK_ON_DISK)) !== 0) this.resetBlock(partial, block)
+    partial.blocks[block]! |= BLOCK_RECEIVING
     return chunk * CHUNK_BYTES + (begin % CHUNK_BYTES)
   }
 
   /** Resets a block that another peer is sending again. Restarts the hash if it already covers the block. */
-  private replace(partial: PartialPiece, block: number): void {
+  private resetBlock(partial: PartialPiece, block: number): void {
     partial.replacedBlocks++
     partial.blocks[block] = 0
     const index = Math.floor(block / BLOCKS_PER_CHUNK)
@@ -109,9 +109,9 @@ export class PieceBuffers {
 
   /** Marks a block as completely received. */
   onBlockReceived(piece: number, begin: number): void {
-    const partial = this.open.get(piece)
+    const partial = this.partialPieces.get(piece)
     if (partial === undefined) return
-    partial.blocks[Math.floor(begin / BLOCK_BYTES)] = IN_MEMORY
+    partial.blocks[Math.floor(begin / BLOCK_BYTES)] = BLOCK_IN_MEMORY
     if (partial.lengthBytes > MAX_BUFFERED_PIECE_BYTES) {
       this.hashAvailable(partial)
       this.writeBehind(partial)
@@ -120,14 +120,15 @@ export class PieceBuffers {
 
   /** Discards a partially received block after its sender disconnected. */
   onBlockAbandoned(piece: number, begin: number): void {
-    const partial = this.open.get(piece)
-    if (partial !== undefined) partial.blocks[Math.floor(begin / BLOCK_BYTES)]! &= ~RECEIVING
+    const partial = this.partialPieces.get(piece)
+    if (partial !== undefined) partial.blocks[Math.floor(begin / BLOCK_BYTES)]! &= ~BLOCK_RECEIVING
   }
 
   /** Restores the blocks that a previous run wrote to disk. `blocks` is a bitfield, high bit first. */
   resume(piece: number, blocks: Uint8Array): void {
-    const partial = this.partial(piece)
-    for (const block of partial.blocks.keys()) if (hasBit(blocks, block)) partial.blocks[block] = ON_DISK
+    const partial = this.getOrCreatePartial(piece)
+    for (const block of partial.blocks.keys())
+      if (hasBit(blocks, block)) partial.blocks[block] = BLOCK_ON_DISK
   }
 
   /**
@@ -135,9 +136,9 @@ export class PieceBuffers {
    * resolves.
    */
   verify(piece: number, withHashes: boolean): Promise<VerifyResult> {
-    const verdict = this.verifyAndWrite(this.partial(piece), withHashes)
-    this.verifying.set(piece, verdict)
-    const cleanUp = (): unknown => this.verifying.delete(piece)
+    const verdict = this.verifyAndWrite(this.getOrCreatePartial(piece), withHashes)
+    this.pendingVerifications.set(piece, verdict)
+    const cleanUp = (): unknown => this.pendingVerifications.delete(piece)
     verdict.then(cleanUp, cleanUp)
     return verdict
   }
@@ -148,7 +149,7 @@ export class PieceBuffers {
       const ok = await this.hashMatches(partial)
       const hashes = withHashes || !ok ? await this.blockHashes(partial) : null
       if (ok) {
-        await this.write(partial, 0, partial.chunks.length)
+        await this.writeChunks(partial, 0, partial.chunks.length)
         this.keep(partial)
       }
       return { ok, blockHashes: hashes }
@@ -166,31 +167,33 @@ export class PieceBuffers {
       hashedChunks === 0 &&
       chunks.every((_, index) => this.isChunkComplete(partial, index))
     )
-      return verifyInMemory(this.views(partial, 0, partial.blocks.length))
+      return verifyInMemory(this.blockViews(partial, 0, partial.blocks.length))
     await this.hashRest(partial)
     return digest.matches()
   }
 
   discard(piece: number): void {
-    const partial = this.open.get(piece)
+    const partial = this.partialPieces.get(piece)
     if (partial === undefined) return
     this.detach(partial)
     const cleanUp = partial.writing.then(
       () => this.free(partial),
       () => this.free(partial),
     )
-    this.draining.set(piece, cleanUp)
-    void cleanUp.then(() => this.draining.get(piece) === cleanUp && this.draining.delete(piece))
+    this.discardedPieceWrites.set(piece, cleanUp)
+    void cleanUp.then(
+      () => this.discardedPieceWrites.get(piece) === cleanUp && this.discardedPieceWrites.delete(piece),
+    )
   }
 
   /** True if the piece is partially downloaded or being verified, so it may have useful data on disk. */
   isInProgress(piece: number): boolean {
-    return this.open.has(piece) || this.verifying.has(piece)
+    return this.partialPieces.has(piece) || this.pendingVerifications.has(piece)
   }
 
   /** Resolves when every piece under verification has been written or has failed. */
   async whenIdle(): Promise<void> {
-    await Promise.allSettled(this.verifying.values())
+    await Promise.allSettled(this.pendingVerifications.values())
   }
 
   /**
@@ -199,12 +202,12 @@ export class PieceBuffers {
    */
   async flushPartialPieces(writing: boolean): Promise<Map<number, Uint8Array>> {
     const found = new Map<number, Uint8Array>()
-    for (const partial of [...this.open.values()]) {
-      if (writing) await this.write(partial, 0, partial.chunks.length)
+    for (const partial of [...this.partialPieces.values()]) {
+      if (writing) await this.writeChunks(partial, 0, partial.chunks.length)
       if (partial.isClosed) continue
       const blocks = new Uint8Array(bytesOfBits(partial.blocks.length))
       for (const [block, state] of partial.blocks.entries())
-        if ((state & ON_DISK) !== 0) setBit(blocks, block)
+        if ((state & BLOCK_ON_DISK) !== 0) setBit(blocks, block)
       if (blocks.some((byte) => byte !== 0)) found.set(partial.piece, blocks)
     }
     return found
@@ -212,46 +215,46 @@ export class PieceBuffers {
 
   /** Discards all partial pieces and releases their memory. */
   clear(): void {
-    for (const piece of [...this.open.keys()]) this.discard(piece)
+    for (const piece of [...this.partialPieces.keys()]) this.discard(piece)
   }
 
-  private partial(piece: number): PartialPiece {
-    let partial = this.open.get(piece)
+  private getOrCreatePartial(piece: number): PartialPiece {
+    let partial = this.partialPieces.get(piece)
     if (partial === undefined) {
       const lengthBytes = this.backend.pieceBytes(piece)
       partial = {
         piece,
         lengthBytes,
-        chunks: new Int32Array(Math.ceil(lengthBytes / CHUNK_BYTES)).fill(NONE),
+        chunks: new Int32Array(Math.ceil(lengthBytes / CHUNK_BYTES)).fill(NO_CHUNK),
         blocks: new Uint8Array(Math.ceil(lengthBytes / BLOCK_BYTES)),
         digest: this.backend.digest(piece),
         hashedChunks: 0,
         writtenChunks: 0,
         replacedBlocks: 0,
-        writing: this.draining.get(piece) ?? Promise.resolve(),
+        writing: this.discardedPieceWrites.get(piece) ?? Promise.resolve(),
         isClosed: false,
       }
-      this.open.set(piece, partial)
+      this.partialPieces.set(piece, partial)
     }
-    this.latest = partial
+    this.lastUsedPiece = partial
     return partial
   }
 
   private detach(partial: PartialPiece): void {
     partial.isClosed = true
-    this.open.delete(partial.piece)
-    if (this.latest === partial) this.latest = null
+    this.partialPieces.delete(partial.piece)
+    if (this.lastUsedPiece === partial) this.lastUsedPiece = null
   }
 
   /** True if every block of the chunk is in memory. */
   private isChunkComplete(partial: PartialPiece, index: number): boolean {
     const end = Math.min(partial.blocks.length, (index + 1) * BLOCKS_PER_CHUNK)
     for (let block = index * BLOCKS_PER_CHUNK; block < end; block++)
-      if ((partial.blocks[block]! & IN_MEMORY) === 0) return false
+      if ((partial.blocks[block]! & BLOCK_IN_MEMORY) === 0) return false
     return true
   }
 
-  private view(partial: PartialPiece, index: number): Uint8Array {
+  private chunkView(partial: PartialPiece, index: number): Uint8Array {
     const at = partial.chunks[index]! * CHUNK_BYTES
     return this.memory.bytes.subarray(at, at + this.chunkBytes(partial, index))
   }
@@ -268,15 +271,15 @@ export class PieceBuffers {
       partial.hashedChunks < partial.chunks.length &&
       this.isChunkComplete(partial, partial.hashedChunks)
     )
-      partial.digest.update(this.view(partial, partial.hashedChunks++))
+      partial.digest.update(this.chunkView(partial, partial.hashedChunks++))
   }
 
   /** Finishes the hash. Chunks that were evicted before they could be hashed are read back from disk. */
   private async hashRest(partial: PartialPiece): Promise<void> {
     this.hashAvailable(partial)
     if (partial.hashedChunks === partial.chunks.length) return
-    await this.write(partial, partial.hashedChunks, partial.chunks.length)
-    const scratch = Buffer.allocUnsafeSlow(RUN_CHUNKS * CHUNK_BYTES)
+    await this.writeChunks(partial, partial.hashedChunks, partial.chunks.length)
+    const scratch = Buffer.allocUnsafeSlow(CHUNKS_PER_DISK_OPERATION * CHUNK_BYTES)
     while (partial.hashedChunks < partial.chunks.length) {
       const begin = partial.hashedChunks * CHUNK_BYTES
       const run = scratch.subarray(0, Math.min(scratch.length, partial.lengthBytes - begin))
@@ -295,9 +298,9 @@ export class PieceBuffers {
       const begin = block * BLOCK_BYTES
       const length = Math.min(BLOCK_BYTES, partial.lengthBytes - begin)
       let bytes: Uint8Array = scratch.subarray(0, length)
-      if ((state & IN_MEMORY) !== 0) {
+      if ((state & BLOCK_IN_MEMORY) !== 0) {
         const from = begin % CHUNK_BYTES
-        bytes = this.view(partial, Math.floor(begin / CHUNK_BYTES)).subarray(from, from + length)
+        bytes = this.chunkView(partial, Math.floor(begin / CHUNK_BYTES)).subarray(from, from + length)
       } else await this.backend.read(partial.piece, begin, [bytes])
       hashes.set(this.backend.hash(bytes), block * BLOCK_HASH_BYTES)
     }
@@ -308,12 +311,12 @@ export class PieceBuffers {
   private writeBehind(partial: PartialPiece): void {
     const { hashedChunks, writtenChunks, chunks } = partial
     if (
-      hashedChunks - writtenChunks < RUN_CHUNKS &&
+      hashedChunks - writtenChunks < CHUNKS_PER_DISK_OPERATION &&
       (hashedChunks < chunks.length || hashedChunks === writtenChunks)
     )
       return
     partial.writtenChunks = hashedChunks
-    this.write(partial, writtenChunks, hashedChunks).then(
+    this.writeChunks(partial, writtenChunks, hashedChunks).then(
       () => this.freeWritten(partial),
       () => {},
     )
@@ -323,20 +326,20 @@ export class PieceBuffers {
    * Frees memory by writing partial pieces to disk, oldest first. Does nothing if a pending verification will
    * free memory anyway.
    */
-  private async spill(): Promise<void> {
-    if (this.spilling || this.verifying.size > 0) return
-    this.spilling = true
+  private async spillToDisk(): Promise<void> {
+    if (this.isSpilling || this.pendingVerifications.size > 0) return
+    this.isSpilling = true
     try {
-      for (const partial of [...this.open.values()]) {
+      for (const partial of [...this.partialPieces.values()]) {
         // The piece completed in the meantime and needs its memory for hashing.
         if (partial.isClosed) continue
-        await this.write(partial, 0, partial.chunks.length)
+        await this.writeChunks(partial, 0, partial.chunks.length)
         if (!partial.isClosed && this.freeWritten(partial) > 0) return
       }
     } catch {
       // The store is closing. The unwritten blocks will be downloaded again.
     } finally {
-      this.spilling = false
+      this.isSpilling = false
     }
   }
 
@@ -344,12 +347,12 @@ export class PieceBuffers {
    * Writes the received blocks of chunks `from` to `to` (exclusive), merging adjacent blocks. They also stay
    * in memory.
    */
-  private write(partial: PartialPiece, from: number, to: number): Promise<void> {
+  private writeChunks(partial: PartialPiece, from: number, to: number): Promise<void> {
     const next = partial.writing.then(async () => {
       const end = Math.min(partial.blocks.length, to * BLOCKS_PER_CHUNK)
       for (let block = from * BLOCKS_PER_CHUNK; block < end; ) {
         const first = block
-        while (block < end && (partial.blocks[block]! & ~RECEIVING) === IN_MEMORY) block++
+        while (block < end && (partial.blocks[block]! & ~BLOCK_RECEIVING) === BLOCK_IN_MEMORY) block++
         if (block > first) await this.writeRun(partial, first, block)
         else block++
       }
@@ -362,7 +365,7 @@ export class PieceBuffers {
    * Returns views of the blocks from `first` to `end` (exclusive). Chunks that are adjacent in memory share
    * one view.
    */
-  private views(partial: PartialPiece, first: number, end: number): Uint8Array[] {
+  private blockViews(partial: PartialPiece, first: number, end: number): Uint8Array[] {
     const views: Uint8Array[] = []
     const offsetOf = (block: number): number =>
       partial.chunks[Math.floor(block / BLOCKS_PER_CHUNK)]! * CHUNK_BYTES +
@@ -380,10 +383,10 @@ export class PieceBuffers {
 
   private async writeRun(partial: PartialPiece, first: number, end: number): Promise<void> {
     const { replacedBlocks } = partial
-    await this.backend.write(partial.piece, first * BLOCK_BYTES, this.views(partial, first, end))
+    await this.backend.write(partial.piece, first * BLOCK_BYTES, this.blockViews(partial, first, end))
     // A block was replaced during the write. Leave the range unmarked so that it is written again.
     if (partial.replacedBlocks !== replacedBlocks) return
-    for (let block = first; block < end; block++) partial.blocks[block]! |= ON_DISK
+    for (let block = first; block < end; block++) partial.blocks[block]! |= BLOCK_ON_DISK
   }
 
   /**
@@ -392,12 +395,12 @@ export class PieceBuffers {
   private freeWritten(partial: PartialPiece): number {
     let count = 0
     for (const [index, chunk] of partial.chunks.entries()) {
-      if (chunk === NONE) continue
+      if (chunk === NO_CHUNK) continue
       const blocks = partial.blocks.subarray(index * BLOCKS_PER_CHUNK, (index + 1) * BLOCKS_PER_CHUNK)
-      if (blocks.some((state) => state !== 0 && (state & ~IN_MEMORY) !== ON_DISK)) continue
-      for (const [block, state] of blocks.entries()) blocks[block] = state & ON_DISK
+      if (blocks.some((state) => state !== 0 && (state & ~BLOCK_IN_MEMORY) !== BLOCK_ON_DISK)) continue
+      for (const [block, state] of blocks.entries()) blocks[block] = state & BLOCK_ON_DISK
       this.memory.deallocate(chunk)
-      partial.chunks[index] = NONE
+      partial.chunks[index] = NO_CHUNK
       count++
     }
     return count
@@ -408,15 +411,15 @@ export class PieceBuffers {
     // Iterate backwards. The free list is LIFO, so the next piece gets adjacent chunks again.
     for (let index = partial.chunks.length - 1; index >= 0; index--) {
       const chunk = partial.chunks[index]!
-      if (chunk === NONE || !this.isChunkComplete(partial, index)) continue
-      partial.chunks[index] = NONE
+      if (chunk === NO_CHUNK || !this.isChunkComplete(partial, index)) continue
+      partial.chunks[index] = NO_CHUNK
       this.backend.keep(partial.piece, index, chunk)
     }
   }
 
   private free(partial: PartialPiece): void {
     for (let index = partial.chunks.length - 1; index >= 0; index--)
-      if (partial.chunks[index] !== NONE) this.memory.deallocate(partial.chunks[index]!)
-    partial.chunks.fill(NONE)
+      if (partial.chunks[index] !== NO_CHUNK) this.memory.deallocate(partial.chunks[index]!)
+    partial.chunks.fill(NO_CHUNK)
   }
 }

@@ -5,7 +5,7 @@
 import { CHUNK_BYTES, type ChunkOwner, type Memory } from '../fs/memory.ts'
 
 /** Maximum number of chunks in one read. */
-const RUN_CHUNKS = 16
+const MAX_CHUNKS_PER_READ = 16
 
 /** The operations that the read cache needs from a torrent's store. */
 export type ReadCacheBackend = {
@@ -23,9 +23,9 @@ export class ReadCache implements ChunkOwner {
    * Maps a chunk key (piece index times chunks per piece, plus the chunk's index in the piece) to a memory
    * chunk.
    */
-  private readonly cached = new Map<number, number>()
-  private readonly requested = new Set<number>()
-  private readonly reading = new Set<number>()
+  private readonly memoryChunkByKey = new Map<number, number>()
+  private readonly requestedKeys = new Set<number>()
+  private readonly keysBeingRead = new Set<number>()
 
   constructor(memory: Memory, backend: ReadCacheBackend, pieceLengthBytes: number) {
     this.memory = memory
@@ -35,13 +35,13 @@ export class ReadCache implements ChunkOwner {
 
   keep(piece: number, chunk: number, memoryChunk: number): void {
     const key = piece * this.chunksPerPiece + chunk
-    this.drop(key)
-    this.cached.set(key, memoryChunk)
+    this.evictChunk(key)
+    this.memoryChunkByKey.set(key, memoryChunk)
     this.memory.moveToCache(memoryChunk, this, key)
   }
 
   forget(key: number): void {
-    this.cached.delete(key)
+    this.memoryChunkByKey.delete(key)
   }
 
   /**
@@ -51,9 +51,9 @@ export class ReadCache implements ChunkOwner {
   lend(piece: number, begin: number, length: number): Uint8Array | null {
     const key = piece * this.chunksPerPiece + Math.floor(begin / CHUNK_BYTES)
     const from = begin % CHUNK_BYTES
-    const chunk = this.cached.get(key)
+    const chunk = this.memoryChunkByKey.get(key)
     if (chunk === undefined) return null
-    if (from + length > CHUNK_BYTES) return this.copy(key, from, length)
+    if (from + length > CHUNK_BYTES) return this.copyAcrossChunks(key, from, length)
     this.memory.lend(chunk)
     const at = chunk * CHUNK_BYTES + from
     return this.memory.bytes.subarray(at, at + length)
@@ -61,34 +61,34 @@ export class ReadCache implements ChunkOwner {
 
   /** Schedules a disk read. The backend's `onLoaded` or `unreadable` is called when it ends. */
   load(piece: number, begin: number, length: number): void {
-    if (this.requested.size === 0) setImmediate(() => this.readAll())
+    if (this.requestedKeys.size === 0) setImmediate(() => this.readAll())
     const first = piece * this.chunksPerPiece
     const last = first + Math.floor((begin + length - 1) / CHUNK_BYTES)
-    for (let key = first + Math.floor(begin / CHUNK_BYTES); key <= last; key++) this.requested.add(key)
+    for (let key = first + Math.floor(begin / CHUNK_BYTES); key <= last; key++) this.requestedKeys.add(key)
   }
 
   /** Retries pending reads after memory has become available. */
-  retry(): void {
-    if (this.requested.size > 0) this.readAll()
+  retryPendingReads(): void {
+    if (this.requestedKeys.size > 0) this.readAll()
   }
 
   /** Invalidates the cached chunks of a piece, or of all pieces if `piece` is null. */
   clear(piece: number | null): void {
-    for (const key of [...this.cached.keys()])
-      if (piece === null || this.pieceOf(key) === piece) this.drop(key)
-    for (const key of [...this.reading])
-      if (piece === null || this.pieceOf(key) === piece) this.reading.delete(key)
-    if (piece === null) this.requested.clear()
+    for (const key of [...this.memoryChunkByKey.keys()])
+      if (piece === null || this.pieceOf(key) === piece) this.evictChunk(key)
+    for (const key of [...this.keysBeingRead])
+      if (piece === null || this.pieceOf(key) === piece) this.keysBeingRead.delete(key)
+    if (piece === null) this.requestedKeys.clear()
   }
 
   /**
    * Copies a range that crosses a chunk boundary. This is allowed, but requests for aligned blocks never need
    * it.
    */
-  private copy(key: number, from: number, length: number): Uint8Array | null {
+  private copyAcrossChunks(key: number, from: number, length: number): Uint8Array | null {
     const bytes = Buffer.allocUnsafeSlow(length)
     for (let done = 0; done < length; key++) {
-      const chunk = this.cached.get(key)
+      const chunk = this.memoryChunkByKey.get(key)
       if (chunk === undefined) return null
       const at = chunk * CHUNK_BYTES + (done === 0 ? from : 0)
       const end = Math.min((chunk + 1) * CHUNK_BYTES, at + length - done)
@@ -97,10 +97,10 @@ export class ReadCache implements ChunkOwner {
     return bytes
   }
 
-  private drop(key: number): void {
-    const chunk = this.cached.get(key)
+  private evictChunk(key: number): void {
+    const chunk = this.memoryChunkByKey.get(key)
     if (chunk === undefined) return
-    this.cached.delete(key)
+    this.memoryChunkByKey.delete(key)
     this.memory.drop(chunk)
   }
 
@@ -108,28 +108,28 @@ export class ReadCache implements ChunkOwner {
     const cachedPieces = new Set<number>()
     let run: number[] = []
     let first = 0
-    for (const key of [...this.requested].sort((a, b) => a - b)) {
-      if (this.cached.has(key)) cachedPieces.add(this.pieceOf(key))
-      else if (!this.reading.has(key)) {
+    for (const key of [...this.requestedKeys].sort((a, b) => a - b)) {
+      if (this.memoryChunkByKey.has(key)) cachedPieces.add(this.pieceOf(key))
+      else if (!this.keysBeingRead.has(key)) {
         const chunk = this.memory.allocateForRead(this, key)
         // Memory is full. `retry` continues with the remaining requests.
         if (chunk === -1) break
-        this.reading.add(key)
+        this.keysBeingRead.add(key)
         const isAdjacent = key === first + run.length && this.pieceOf(key) === this.pieceOf(first)
-        if (run.length > 0 && (!isAdjacent || run.length === RUN_CHUNKS)) {
-          void this.read(first, run)
+        if (run.length > 0 && (!isAdjacent || run.length === MAX_CHUNKS_PER_READ)) {
+          void this.readChunks(first, run)
           run = []
         }
         if (run.length === 0) first = key
         run.push(chunk)
       }
-      this.requested.delete(key)
+      this.requestedKeys.delete(key)
     }
-    if (run.length > 0) void this.read(first, run)
+    if (run.length > 0) void this.readChunks(first, run)
     for (const piece of cachedPieces) this.backend.onLoaded(piece)
   }
 
-  private async read(first: number, chunks: readonly number[]): Promise<void> {
+  private async readChunks(first: number, chunks: readonly number[]): Promise<void> {
     const piece = this.pieceOf(first)
     const begin = (first % this.chunksPerPiece) * CHUNK_BYTES
     let bytesLeft = this.backend.pieceBytes(piece) - begin
@@ -145,8 +145,8 @@ export class ReadCache implements ChunkOwner {
     )
     for (const [i, chunk] of chunks.entries()) {
       // The key is gone if the torrent was closed or the piece was invalidated during the read.
-      const wanted = this.reading.delete(first + i)
-      if (wanted && error === null) this.cached.set(first + i, chunk)
+      const wanted = this.keysBeingRead.delete(first + i)
+      if (wanted && error === null) this.memoryChunkByKey.set(first + i, chunk)
       else this.memory.drop(chunk)
       this.memory.release(chunk)
     }

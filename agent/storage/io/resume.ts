@@ -30,15 +30,15 @@ export type Resume = {
 }
 
 const MAGIC = Buffer.from('skepres1')
-const HEAD_BYTES = MAGIC.length + 4
+const HEADER_BYTES = MAGIC.length + 4
 /** Size, mtime, ctime and inode as big-endian 64-bit integers. All zeros stand for null. */
 const STAMP_BYTES = 32
 /** The hard link count of each file is stored in one byte. */
-const MAX_LINKS = 255
+const MAX_HARD_LINKS = 255
 const BLOCK_BYTES = 16 * 1024
 /** Matches a path that is absolute or contains a `..` component. */
 const ESCAPING_PATH = /^[/\\]|(^|[/\\])\.\.([/\\]|$)/
-const LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
+const BENCODE_LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
 
 /**
  * Encodes resume data. The stored keys `marks`, `aside` and `unproven` hold `stamps`, `skipped` and
@@ -46,58 +46,58 @@ const LIMITS = { depth: 4, bytes: 64 * 1024 * 1024, values: 2_000_000 }
  */
 export function writeResume(contents: Contents, state: Resume): Uint8Array {
   const body = encode({
-    torrent: identity(contents),
+    torrent: concatInfoHashes(contents),
     have: state.have,
     partial: [...state.partial].map(([piece, blocks]): Encodable => [piece, blocks]),
     marks: stampsToBytes(state.stamps),
-    links: Uint8Array.from(state.stamps, (stamp) => Math.min(MAX_LINKS, Number(stamp?.links ?? 1))),
+    links: Uint8Array.from(state.stamps, (stamp) => Math.min(MAX_HARD_LINKS, Number(stamp?.links ?? 1))),
     aside: [...state.skipped],
     names: [...state.names].map(([file, path]): Encodable => [file, path]),
     unproven: [...state.unverified],
     extra: JSON.stringify(state.extra ?? null),
   })
-  const bytes = Buffer.alloc(HEAD_BYTES + body.length)
+  const bytes = Buffer.alloc(HEADER_BYTES + body.length)
   bytes.set(MAGIC)
   bytes.writeUInt32BE(crc32(body), MAGIC.length)
-  bytes.set(body, HEAD_BYTES)
+  bytes.set(body, HEADER_BYTES)
   return bytes
 }
 
 /** Decodes resume data. Returns null if it is invalid or belongs to another torrent. Never throws. */
 export function readResume(contents: Contents, bytes: Uint8Array): Resume | null {
   const all = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
-  if (all.length < HEAD_BYTES || !all.subarray(0, MAGIC.length).equals(MAGIC)) return null
-  const body = all.subarray(HEAD_BYTES)
+  if (all.length < HEADER_BYTES || !all.subarray(0, MAGIC.length).equals(MAGIC)) return null
+  const body = all.subarray(HEADER_BYTES)
   if (all.readUInt32BE(MAGIC.length) !== crc32(body)) return null
-  const decoded = decode(body, LIMITS)
+  const decoded = decode(body, BENCODE_LIMITS)
   if (!decoded.ok || !(decoded.value instanceof Map)) return null
-  return read(contents, decoded.value)
+  return parseResumeFields(contents, decoded.value)
 }
 
-function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume | null {
+function parseResumeFields(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume | null {
   const [torrent, have, stamps] = ['torrent', 'have', 'marks'].map((key) => state.get(key))
-  if (!(torrent instanceof Uint8Array) || !identity(contents).equals(torrent)) return null
+  if (!(torrent instanceof Uint8Array) || !concatInfoHashes(contents).equals(torrent)) return null
   if (!(have instanceof Uint8Array) || !isValidBitfield(have, contents.piecesCount)) return null
   if (!(stamps instanceof Uint8Array) || stamps.length !== (contents.files.length + 1) * STAMP_BYTES)
     return null
   const filesCount = contents.files.length
-  const partial = pairs(state.get('partial'), contents.piecesCount, (piece, blocks) => {
+  const partial = decodeIndexedPairs(state.get('partial'), contents.piecesCount, (piece, blocks) => {
     const count = Math.ceil(pieceBytes(contents, piece) / BLOCK_BYTES)
     return isValidBitfield(blocks, count) ? Uint8Array.from(blocks) : null
   })
-  const names = pairs(state.get('names'), filesCount, (_, bytes) => {
+  const names = decodeIndexedPairs(state.get('names'), filesCount, (_, bytes) => {
     const path = Buffer.from(bytes).toString()
     return ESCAPING_PATH.test(path) ? null : path
   })
-  const skipped = numbers(state.get('aside'), filesCount)
-  const unverified = numbers(state.get('unproven'), filesCount)
-  const extra = json(state.get('extra'))
+  const skipped = decodeIndexSet(state.get('aside'), filesCount)
+  const unverified = decodeIndexSet(state.get('unproven'), filesCount)
+  const extra = tryParseJson(state.get('extra'))
   if (partial === null || names === null || skipped === null || unverified === null || extra === undefined)
     return null
   return {
     have: Uint8Array.from(have),
     partial,
-    stamps: stampsOf(stamps, state.get('links')),
+    stamps: decodeFileStamps(stamps, state.get('links')),
     skipped,
     names,
     unverified,
@@ -106,14 +106,14 @@ function read(contents: Contents, state: ReadonlyMap<string, Bencode>): Resume |
 }
 
 /** Returns the torrent's info-hash, or the v1 and v2 hashes concatenated for a hybrid torrent. */
-const identity = (contents: Contents): Buffer =>
+const concatInfoHashes = (contents: Contents): Buffer =>
   Buffer.concat([contents.infoHashV1 ?? Buffer.alloc(0), contents.infoHashV2 ?? Buffer.alloc(0)])
 
 /**
  * Decodes a list of `[index, bytes]` pairs with indexes less than `below`. Returns null if any pair is
  * invalid.
  */
-function pairs<T>(
+function decodeIndexedPairs<T>(
   list: Bencode | undefined,
   below: number,
   read: (key: number, bytes: Uint8Array) => T | null,
@@ -123,7 +123,7 @@ function pairs<T>(
   for (const pair of list as readonly Bencode[]) {
     if (!Array.isArray(pair) || pair.length !== 2) return null
     const [key, bytes] = pair as [Bencode, Bencode]
-    if (!isBelow(key, below) || !(bytes instanceof Uint8Array)) return null
+    if (!isIndexBelow(key, below) || !(bytes instanceof Uint8Array)) return null
     const value = read(key, bytes)
     if (value === null) return null
     found.set(key, value)
@@ -131,17 +131,17 @@ function pairs<T>(
   return found
 }
 
-function numbers(list: Bencode | undefined, below: number): Set<number> | null {
+function decodeIndexSet(list: Bencode | undefined, below: number): Set<number> | null {
   if (!Array.isArray(list)) return null
   const all = list as readonly Bencode[]
-  return all.every((one) => isBelow(one, below)) ? new Set(all as number[]) : null
+  return all.every((one) => isIndexBelow(one, below)) ? new Set(all as number[]) : null
 }
 
-const isBelow = (value: Bencode, below: number): value is number =>
+const isIndexBelow = (value: Bencode, below: number): value is number =>
   typeof value === 'number' && value >= 0 && value < below
 
 /** Parses JSON. Returns undefined if it is invalid. */
-function json(text: Bencode | undefined): unknown {
+function tryParseJson(text: Bencode | undefined): unknown {
   if (!(text instanceof Uint8Array)) return undefined
   try {
     return JSON.parse(Buffer.from(text).toString())
@@ -160,7 +160,7 @@ function stampsToBytes(stamps: readonly (FileStamp | null)[]): Uint8Array {
   return bytes
 }
 
-function stampsOf(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStamp | null)[] {
+function decodeFileStamps(bytes: Uint8Array, linkCounts: Bencode | undefined): (FileStamp | null)[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   return Array.from({ length: bytes.length / STAMP_BYTES }, (_, i) => {
     const [sizeBytes, mtimeNs, ctimeNs, inode] = [0, 8, 16, 24].map((at) =>

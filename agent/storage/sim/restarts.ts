@@ -9,12 +9,12 @@ import type { TorrentData } from '../ownership/inspect.ts'
 import { loadData, openStore, type Store, type StoreOptions } from '../store.ts'
 import { BLOCK, KIB, newFolder, type RecordedEvents, recordStoreEvents, send, torrent } from './torrent.ts'
 
-export const PIECE = 64 * KIB
+export const PIECE_BYTES = 64 * KIB
 /** The boundary between the second and third files lies within piece 14. */
-const LENGTHS = [10 * PIECE, 5 * PIECE - 100, 3 * PIECE + 200]
-export const BYTES = new Random(3).bytes(LENGTHS.reduce((sum, length) => sum + length, 0))
-export const CONTENTS = torrent(LENGTHS, PIECE, BYTES)
-export const ALL = CONTENTS.piecesCount
+const FILE_LENGTHS = [10 * PIECE_BYTES, 5 * PIECE_BYTES - 100, 3 * PIECE_BYTES + 200]
+export const TORRENT_DATA = new Random(3).bytes(FILE_LENGTHS.reduce((sum, length) => sum + length, 0))
+export const CONTENTS = torrent(FILE_LENGTHS, PIECE_BYTES, TORRENT_DATA)
+export const PIECE_COUNT = CONTENTS.piecesCount
 
 export type StoragePaths = { readonly folder: string; readonly stateFile: string }
 export const newStoragePaths = (): StoragePaths => {
@@ -22,7 +22,7 @@ export const newStoragePaths = (): StoragePaths => {
   return { folder: join(top, 'downloads'), stateFile: join(top, 'state') }
 }
 
-export type Opened = {
+export type OpenedStore = {
   readonly store: Store
   readonly disk: Disk
   readonly events: RecordedEvents
@@ -33,25 +33,25 @@ export type Opened = {
  * Opens the store as a new process would, with its own `Disk`. `hashedCount` in the result counts the pieces
  * that were hashed.
  */
-export async function begin(
+export async function openTestStore(
   { folder, stateFile }: StoragePaths,
   options: StoreOptions = {},
   disk = new Disk(),
-): Promise<Opened> {
+): Promise<OpenedStore> {
   const events = recordStoreEvents()
   let hashedCount = 0
   // The progress of a copy is in bytes, so its total is larger.
-  const progress = (_: number, total: number): unknown => total <= ALL && hashedCount++
+  const progress = (_: number, total: number): unknown => total <= PIECE_COUNT && hashedCount++
   const store = await openStore(CONTENTS, folder, disk, events, {
     stateFile,
-    ledger: await ledgerOf(stateFile),
+    ledger: await loadLedger(stateFile),
     progress,
     ...options,
   })
   return { store, disk, events, hashedCount }
 }
 
-async function ledgerOf(stateFile: string): Promise<Ledger> {
+async function loadLedger(stateFile: string): Promise<Ledger> {
   const ledger = new Ledger(CONTENTS, `${stateFile}.files`)
   await ledger.load()
   return ledger
@@ -66,21 +66,24 @@ export async function withData<T>(
   const disk = new Disk()
   try {
     return await work(
-      await loadData(CONTENTS, disk, { stateFile, ledger: await ledgerOf(stateFile), ...options }),
+      await loadData(CONTENTS, disk, { stateFile, ledger: await loadLedger(stateFile), ...options }),
     )
   } finally {
     await disk.close()
   }
 }
 
-export async function end({ store, disk }: Opened): Promise<void> {
+export async function closeTestStore({ store, disk }: OpenedStore): Promise<void> {
   await store.close()
   await disk.close()
 }
 
-export async function fetch({ store, disk, events }: Opened, pieces: Iterable<number>): Promise<void> {
+export async function downloadPieces(
+  { store, disk, events }: OpenedStore,
+  pieces: Iterable<number>,
+): Promise<void> {
   for (const piece of pieces) {
-    const pieceData = BYTES.subarray(piece * PIECE, (piece + 1) * PIECE)
+    const pieceData = TORRENT_DATA.subarray(piece * PIECE_BYTES, (piece + 1) * PIECE_BYTES)
     for (let begin = 0; begin < pieceData.length; begin += BLOCK)
       await send(disk, store, piece, begin, pieceData.subarray(begin, begin + BLOCK))
     store.verify(piece)
@@ -90,11 +93,11 @@ export async function fetch({ store, disk, events }: Opened, pieces: Iterable<nu
 
 export const range = (from: number, to: number): number[] =>
   Array.from({ length: to - from }, (_, i) => from + i)
-export const verifiedPieces = ({ store }: Opened): number[] =>
-  range(0, ALL).filter((piece) => store.have[piece >> 3]! & (0x80 >> (piece & 7)))
+export const verifiedPieces = ({ store }: OpenedStore): number[] =>
+  range(0, PIECE_COUNT).filter((piece) => store.have[piece >> 3]! & (0x80 >> (piece & 7)))
 
 export async function downloadAll(paths: StoragePaths, options?: StoreOptions): Promise<void> {
-  const first = await begin(paths, options)
-  await fetch(first, range(0, ALL))
-  await end(first)
+  const first = await openTestStore(paths, options)
+  await downloadPieces(first, range(0, PIECE_COUNT))
+  await closeTestStore(first)
 }

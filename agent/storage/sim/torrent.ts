@@ -11,13 +11,13 @@ import type { Store, StoreEvents } from '../store.ts'
 
 export const BLOCK = 16 * 1024
 export const KIB = 1024
-const folders: string[] = []
+const tempFolders: string[] = []
 after(() => {
-  for (const folder of folders) rmSync(folder, { recursive: true, force: true })
+  for (const folder of tempFolders) rmSync(folder, { recursive: true, force: true })
 })
 export const newFolder = (): string => {
-  folders.push(mkdtempSync(join(tmpdir(), 'skep-store-')))
-  return folders.at(-1)!
+  tempFolders.push(mkdtempSync(join(tmpdir(), 'skep-store-')))
+  return tempFolders.at(-1)!
 }
 
 /** Builds a torrent with files of the given lengths. `~N` stands for a pad file of N bytes. */
@@ -113,7 +113,7 @@ export async function send(
   store.onBlockReceived(piece, begin)
 }
 
-export async function read(
+export async function readBlock(
   disk: Disk,
   store: Store,
   events: RecordedEvents,
@@ -133,7 +133,7 @@ export async function read(
   }
 }
 
-export const filesOf = (folder: string, contents: Contents): Buffer =>
+export const readConcatenatedFiles = (folder: string, contents: Contents): Buffer =>
   Buffer.concat(
     contents.files.map((f) =>
       f.padding ? Buffer.alloc(f.lengthBytes) : readFileSync(join(folder, 'torrent', ...f.path)),

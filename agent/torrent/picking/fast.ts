@@ -11,7 +11,7 @@ import type { Torrent } from '../state/torrent.ts'
 /** Size of the allowed fast set. A peer that already has this many pieces gets none (BEP 6). */
 const ALLOWED_FAST_COUNT = 10
 /** Maximum number of allowed fast pieces, and of suggested pieces, remembered per peer. */
-const MAX_HINTS = 32
+const MAX_HINTED_PIECES = 32
 
 /**
  * Returns the allowed fast set for an address, as specified in BEP 6. It uses the first 3 bytes of an IPv4
@@ -56,9 +56,9 @@ export function sendAllowedFast(t: Torrent, peer: Peer, effects: Effects): void 
  * Records an allowed fast or suggest message. Returns false if it is invalid, redundant or over the limit.
  */
 export function recordHint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fast', piece: number): boolean {
-  const hints = kind === 'suggest' ? peer.suggested : peer.allowedFastReceived
+  const hints = kind === 'suggest' ? peer.suggestedPieces : peer.allowedFastReceived
   if (!peer.fast || piece >= t.contents.piecesCount || hints.includes(piece)) return false
-  if (hints.length >= MAX_HINTS) {
+  if (hints.length >= MAX_HINTED_PIECES) {
     if (kind === 'allowed-fast') return false
     hints.shift()
   }
@@ -69,9 +69,9 @@ export function recordHint(t: Torrent, peer: Peer, kind: 'suggest' | 'allowed-fa
 /**
  * Returns a piece that the peer suggested and that can be started, or -1. Unusable suggestions are dropped.
  */
-export function suggestedBy(t: Torrent, peer: Peer): number {
-  while (peer.suggested.length > 0) {
-    const piece = peer.suggested.shift()!
+export function pickSuggestedPiece(t: Torrent, peer: Peer): number {
+  while (peer.suggestedPieces.length > 0) {
+    const piece = peer.suggestedPieces.shift()!
     if (t.picker.isStartable(piece) && (peer.bitfield === null || hasBit(peer.bitfield, piece))) return piece
   }
   return -1

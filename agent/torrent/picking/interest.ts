@@ -9,22 +9,22 @@ import { priorityOfPieces } from '../state/priorities.ts'
 import type { Torrent } from '../state/torrent.ts'
 
 /** True if the peer has a piece that can be started. */
-export const canStart = (t: Torrent, peer: Peer): boolean =>
+export const hasStartablePiece = (t: Torrent, peer: Peer): boolean =>
   (peer.bitfield === null ? t.picker.startableCount : peer.startablePieces) > 0
 
-export const has = (peer: Peer, piece: number): boolean =>
+export const peerHasPiece = (peer: Peer, piece: number): boolean =>
   peer.bitfield === null || hasBit(peer.bitfield, piece)
 
 /** True if blocks of the partial piece may be requested from the peer. */
-export const mayJoin = (peer: Peer, partial: PartialPiece): boolean =>
+export const mayRequestFromPartial = (peer: Peer, partial: PartialPiece): boolean =>
   (partial.exclusivePeer === 0 ? !peer.onParole : partial.exclusivePeer === peer.number) &&
-  has(peer, partial.piece)
+  peerHasPiece(peer, partial.piece)
 
 /**
  * True if the peer has a piece that we want. Rejected pieces still count, because losing interest would cost
  * us the peer's upload slot.
  */
-const isWanted = (t: Torrent, peer: Peer): boolean =>
+const hasWantedPiece = (t: Torrent, peer: Peer): boolean =>
   (peer.bitfield === null ? t.picker.missingCount : peer.wantedPieces) > 0 ||
   peer.rejectedPieces.some((piece) => t.picker.wants(piece))
 
@@ -85,26 +85,26 @@ export function removeAvailability(t: Torrent, peer: Peer): void {
 }
 
 /** Updates the peers' counters when a piece can no longer be started (-1) or can be again (+1). */
-export function countStartable(t: Torrent, piece: number, delta: number): void {
+export function adjustStartableCounts(t: Torrent, piece: number, delta: number): void {
   for (const peer of t.peers.values())
     if (peer.bitfield !== null && hasBit(peer.bitfield, piece)) peer.startablePieces += delta
 }
 
 /** Returns a started or lost piece to the picker. */
-export function reopen(t: Torrent, piece: number): void {
+export function returnPieceToPicker(t: Torrent, piece: number): void {
   t.picker.release(piece)
-  if (t.picker.isStartable(piece)) countStartable(t, piece, 1)
+  if (t.picker.isStartable(piece)) adjustStartableCounts(t, piece, 1)
 }
 
 /** Updates the peers' counters when a piece is no longer wanted (-1) or is wanted again (+1). */
-export function countWanted(t: Torrent, piece: number, delta: number): void {
+export function adjustWantedCounts(t: Torrent, piece: number, delta: number): void {
   for (const peer of t.peers.values())
     if (peer.bitfield !== null && hasBit(peer.bitfield, piece)) peer.wantedPieces += delta
 }
 
 /** Sends `interested` or `not interested` if our interest in the peer has changed. */
 export function updateInterest(t: Torrent, peer: Peer, effects: Effects): void {
-  const interesting = isWanted(t, peer) && !t.paused
+  const interesting = hasWantedPiece(t, peer) && !t.paused
   if (interesting === peer.amInterested) return
   peer.amInterested = interesting
   if (interesting) effects.interested(peer.number)
@@ -112,7 +112,7 @@ export function updateInterest(t: Torrent, peer: Peer, effects: Effects): void {
 }
 
 /** Applies new file priorities. Pieces already started are finished even if they are no longer wanted. */
-export function prioritize(t: Torrent, files: readonly number[] | null, effects: Effects): void {
+export function applyFilePriorities(t: Torrent, files: readonly number[] | null, effects: Effects): void {
   t.priorities = priorityOfPieces(t.contents, files)
   t.rebuildPicker()
   for (const peer of t.peers.values()) updateInterest(t, peer, effects)

@@ -3,15 +3,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { contentsOf } from '../../sim/world.ts'
+import { makeContents } from '../../sim/world.ts'
 import type { Effects, PeerNumber } from '../state/events.ts'
 import type { Peer } from '../state/peer.ts'
 import { newTorrent, type Torrent } from '../state/torrent.ts'
 import { step } from '../step.ts'
 
-const PIECES = 400
+const PIECE_COUNT = 400
 const PIECE_BYTES = 128 * 1024
-const BLOCKS = PIECE_BYTES / 16_384
+const BLOCKS_PER_PIECE = PIECE_BYTES / 16_384
 
 type Request = readonly [peer: PeerNumber, piece: number, begin: number, length: number]
 
@@ -21,32 +21,32 @@ type Request = readonly [peer: PeerNumber, piece: number, begin: number, length:
 class Fixture {
   readonly torrent: Torrent
   /** The interested and not-interested messages sent, in order. */
-  readonly interest: string[] = []
-  serves: (peer: PeerNumber, piece: number) => boolean = () => true
+  readonly interestMessages: string[] = []
+  servesPiece: (peer: PeerNumber, piece: number) => boolean = () => true
   /** Number of requests that the seeders have received. */
   requestCount = 0
   private nowMs = 1000
-  private pending: Request[] = []
+  private pendingRequests: Request[] = []
   private readonly effects: Effects
   private deferred: (() => void)[] = []
 
   constructor(seeders: number) {
     const known: Partial<Effects> = {
-      request: (...request) => this.pending.push(request),
+      request: (...request) => this.pendingRequests.push(request),
       cancel: (peer, piece, begin) => {
-        this.pending = this.pending.filter(
+        this.pendingRequests = this.pendingRequests.filter(
           (candidate) => candidate[0] !== peer || candidate[1] !== piece || candidate[2] !== begin,
         )
       },
-      interested: () => this.interest.push('interested'),
-      notInterested: () => this.interest.push('not interested'),
+      interested: () => this.interestMessages.push('interested'),
+      notInterested: () => this.interestMessages.push('not interested'),
       verify: (piece) =>
         this.deferred.push(() => this.handleEvent({ kind: 'verified', piece, ok: true, hashes: null })),
     }
     this.effects = new Proxy(known as Effects, {
       get: (target, name) => target[name as keyof Effects] ?? (() => {}),
     })
-    this.torrent = newTorrent(contentsOf(PIECES, PIECE_BYTES), null, () => 0.5)
+    this.torrent = newTorrent(makeContents(PIECE_COUNT, PIECE_BYTES), null, () => 0.5)
     this.handleEvent({ kind: 'buffers', pieces: 64 })
     for (let peer = 1; peer <= seeders; peer++) this.join(peer)
   }
@@ -65,8 +65,8 @@ class Fixture {
 
   /** Rejects all pending requests, chokes and then unchokes, in the order that Transmission uses. */
   serveAgain(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
-    const ofPeer = this.pending.filter((candidate) => candidate[0] === peer)
-    this.pending = this.pending.filter((candidate) => candidate[0] !== peer)
+    const ofPeer = this.pendingRequests.filter((candidate) => candidate[0] === peer)
+    this.pendingRequests = this.pendingRequests.filter((candidate) => candidate[0] !== peer)
     for (const [, piece, begin, length] of ofPeer)
       this.handleEvent({ kind: 'reject', peer, piece, begin, length })
     this.handleEvent({ kind: 'choke', peer })
@@ -75,12 +75,18 @@ class Fixture {
   }
 
   /** Simulates `count` seconds. In each, the seeders respond until no requests are left. */
-  seconds(count: number): void {
+  simulateSeconds(count: number): void {
     for (; count > 0; count--) {
-      for (let next = this.pending.shift(); next !== undefined; next = this.pending.shift()) {
+      for (let next = this.pendingRequests.shift(); next !== undefined; next = this.pendingRequests.shift()) {
         const [peer, piece, begin, length] = next
         this.requestCount++
-        this.handleEvent({ kind: this.serves(peer, piece) ? 'block' : 'reject', peer, piece, begin, length })
+        this.handleEvent({
+          kind: this.servesPiece(peer, piece) ? 'block' : 'reject',
+          peer,
+          piece,
+          begin,
+          length,
+        })
         for (const run of this.deferred.splice(0)) run()
         assert.ok(this.requestCount < 1e5, 'requests to a rejecting peer never stop')
       }
@@ -89,33 +95,33 @@ class Fixture {
     }
   }
 
-  get missing(): number {
-    return PIECES - this.torrent.havePieces
+  get missingPieceCount(): number {
+    return PIECE_COUNT - this.torrent.havePieces
   }
 }
 
 test('retries a piece that the only seeder rejected, and stays interested meanwhile', () => {
   const fixture = new Fixture(1)
   // Reject the piece that is requested first.
-  fixture.serves = (_, piece) => piece !== PIECES / 2
-  fixture.seconds(5)
-  assert.equal(fixture.missing, 1)
-  fixture.serves = () => true
-  fixture.seconds(9)
-  assert.equal(fixture.missing, 0)
-  assert.deepEqual(fixture.interest, ['interested', 'not interested'])
+  fixture.servesPiece = (_, piece) => piece !== PIECE_COUNT / 2
+  fixture.simulateSeconds(5)
+  assert.equal(fixture.missingPieceCount, 1)
+  fixture.servesPiece = () => true
+  fixture.simulateSeconds(9)
+  assert.equal(fixture.missingPieceCount, 0)
+  assert.deepEqual(fixture.interestMessages, ['interested', 'not interested'])
 })
 
 test('downloads the remaining pieces from a peer that lost half of them, without a ban or a request loop', () => {
   const fixture = new Fixture(1)
-  fixture.serves = (_, piece) => piece % 2 === 0
-  fixture.seconds(60)
-  assert.equal(fixture.missing, PIECES / 2)
+  fixture.servesPiece = (_, piece) => piece % 2 === 0
+  fixture.simulateSeconds(60)
+  assert.equal(fixture.missingPieceCount, PIECE_COUNT / 2)
   assert.equal(fixture.torrent.counts.banned, 0)
   const requestsBefore = fixture.requestCount
-  fixture.seconds(1)
+  fixture.simulateSeconds(1)
   assert.ok(
-    fixture.requestCount - requestsBefore <= (PIECES / 2) * BLOCKS,
+    fixture.requestCount - requestsBefore <= (PIECE_COUNT / 2) * BLOCKS_PER_PIECE,
     `${fixture.requestCount - requestsBefore} requests in a second`,
   )
 })
@@ -127,12 +133,12 @@ test('gets a rejected piece from another peer even if it was reserved for the fi
       // A peer on parole gets exclusive pieces.
       peer.onParole = true
     })
-    fixture.serves = (peer) => peer !== 1
-    fixture.seconds(1)
+    fixture.servesPiece = (peer) => peer !== 1
+    fixture.simulateSeconds(1)
     if (leaves) fixture.handleEvent({ kind: 'disconnected', peer: 1 })
     fixture.join(2)
-    fixture.seconds(5)
-    assert.equal(fixture.missing, 0, `leaves: ${leaves}`)
+    fixture.simulateSeconds(5)
+    assert.equal(fixture.missingPieceCount, 0, `leaves: ${leaves}`)
   }
 })
 
@@ -140,13 +146,13 @@ test('frees the buffers of partial pieces that no peer has any more', () => {
   const fixture = new Fixture(1)
   // The first peer sends one block of each odd piece and then leaves.
   const seen = new Set<number>()
-  fixture.serves = (_, piece) => piece % 2 === 1 && !seen.has(piece) && seen.add(piece).size > 0
-  fixture.seconds(30)
+  fixture.servesPiece = (_, piece) => piece % 2 === 1 && !seen.has(piece) && seen.add(piece).size > 0
+  fixture.simulateSeconds(30)
   fixture.handleEvent({ kind: 'disconnected', peer: 1 })
   fixture.join(2)
-  fixture.serves = (_, piece) => piece % 2 === 0
-  fixture.seconds(60)
-  assert.equal(fixture.missing, PIECES / 2)
+  fixture.servesPiece = (_, piece) => piece % 2 === 0
+  fixture.simulateSeconds(60)
+  assert.equal(fixture.missingPieceCount, PIECE_COUNT / 2)
 })
 
 test('restores the full pipeline after a peer rejects all requests, chokes and unchokes', () => {
@@ -155,7 +161,7 @@ test('restores the full pipeline after a peer rejects all requests, chokes and u
     peer.hasVerifiedPiece = true
     peer.queueDepth = 200
   })
-  assert.equal(fixture.torrent.peers.get(1)!.outstanding, 200)
+  assert.equal(fixture.torrent.peers.get(1)!.outstandingRequests, 200)
   fixture.serveAgain(1)
-  assert.equal(fixture.torrent.peers.get(1)!.outstanding, 200)
+  assert.equal(fixture.torrent.peers.get(1)!.outstandingRequests, 200)
 })

@@ -20,7 +20,7 @@ export function onReject(t: Torrent, peer: Peer, piece: number, begin: number): 
   const partial = t.inFlight.get(piece)
   const block = begin / BLOCK_BYTES
   if (partial === null || !partial.isRequestedFrom(peer.number, block)) return false
-  peer.outstanding--
+  peer.outstandingRequests--
   peer.excessRejects++
   peer.isStarved = true
   partial.releaseRequest(peer.number, block)
@@ -28,7 +28,8 @@ export function onReject(t: Torrent, peer: Peer, piece: number, begin: number): 
   if (partial.exclusivePeer === peer.number) partial.exclusivePeer = 0
   t.inFlight.updateOpen(partial)
   if (peer.peerChoking) forgetHint(peer.allowedFastReceived, piece)
-  else if (!peer.sentReqq && peer.outstanding >= QUEUE_FULL_THRESHOLD) peer.maxRequests = peer.outstanding
+  else if (!peer.sentReqq && peer.outstandingRequests >= QUEUE_FULL_THRESHOLD)
+    peer.maxRequests = peer.outstandingRequests
   else if (removePeerPiece(t, peer, piece)) backOff(t, peer, piece)
   return true
 }

@@ -5,20 +5,20 @@
 import type { Effects, PeerNumber } from '../state/events.ts'
 import { BLOCK_BYTES, type PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
-import { RARE } from '../state/picker.ts'
+import { RARE_AVAILABILITY_THRESHOLD } from '../state/picker.ts'
 import type { Torrent } from '../state/torrent.ts'
-import { suggestedBy } from './fast.ts'
-import { canStart, countStartable, has, mayJoin } from './interest.ts'
-import { awaited, nextAhead } from './sequential.ts'
+import { pickSuggestedPiece } from './fast.ts'
+import { adjustStartableCounts, hasStartablePiece, mayRequestFromPartial, peerHasPiece } from './interest.ts'
+import { nextSequentialPiece, pieceBlockingReader } from './sequential.ts'
 import { evictStalledPiece } from './stalled-pieces.ts'
-import { needsOrder, nextInOrder, nextInRun } from './web-seed-ranges.ts'
+import { needsInOrderPieces, nextInOrder, nextInRun } from './web-seed-ranges.ts'
 
 /**
  * The pipeline is refilled once this share of it, or the count below, is free. A write costs nearly as much
  * as a block, but the remaining requests must last for a round trip.
  */
-const BATCH_SHARE = 1 / 3
-const MAX_BATCH = 64
+const REFILL_FRACTION = 1 / 3
+const MAX_REFILL_THRESHOLD = 64
 /**
  * Pipeline limit, in pieces, for a peer that has not yet sent a verified piece. It bounds the waste from
  * corrupt data.
@@ -26,15 +26,15 @@ const MAX_BATCH = 64
 const PROBATION_PIECES = 2
 const MIN_PROBATION_BLOCKS = 64
 /** Once rejects exceed received blocks by this much, the peer gets no requests until the next tick. */
-const MAX_REJECTS = 256
+const MAX_EXCESS_REJECTS = 256
 /** The maximum availability value, used to mean no rarity limit. */
-const COMMON = 0xffff
+const NO_RARITY_LIMIT = 0xffff
 /** For `requestFromPartials`: no piece of another peer is this rare. */
-const OWN_ONLY = -1
+const OWN_PIECES_ONLY = -1
 /** Minimum buffer share, in blocks, of a peer in slow start. */
-const MIN_SHARE = 8
+const MIN_BUFFER_SHARE_BLOCKS = 8
 /** A peer gets duplicate requests only up to this many outstanding requests. */
-const MAX_DUPLICATES = 8
+const MAX_OUTSTANDING_FOR_DUPLICATES = 8
 /**
  * Delay before searching again after finding no block to duplicate. A block is duplicated only if this peer
  * is expected to be faster by the factor and margin below.
@@ -43,41 +43,46 @@ const ENDGAME_RETRY_MS = 250
 const ENDGAME_SPEEDUP = 2
 const ENDGAME_MARGIN_MS = 1000
 /** Maximum share of a torrent's blocks that is requested twice. Most of these also arrive twice. */
-const DUPLICATE_SHARE = 0.01
+const MAX_DUPLICATE_FRACTION = 0.01
 const MIN_DUPLICATE_BUDGET = 8
 
 /** Refills the peer's request pipeline if enough of it is free. */
 export function fillPipeline(t: Torrent, peer: Peer, effects: Effects): void {
   if (t.paused || t.diskError !== null) return
-  if (peer.excessRejects >= MAX_REJECTS) return
+  if (peer.excessRejects >= MAX_EXCESS_REJECTS) return
   if (peer.peerChoking) {
     if (peer.allowedFastReceived.length > 0) requestAllowedFast(t, peer, effects)
     return
   }
-  const limit = depthOf(t, peer)
-  let slots = limit - peer.outstanding
-  if (slots < Math.min(MAX_BATCH, Math.floor(limit * BATCH_SHARE) + 1)) return
-  if (peer.outstanding === 0) peer.lastProgressMs = t.nowMs
-  if (peer.webSeed && needsOrder(t, peer)) {
+  const limit = pipelineDepthOf(t, peer)
+  let slots = limit - peer.outstandingRequests
+  if (slots < Math.min(MAX_REFILL_THRESHOLD, Math.floor(limit * REFILL_FRACTION) + 1)) return
+  if (peer.outstandingRequests === 0) peer.lastProgressMs = t.nowMs
+  if (peer.webSeed && needsInOrderPieces(t, peer)) {
     peer.isStarved = requestInOrder(t, peer, slots, effects) > 0
     return
   }
-  const rarity = peer.webSeed ? OWN_ONLY : rarityFor(t, peer)
+  const rarity = peer.webSeed ? OWN_PIECES_ONLY : rarestAvailabilityFor(t, peer)
   slots -= requestFromPartials(t, peer, slots, rarity, effects)
   if (slots > 0 && t.readers.size > 0) slots -= duplicateForReaders(t, peer, slots, effects)
-  while (slots > 0 && canStart(t, peer)) {
+  while (slots > 0 && hasStartablePiece(t, peer)) {
     if (t.inFlight.isFull && !evictStalledPiece(t, peer, effects)) break
-    const piece = nextOf(t, peer)
+    const piece = nextPieceToStart(t, peer)
     if (piece < 0) break
-    slots -= requestBlocks(t, peer, begin(t, peer, piece), slots, effects)
+    slots -= requestBlocks(t, peer, startPiece(t, peer, piece), slots, effects)
   }
-  if (slots > 0 && rarity < COMMON) slots -= requestFromPartials(t, peer, slots, COMMON, effects)
+  if (slots > 0 && rarity < NO_RARITY_LIMIT)
+    slots -= requestFromPartials(t, peer, slots, NO_RARITY_LIMIT, effects)
   // An idle peer on parole that has no exclusive piece may join shared pieces.
-  for (let i = t.inFlight.open.length - 1; i >= 0 && peer.onParole && peer.outstanding === 0; i--) {
-    const partial = t.inFlight.open[i]!
-    if (has(peer, partial.piece)) slots -= requestBlocks(t, peer, partial, slots, effects)
+  for (
+    let i = t.inFlight.piecesWithFreeBlocks.length - 1;
+    i >= 0 && peer.onParole && peer.outstandingRequests === 0;
+    i--
+  ) {
+    const partial = t.inFlight.piecesWithFreeBlocks[i]!
+    if (peerHasPiece(peer, partial.piece)) slots -= requestBlocks(t, peer, partial, slots, effects)
   }
-  if (slots > 0 && t.picker.startableCount === 0 && t.inFlight.open.length === 0)
+  if (slots > 0 && t.picker.startableCount === 0 && t.inFlight.piecesWithFreeBlocks.length === 0)
     requestEndgame(t, peer, slots, effects)
   peer.isStarved = slots > 0
 }
@@ -90,7 +95,7 @@ function requestInOrder(t: Torrent, peer: Peer, slots: number, effects: Effects)
     if (piece < 0) break
     const known = t.inFlight.get(piece)
     if (known === null && t.inFlight.isFull && !evictStalledPiece(t, peer, effects)) break
-    const partial = known ?? begin(t, peer, piece)
+    const partial = known ?? startPiece(t, peer, piece)
     partial.startedBy = peer.number
     peer.lastPiece = piece
     slotsLeft -= requestBlocks(t, peer, partial, slotsLeft, effects)
@@ -98,10 +103,10 @@ function requestInOrder(t: Torrent, peer: Peer, slots: number, effects: Effects)
   return slotsLeft
 }
 
-function depthOf(t: Torrent, peer: Peer): number {
+function pipelineDepthOf(t: Torrent, peer: Peer): number {
   // During slow start, a peer gets an equal share of the buffers.
   const releaseExclusivePieces = peer.inSlowStart
-    ? Math.max(MIN_SHARE, Math.floor(t.inFlight.capacityBlocks / t.peers.size))
+    ? Math.max(MIN_BUFFER_SHARE_BLOCKS, Math.floor(t.inFlight.capacityBlocks / t.peers.size))
     : peer.queueDepth
   const limit = Math.min(peer.queueDepth, peer.maxRequests, releaseExclusivePieces)
   return peer.hasVerifiedPiece
@@ -115,13 +120,15 @@ function depthOf(t: Torrent, peer: Peer): number {
  */
 function requestFromPartials(t: Torrent, peer: Peer, slots: number, limit: number, effects: Effects): number {
   let count = 0
-  for (let i = 0; i < t.inFlight.open.length && count < slots; ) {
-    const partial = t.inFlight.open[i]!
+  for (let i = 0; i < t.inFlight.piecesWithFreeBlocks.length && count < slots; ) {
+    const partial = t.inFlight.piecesWithFreeBlocks[i]!
     const isEligible =
-      partial.startedBy === peer.number || limit === COMMON || t.picker.availabilityOf(partial.piece) <= limit
-    if (isEligible && mayJoin(peer, partial) && !isInRun(t, peer, partial))
+      partial.startedBy === peer.number ||
+      limit === NO_RARITY_LIMIT ||
+      t.picker.availabilityOf(partial.piece) <= limit
+    if (isEligible && mayRequestFromPartial(peer, partial) && !isInRun(t, peer, partial))
       count += requestBlocks(t, peer, partial, slots - count, effects)
-    if (t.inFlight.open[i] === partial) i++
+    if (t.inFlight.piecesWithFreeBlocks[i] === partial) i++
   }
   return count
 }
@@ -132,7 +139,12 @@ function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
   const owner = t.peers.get(partial.startedBy)
   if (owner === undefined || !owner.webSeed || owner.snubbed || owner.lastPiece !== partial.piece)
     return false
-  return has(owner, partial.piece) && t.readers.size === 0 && !t.inFlight.isFull && canStart(t, peer)
+  return (
+    peerHasPiece(owner, partial.piece) &&
+    t.readers.size === 0 &&
+    !t.inFlight.isFull &&
+    hasStartablePiece(t, peer)
+  )
 }
 
 /**
@@ -140,42 +152,43 @@ function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
  * matter. Otherwise a peer with the only copy of a piece would be kept busy with common blocks, and might
  * leave.
  */
-function rarityFor(t: Torrent, peer: Peer): number {
-  if (!t.picker.hasRare || t.inFlight.isFull || t.readers.size > 0 || t.sequential !== null) return COMMON
-  const piece = canStart(t, peer) ? t.picker.pick(peer) : -1
-  const rarity = piece < 0 ? COMMON : t.picker.availabilityOf(piece)
-  return rarity < RARE ? rarity : COMMON
+function rarestAvailabilityFor(t: Torrent, peer: Peer): number {
+  if (!t.picker.hasRare || t.inFlight.isFull || t.readers.size > 0 || t.sequential !== null)
+    return NO_RARITY_LIMIT
+  const piece = hasStartablePiece(t, peer) ? t.picker.pick(peer) : -1
+  const rarity = piece < 0 ? NO_RARITY_LIMIT : t.picker.availabilityOf(piece)
+  return rarity < RARE_AVAILABILITY_THRESHOLD ? rarity : NO_RARITY_LIMIT
 }
 
 /** Returns the next piece to start with this peer, or -1. In-order pieces come first, then the rarest. */
-function nextOf(t: Torrent, peer: Peer): number {
-  const ahead = t.readers.size > 0 || t.sequential !== null ? nextAhead(t, peer) : -1
+function nextPieceToStart(t: Torrent, peer: Peer): number {
+  const ahead = t.readers.size > 0 || t.sequential !== null ? nextSequentialPiece(t, peer) : -1
   if (ahead >= 0) return ahead
   const best = t.picker.pick(peer)
   if (peer.webSeed && best >= 0) return nextInRun(t, peer, best)
-  const suggested = best >= 0 && peer.suggested.length > 0 ? suggestedBy(t, peer) : -1
+  const suggested = best >= 0 && peer.suggestedPieces.length > 0 ? pickSuggestedPiece(t, peer) : -1
   if (suggested < 0) return best
   return t.picker.availabilityOf(suggested) <= t.picker.availabilityOf(best) ? suggested : best
 }
 
 /** While choked, requests only pieces from the peer's allowed fast set (BEP 6). */
 function requestAllowedFast(t: Torrent, peer: Peer, effects: Effects): void {
-  let slots = Math.min(peer.queueDepth, peer.maxRequests) - peer.outstanding
+  let slots = Math.min(peer.queueDepth, peer.maxRequests) - peer.outstandingRequests
   for (const piece of peer.allowedFastReceived) {
     if (slots <= 0) return
-    if (!has(peer, piece)) continue
+    if (!peerHasPiece(peer, piece)) continue
     const mayBegin = t.picker.isStartable(piece) && !t.inFlight.isFull
-    const partial = t.inFlight.get(piece) ?? (mayBegin ? begin(t, peer, piece) : null)
-    if (partial === null || partial.freeCount === 0 || !mayJoin(peer, partial)) continue
-    if (peer.outstanding === 0) peer.lastProgressMs = t.nowMs
+    const partial = t.inFlight.get(piece) ?? (mayBegin ? startPiece(t, peer, piece) : null)
+    if (partial === null || partial.freeCount === 0 || !mayRequestFromPartial(peer, partial)) continue
+    if (peer.outstandingRequests === 0) peer.lastProgressMs = t.nowMs
     slots -= requestBlocks(t, peer, partial, slots, effects)
   }
 }
 
-function begin(t: Torrent, peer: Peer, piece: number): PartialPiece {
-  t.picker.take(piece)
-  countStartable(t, piece, -1)
-  const partial = t.inFlight.begin(piece, t.lengthOf(piece), t.nowMs)
+function startPiece(t: Torrent, peer: Peer, piece: number): PartialPiece {
+  t.picker.markStarted(piece)
+  adjustStartableCounts(t, piece, -1)
+  const partial = t.inFlight.beginPiece(piece, t.lengthOf(piece), t.nowMs)
   partial.startedBy = peer.number
   peer.lastPiece = piece
   if (peer.onParole || t.hasHashFailure(piece)) partial.exclusivePeer = peer.number
@@ -194,25 +207,25 @@ function requestBlocks(
   if (peer.webSeed) partial.sortFree()
   for (let i = 0; i < count; i++) {
     const block = partial.assignNext(peer.number)
-    effects.request(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
+    effects.request(peer.number, partial.piece, block * BLOCK_BYTES, partial.blockLengthOf(block))
   }
-  peer.outstanding += count
+  peer.outstandingRequests += count
   t.inFlight.updateOpen(partial)
   return count
 }
 
 /** Endgame mode: sends a few duplicate requests for blocks that other peers are slow to deliver. */
 function requestEndgame(t: Torrent, peer: Peer, slots: number, effects: Effects): void {
-  if (t.nowMs < peer.nextDuplicateMs || peer.outstanding >= MAX_DUPLICATES) return
+  if (t.nowMs < peer.nextDuplicateMs || peer.outstandingRequests >= MAX_OUTSTANDING_FOR_DUPLICATES) return
   const before = t.counts.duplicated
   const allowed =
     MIN_DUPLICATE_BUDGET +
-    DUPLICATE_SHARE * t.contents.piecesCount * t.inFlight.blocksPerPiece -
+    MAX_DUPLICATE_FRACTION * t.contents.piecesCount * t.inFlight.blocksPerPiece -
     t.counts.duplicated
-  let slotsLeft = Math.min(slots, MAX_DUPLICATES - peer.outstanding, allowed)
+  let slotsLeft = Math.min(slots, MAX_OUTSTANDING_FOR_DUPLICATES - peer.outstandingRequests, allowed)
   for (const partial of t.inFlight) {
     if (slotsLeft <= 0) break
-    if (!mayJoin(peer, partial)) continue
+    if (!mayRequestFromPartial(peer, partial)) continue
     const count = duplicateBlocks(t, peer, partial, slotsLeft, effects)
     t.counts.duplicated += count
     slotsLeft -= count
@@ -225,9 +238,15 @@ function requestEndgame(t: Torrent, peer: Peer, slots: number, effects: Effects)
 function duplicateForReaders(t: Torrent, peer: Peer, slots: number, effects: Effects): number {
   let count = 0
   for (const reader of t.readers.values()) {
-    const partial = t.inFlight.get(awaited(t, reader))
-    if (partial === null || partial.freeCount > 0 || !mayJoin(peer, partial)) continue
-    count += duplicateBlocks(t, peer, partial, Math.min(slots, MAX_DUPLICATES) - count, effects)
+    const partial = t.inFlight.get(pieceBlockingReader(t, reader))
+    if (partial === null || partial.freeCount > 0 || !mayRequestFromPartial(peer, partial)) continue
+    count += duplicateBlocks(
+      t,
+      peer,
+      partial,
+      Math.min(slots, MAX_OUTSTANDING_FOR_DUPLICATES) - count,
+      effects,
+    )
   }
   return count
 }
@@ -240,7 +259,7 @@ function duplicateBlocks(
   effects: Effects,
 ): number {
   let count = 0
-  for (let block = 0; block < partial.blocks && count < limit; block++) {
+  for (let block = 0; block < partial.blockCount && count < limit; block++) {
     const requestee = t.peers.get(partial.soleRequestee(block, peer.number))
     if (
       requestee === undefined ||
@@ -248,9 +267,9 @@ function duplicateBlocks(
     )
       continue
     partial.addDuplicate(block, peer.number)
-    peer.outstanding++
+    peer.outstandingRequests++
     count++
-    effects.request(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
+    effects.request(peer.number, partial.piece, block * BLOCK_BYTES, partial.blockLengthOf(block))
   }
   return count
 }
@@ -259,10 +278,10 @@ function duplicateBlocks(
  * Estimates the milliseconds until the peer delivers its outstanding requests. The result is at least the
  * time since its last block.
  */
-const expectedWaitMs = (t: Torrent, { outstanding, downRate, lastProgressMs }: Peer): number =>
+const expectedWaitMs = (t: Torrent, { outstandingRequests, downRate, lastProgressMs }: Peer): number =>
   Math.max(
-    outstanding === 0 ? 0 : t.nowMs - lastProgressMs,
-    downRate === 0 ? 0 : (outstanding * BLOCK_BYTES * 1000) / downRate,
+    outstandingRequests === 0 ? 0 : t.nowMs - lastProgressMs,
+    downRate === 0 ? 0 : (outstandingRequests * BLOCK_BYTES * 1000) / downRate,
   )
 
 /** Refills the pipelines of starved peers after blocks or buffers became free. */
@@ -271,13 +290,13 @@ export function fillStarvedPipelines(t: Torrent, effects: Effects): void {
 }
 
 /** Handles a block that has been stored in its piece buffer. */
-export function receive(t: Torrent, peer: Peer, piece: number, begin: number, effects: Effects): void {
+export function onBlockStored(t: Torrent, peer: Peer, piece: number, begin: number, effects: Effects): void {
   const partial = t.inFlight.get(piece)
   const block = begin / BLOCK_BYTES
   if (partial === null || !partial.isRequestedFrom(peer.number, block)) return
-  const other = partial.receive(peer.number, block, t.nowMs)
-  const length = partial.lengthOf(block)
-  peer.outstanding--
+  const other = partial.recordReceived(peer.number, block, t.nowMs)
+  const length = partial.blockLengthOf(block)
+  peer.outstandingRequests--
   if (peer.excessRejects > 0) peer.excessRejects--
   peer.lastProgressMs = t.nowMs
   peer.snubbed = false
@@ -285,7 +304,7 @@ export function receive(t: Torrent, peer: Peer, piece: number, begin: number, ef
   t.downBytes += length
   if (peer.inSlowStart) peer.queueDepth++
   if (other !== 0) cancelRequest(t, other, piece, block, length, effects)
-  if (partial.receivedCount === partial.blocks) effects.verify(piece, t.hasHashFailure(piece))
+  if (partial.receivedCount === partial.blockCount) effects.verify(piece, t.hasHashFailure(piece))
   fillPipeline(t, peer, effects)
 }
 
@@ -300,7 +319,7 @@ function cancelRequest(
 ): void {
   const peer = t.peers.get(number)
   if (peer === undefined) return
-  peer.outstanding--
+  peer.outstandingRequests--
   peer.canceledInFlight++
   effects.cancel(number, piece, block * BLOCK_BYTES, length)
 }
@@ -308,27 +327,27 @@ function cancelRequest(
 /** Releases all of a peer's outstanding requests. Sends cancel messages if `effects` is given. */
 export function releaseRequests(t: Torrent, peer: Peer, effects: Effects | null): void {
   releaseExclusivePieces(t, peer)
-  if (peer.outstanding === 0) return
+  if (peer.outstandingRequests === 0) return
   for (const partial of t.inFlight) {
-    for (let block = 0; block < partial.blocks; block++) {
+    for (let block = 0; block < partial.blockCount; block++) {
       if (!partial.isRequestedFrom(peer.number, block)) continue
       partial.releaseRequest(peer.number, block)
       peer.canceledInFlight++
-      effects?.cancel(peer.number, partial.piece, block * BLOCK_BYTES, partial.lengthOf(block))
+      effects?.cancel(peer.number, partial.piece, block * BLOCK_BYTES, partial.blockLengthOf(block))
     }
     // Release the piece if it was reserved for this peer.
     if (partial.exclusivePeer === peer.number) partial.exclusivePeer = 0
     t.inFlight.updateOpen(partial)
   }
-  peer.outstanding = 0
-  t.freed = true
+  peer.outstandingRequests = 0
+  t.hasFreedBlocks = true
 }
 
 /** Opens the pieces reserved for this peer to all peers. */
 export function releaseExclusivePieces(t: Torrent, peer: Peer): void {
-  for (const partial of t.inFlight.open)
+  for (const partial of t.inFlight.piecesWithFreeBlocks)
     if (partial.exclusivePeer === peer.number) {
       partial.exclusivePeer = 0
-      t.freed = true
+      t.hasFreedBlocks = true
     }
 }

@@ -3,7 +3,7 @@
 
 import { hasBit } from '../state/bitfield.ts'
 import type { Peer } from '../state/peer.ts'
-import type { Reader, Torrent } from '../state/torrent.ts'
+import type { ReaderRange, Torrent } from '../state/torrent.ts'
 
 /** Read-ahead window, in pieces after the first missing one. */
 const READ_AHEAD_PIECES = 64
@@ -11,7 +11,7 @@ const READ_AHEAD_PIECES = 64
 const MAX_READERS = 16
 
 /** Sets a reader's range. `last < first` removes the reader. */
-export function read(t: Torrent, reader: number, first: number, last: number): void {
+export function setReaderRange(t: Torrent, reader: number, first: number, last: number): void {
   t.readers.delete(reader)
   if (last < first) return
   if (t.readers.size >= MAX_READERS) t.readers.delete(t.readers.keys().next().value!)
@@ -19,16 +19,16 @@ export function read(t: Torrent, reader: number, first: number, last: number): v
 }
 
 /** Returns the next in-order piece to start with this peer, or -1. */
-export function nextAhead(t: Torrent, peer: Peer): number {
+export function nextSequentialPiece(t: Torrent, peer: Peer): number {
   for (const reader of t.readers.values()) {
-    const piece = firstOpen(t, peer, reader)
+    const piece = firstStartablePiece(t, peer, reader)
     if (piece >= 0) return piece
   }
-  return t.sequential === null ? -1 : firstOpen(t, peer, t.sequential)
+  return t.sequential === null ? -1 : firstStartablePiece(t, peer, t.sequential)
 }
 
-function firstOpen(t: Torrent, peer: Peer, reader: Reader): number {
-  advance(t, reader)
+function firstStartablePiece(t: Torrent, peer: Peer, reader: ReaderRange): number {
+  advanceReader(t, reader)
   const last = Math.min(reader.last, reader.first + READ_AHEAD_PIECES)
   for (let piece = reader.first; piece <= last; piece++)
     if (t.picker.isStartable(piece) && (peer.bitfield === null || hasBit(peer.bitfield, piece))) return piece
@@ -36,12 +36,12 @@ function firstOpen(t: Torrent, peer: Peer, reader: Reader): number {
 }
 
 /** Skips pieces that are complete or unwanted. A piece lost behind this position is picked normally. */
-function advance(t: Torrent, reader: Reader): void {
+function advanceReader(t: Torrent, reader: ReaderRange): void {
   while (reader.first <= reader.last && !t.picker.wants(reader.first)) reader.first++
 }
 
 /** Returns the piece that a reader is blocked on, or -1. */
-export function awaited(t: Torrent, reader: Reader): number {
-  advance(t, reader)
+export function pieceBlockingReader(t: Torrent, reader: ReaderRange): number {
+  advanceReader(t, reader)
   return reader.first <= reader.last ? reader.first : -1
 }

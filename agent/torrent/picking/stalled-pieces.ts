@@ -6,15 +6,15 @@ import type { Effects } from '../state/events.ts'
 import type { PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
-import { mayJoin, reopen } from './interest.ts'
+import { mayRequestFromPartial, returnPieceToPicker } from './interest.ts'
 
 /** A piece that has received blocks is kept for this long after its last progress. */
-const STALE_MS = 10_000
+const STALLED_AFTER_MS = 10_000
 
 /** The peer that was sending this piece cannot finish it: its buffer may be taken without the usual wait. */
-export function expire(t: Torrent, piece: number): void {
+export function markPieceStalled(t: Torrent, piece: number): void {
   const partial = t.inFlight.get(piece)
-  if (partial !== null) partial.lastProgressMs = t.nowMs - STALE_MS
+  if (partial !== null) partial.lastProgressMs = t.nowMs - STALLED_AFTER_MS
 }
 
 /**
@@ -23,17 +23,21 @@ export function expire(t: Torrent, piece: number): void {
  */
 export function evictStalledPiece(t: Torrent, peer: Peer, effects: Effects): boolean {
   let victim: PartialPiece | null = null
-  for (const partial of t.inFlight.open) {
-    if (partial.freeCount + partial.receivedCount < partial.blocks || mayJoin(peer, partial)) continue
-    if (partial.receivedCount > 0 && t.nowMs - partial.lastProgressMs < STALE_MS) continue
+  for (const partial of t.inFlight.piecesWithFreeBlocks) {
+    if (
+      partial.freeCount + partial.receivedCount < partial.blockCount ||
+      mayRequestFromPartial(peer, partial)
+    )
+      continue
+    if (partial.receivedCount > 0 && t.nowMs - partial.lastProgressMs < STALLED_AFTER_MS) continue
     if (victim === null || partial.receivedCount < victim.receivedCount) victim = partial
   }
   if (victim === null) return false
   const { piece } = victim
-  for (let block = 0; block < victim.blocks; block++)
-    if (victim.receivedFrom[block] !== 0) t.wastedBytes += victim.lengthOf(block)
-  t.inFlight.end(victim)
+  for (let block = 0; block < victim.blockCount; block++)
+    if (victim.receivedFrom[block] !== 0) t.wastedBytes += victim.blockLengthOf(block)
+  t.inFlight.endPiece(victim)
   effects.discard(piece)
-  reopen(t, piece)
+  returnPieceToPicker(t, piece)
   return true
 }

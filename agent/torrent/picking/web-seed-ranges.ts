@@ -4,7 +4,7 @@
 import type { PartialPiece } from '../state/partial-piece.ts'
 import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
-import { canStart, has } from './interest.ts'
+import { hasStartablePiece, peerHasPiece } from './interest.ts'
 
 /** The next piece of the web seed's run, or the start of a new run. `best` is the picker's own choice. */
 export function nextInRun(t: Torrent, peer: Peer, best: number): number {
@@ -13,7 +13,7 @@ export function nextInRun(t: Torrent, peer: Peer, best: number): number {
     piece >= 0 &&
     piece < t.contents.piecesCount &&
     t.picker.isStartable(piece) &&
-    has(peer, piece) &&
+    peerHasPiece(peer, piece) &&
     t.priorities?.[piece] === priority
   if (peer.lastPiece >= 0 && isEligible(peer.lastPiece + 1)) return peer.lastPiece + 1
   let first = best
@@ -27,14 +27,14 @@ export function nextInRun(t: Torrent, peer: Peer, best: number): number {
 
 /** No block of this partial piece is requested from any peer. */
 const isAbandoned = (partial: PartialPiece): boolean =>
-  partial.freeCount + partial.receivedCount === partial.blocks
+  partial.freeCount + partial.receivedCount === partial.blockCount
 
 /**
  * Whether the web seed must get its pieces from `nextInOrder`. A new one also does while there are abandoned
  * pieces: if it turns out to ignore `Range`, leaving them behind would cost a second pass.
  */
-export const needsOrder = (t: Torrent, peer: Peer): boolean =>
-  peer.ignoresRange || (peer.lastPiece < 0 && t.inFlight.open.some(isAbandoned))
+export const needsInOrderPieces = (t: Torrent, peer: Peer): boolean =>
+  peer.ignoresRange || (peer.lastPiece < 0 && t.inFlight.piecesWithFreeBlocks.some(isAbandoned))
 
 /**
  * For a server that ignores `Range`: the next piece in the torrent's order that needs requests, or -1. Going
@@ -45,21 +45,22 @@ export function nextInOrder(t: Torrent, peer: Peer): number {
   const start = Math.max(0, peer.lastPiece)
   const distance = (piece: number): number => (piece - start + piecesCount) % piecesCount
   let nearest = piecesCount
-  for (const partial of t.inFlight.open) {
+  for (const partial of t.inFlight.piecesWithFreeBlocks) {
     const mayContinue = partial.startedBy === peer.number || isAbandoned(partial)
     if (
       mayContinue &&
-      has(peer, partial.piece) &&
+      peerHasPiece(peer, partial.piece) &&
       (partial.exclusivePeer === 0 || partial.exclusivePeer === peer.number)
     )
       nearest = Math.min(nearest, distance(partial.piece))
   }
   // With all buffers in use, an idle web seed must finish an abandoned piece instead.
   const mayBegin =
-    canStart(t, peer) && !(t.inFlight.isFull && peer.outstanding === 0 && nearest < piecesCount)
+    hasStartablePiece(t, peer) &&
+    !(t.inFlight.isFull && peer.outstandingRequests === 0 && nearest < piecesCount)
   for (let step = 0; mayBegin && step < nearest; step++) {
     const piece = (start + step) % piecesCount
-    if (t.picker.isStartable(piece) && has(peer, piece)) return piece
+    if (t.picker.isStartable(piece) && peerHasPiece(peer, piece)) return piece
   }
   return nearest < piecesCount ? (start + nearest) % piecesCount : -1
 }

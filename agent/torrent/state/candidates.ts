@@ -3,26 +3,26 @@
 // Addresses have already passed the SSRF policy in agent/discovery/address-policy.ts.
 
 import type { Candidate, PeerNumber, Source } from './events.ts'
-import { mayUse } from './private-sources.ts'
+import { isSourceAllowed } from './private-sources.ts'
 
 /** Maximum number of known addresses per torrent. */
-const MAX_KNOWN = 2000
+const MAX_KNOWN_ADDRESSES = 2000
 /** Maximum number of banned addresses per torrent. The oldest is forgotten first. */
-const MAX_BANNED = 10_000
+const MAX_BANNED_ADDRESSES = 10_000
 /** Maximum number of concurrent connection attempts per torrent. */
-const MAX_DIALING = 16
+const MAX_CONCURRENT_DIALS = 16
 /** Delay after the first failure. It doubles with each further failure. */
 const RETRY_FIRST_MS = 5000
 const MAX_RETRY_MS = 900_000
 /** An address is forgotten after this many consecutive failures, unless it was added manually. */
 const MAX_FAILURES = 8
 /** Failing addresses are kept while the list is no larger than this. */
-const MIN_KNOWN = 50
+const MIN_KNOWN_ADDRESSES = 50
 /** Delay before reconnecting to a peer that was connected. */
-const RECONNECT_MS = 10_000
+const RECONNECT_DELAY_MS = 10_000
 
 /** Trust by source. Higher values are dialed first and evicted last. */
-const TRUST: Record<Source, number> = {
+const TRUST_BY_SOURCE: Record<Source, number> = {
   manual: 6,
   tracker: 5,
   lsd: 4,
@@ -55,26 +55,26 @@ type CandidateEntry = Candidate & {
 /** Counts of a peer's PEX entries: still in the list, unreachable and reachable. */
 type PexStats = { stored: number; unreachable: number; connected: number }
 
-type Connected = Candidate & { readonly number: PeerNumber }
+type ConnectedPeer = Candidate & { readonly number: PeerNumber }
 
-const keyOf = (address: string, port: number): string => `${address} ${port}`
+const endpointKey = (address: string, port: number): string => `${address} ${port}`
 
 export class Candidates {
   private readonly isPrivate: boolean
-  private readonly known = new Map<string, CandidateEntry>()
-  private readonly banned = new Set<string>()
+  private readonly entriesByEndpoint = new Map<string, CandidateEntry>()
+  private readonly bannedAddresses = new Set<string>()
   /** Number of known ports per address. */
-  private readonly ports = new Map<string, number>()
+  private readonly portCountByAddress = new Map<string, number>()
   private readonly pexStats = new Map<PeerNumber, PexStats>()
   /** Number of connection attempts in progress. */
-  dialing = 0
+  dialingCount = 0
 
   constructor(isPrivate: boolean) {
     this.isPrivate = isPrivate
   }
 
   get count(): number {
-    return this.known.size
+    return this.entriesByEndpoint.size
   }
 
   /**
@@ -83,40 +83,52 @@ export class Candidates {
    */
   add({ address, port }: Candidate, source: Source, seeder = false, pexSource: PeerNumber = 0): boolean {
     // Earlier versions stored pinned peers with any port of five digits.
-    if (port === 0 || port > 65_535 || this.banned.has(address)) return false
-    if (!mayUse(source, this.isPrivate)) return false
-    const before = this.known.get(keyOf(address, port))
+    if (port === 0 || port > 65_535 || this.bannedAddresses.has(address)) return false
+    if (!isSourceAllowed(source, this.isPrivate)) return false
+    const before = this.entriesByEndpoint.get(endpointKey(address, port))
     if (before !== undefined) {
-      if (TRUST[source] > TRUST[before.source]) before.source = source
+      if (TRUST_BY_SOURCE[source] > TRUST_BY_SOURCE[before.source]) before.source = source
       // Adding an address manually resets its backoff.
       if (source === 'manual') before.notBeforeMs = 0
       return true
     }
-    if (TRUST[source] <= TRUST.dht && (this.ports.get(address) ?? 0) >= MAX_PORTS_PER_ADDRESS) return false
+    if (
+      TRUST_BY_SOURCE[source] <= TRUST_BY_SOURCE.dht &&
+      (this.portCountByAddress.get(address) ?? 0) >= MAX_PORTS_PER_ADDRESS
+    )
+      return false
     if (pexSource !== 0 && !this.trustsPexFrom(pexSource)) return false
-    if (this.known.size >= MAX_KNOWN && !this.evictOne(TRUST[source])) return false
+    if (this.entriesByEndpoint.size >= MAX_KNOWN_ADDRESSES && !this.evictOne(TRUST_BY_SOURCE[source]))
+      return false
     const none = { failures: 0, notBeforeMs: 0, dialing: false, peer: 0 }
-    this.known.set(keyOf(address, port), { address, port, source, seeder, pexSource, ...none })
-    this.ports.set(address, 1 + (this.ports.get(address) ?? 0))
+    this.entriesByEndpoint.set(endpointKey(address, port), {
+      address,
+      port,
+      source,
+      seeder,
+      pexSource,
+      ...none,
+    })
+    this.portCountByAddress.set(address, 1 + (this.portCountByAddress.get(address) ?? 0))
     const pexStats = this.pexStats.get(pexSource)
     if (pexStats !== undefined) pexStats.stored++
     return true
   }
 
   /** Takes over the list from the metadata phase, except for sources that a private torrent may not use. */
-  inherit(from: Candidates): void {
-    for (const [key, entry] of from.known) {
-      if (!mayUse(entry.source, this.isPrivate)) continue
-      this.known.set(key, entry)
-      this.ports.set(entry.address, 1 + (this.ports.get(entry.address) ?? 0))
-      this.dialing += Number(entry.dialing)
+  inheritFrom(from: Candidates): void {
+    for (const [key, entry] of from.entriesByEndpoint) {
+      if (!isSourceAllowed(entry.source, this.isPrivate)) continue
+      this.entriesByEndpoint.set(key, entry)
+      this.portCountByAddress.set(entry.address, 1 + (this.portCountByAddress.get(entry.address) ?? 0))
+      this.dialingCount += Number(entry.dialing)
     }
     for (const [pexSource, pexStats] of from.pexStats) this.pexStats.set(pexSource, pexStats)
-    for (const address of from.banned) this.banned.add(address)
+    for (const address of from.bannedAddresses) this.bannedAddresses.add(address)
   }
 
-  knows(address: string, port: number): boolean {
-    return this.known.has(keyOf(address, port))
+  hasEndpoint(address: string, port: number): boolean {
+    return this.entriesByEndpoint.has(endpointKey(address, port))
   }
 
   private trustsPexFrom(pexSource: PeerNumber): boolean {
@@ -130,10 +142,10 @@ export class Candidates {
   }
 
   private drop(entry: CandidateEntry): void {
-    this.known.delete(keyOf(entry.address, entry.port))
-    const ports = this.ports.get(entry.address)! - 1
-    if (ports === 0) this.ports.delete(entry.address)
-    else this.ports.set(entry.address, ports)
+    this.entriesByEndpoint.delete(endpointKey(entry.address, entry.port))
+    const ports = this.portCountByAddress.get(entry.address)! - 1
+    if (ports === 0) this.portCountByAddress.delete(entry.address)
+    else this.portCountByAddress.set(entry.address, ports)
     const pexStats = this.pexStats.get(entry.pexSource)
     if (pexStats !== undefined) pexStats.stored--
   }
@@ -144,9 +156,13 @@ export class Candidates {
    */
   private evictOne(trust: number): boolean {
     let worst: CandidateEntry | null = null
-    for (const entry of this.known.values()) {
+    for (const entry of this.entriesByEndpoint.values()) {
       if (entry.peer !== 0 || entry.dialing) continue
-      if (TRUST[entry.source] > trust || (TRUST[entry.source] === trust && entry.failures === 0)) continue
+      if (
+        TRUST_BY_SOURCE[entry.source] > trust ||
+        (TRUST_BY_SOURCE[entry.source] === trust && entry.failures === 0)
+      )
+        continue
       if (worst === null || entry.failures > worst.failures) worst = entry
     }
     if (worst !== null) this.drop(worst)
@@ -157,27 +173,27 @@ export class Candidates {
    * Returns the best candidate to dial and marks it as being dialed, or returns null. `forSeeder` excludes
    * seeders.
    */
-  next(nowMs: number, forSeeder: boolean): Candidate | null {
-    if (this.dialing >= MAX_DIALING) return null
+  takeNextToDial(nowMs: number, forSeeder: boolean): Candidate | null {
+    if (this.dialingCount >= MAX_CONCURRENT_DIALS) return null
     let best: CandidateEntry | null = null
-    for (const entry of this.known.values()) {
+    for (const entry of this.entriesByEndpoint.values()) {
       if (entry.peer !== 0 || entry.dialing || entry.notBeforeMs > nowMs || (forSeeder && entry.seeder))
         continue
-      if (best === null || score(entry) > score(best)) best = entry
+      if (best === null || candidateScore(entry) > candidateScore(best)) best = entry
     }
     if (best === null) return null
     best.dialing = true
-    this.dialing++
+    this.dialingCount++
     return best
   }
 
   private endDial(entry: CandidateEntry): void {
-    if (entry.dialing) this.dialing--
+    if (entry.dialing) this.dialingCount--
     entry.dialing = false
   }
 
-  unreachable(address: string, port: number, nowMs: number): void {
-    const entry = this.known.get(keyOf(address, port))
+  recordUnreachable(address: string, port: number, nowMs: number): void {
+    const entry = this.entriesByEndpoint.get(endpointKey(address, port))
     if (entry === undefined) return
     this.endDial(entry)
     entry.failures++
@@ -190,19 +206,23 @@ export class Candidates {
       pexStats.connected === 0
     )
       this.dropPexEntriesFrom(entry.pexSource)
-    else if (entry.failures >= MAX_FAILURES && entry.source !== 'manual' && this.known.size > MIN_KNOWN)
+    else if (
+      entry.failures >= MAX_FAILURES &&
+      entry.source !== 'manual' &&
+      this.entriesByEndpoint.size > MIN_KNOWN_ADDRESSES
+    )
       this.drop(entry)
   }
 
   private dropPexEntriesFrom(pexSource: PeerNumber): void {
-    for (const entry of this.known.values())
+    for (const entry of this.entriesByEndpoint.values())
       if (entry.pexSource === pexSource && entry.source === 'pex' && entry.peer === 0 && !entry.dialing)
         this.drop(entry)
   }
 
   /** Records a completed handshake with the peer that listens at this address. */
-  connected(address: string, port: number, peer: PeerNumber): void {
-    const entry = this.known.get(keyOf(address, port))
+  recordConnected(address: string, port: number, peer: PeerNumber): void {
+    const entry = this.entriesByEndpoint.get(endpointKey(address, port))
     if (entry === undefined) return
     this.endDial(entry)
     entry.peer = peer
@@ -217,25 +237,25 @@ export class Candidates {
   }
 
   /** Records a disconnect. A `useless` peer gets the same backoff as an unreachable one. */
-  disconnected(peer: Connected, seeder: boolean, useless: boolean, nowMs: number): void {
+  recordDisconnected(peer: ConnectedPeer, seeder: boolean, useless: boolean, nowMs: number): void {
     const { address, port } = peer
-    const entry = this.known.get(keyOf(address, port))
+    const entry = this.entriesByEndpoint.get(endpointKey(address, port))
     if (entry === undefined || entry.peer !== peer.number) return
     entry.peer = 0
     entry.seeder = seeder
-    if (useless) this.unreachable(address, port, nowMs)
-    else entry.notBeforeMs = nowMs + RECONNECT_MS
+    if (useless) this.recordUnreachable(address, port, nowMs)
+    else entry.notBeforeMs = nowMs + RECONNECT_DELAY_MS
   }
 
   /** Clears the backoff of peers with at most one failure. Called when pieces are wanted again. */
   resetBackoff(): void {
-    for (const entry of this.known.values())
+    for (const entry of this.entriesByEndpoint.values())
       if (entry.failures <= 1 && entry.notBeforeMs !== Number.POSITIVE_INFINITY) entry.notBeforeMs = 0
   }
 
   /** Marks an address as our own, so that it is never dialed. */
   markAsSelf(address: string, port: number): void {
-    const entry = this.known.get(keyOf(address, port))
+    const entry = this.entriesByEndpoint.get(endpointKey(address, port))
     if (entry === undefined) return
     this.endDial(entry)
     entry.failures = 0
@@ -243,9 +263,10 @@ export class Candidates {
   }
 
   ban(address: string): void {
-    if (this.banned.size >= MAX_BANNED) this.banned.delete(this.banned.values().next().value!)
-    this.banned.add(address)
-    for (const entry of this.known.values())
+    if (this.bannedAddresses.size >= MAX_BANNED_ADDRESSES)
+      this.bannedAddresses.delete(this.bannedAddresses.values().next().value!)
+    this.bannedAddresses.add(address)
+    for (const entry of this.entriesByEndpoint.values())
       if (entry.address === address) {
         this.endDial(entry)
         this.drop(entry)
@@ -253,18 +274,18 @@ export class Candidates {
   }
 
   unban(address: string): void {
-    this.banned.delete(address)
+    this.bannedAddresses.delete(address)
   }
 
   isBanned(address: string): boolean {
-    return this.banned.has(address)
+    return this.bannedAddresses.has(address)
   }
 
   /** Yields the addresses worth saving for the next start: those without a current failure. */
   *[Symbol.iterator](): Iterator<Candidate> {
-    for (const entry of this.known.values()) if (entry.failures === 0) yield entry
+    for (const entry of this.entriesByEndpoint.values()) if (entry.failures === 0) yield entry
   }
 }
 
-const score = (entry: CandidateEntry): number =>
-  TRUST[entry.source] - 2 * entry.failures - (entry.seeder ? 0.5 : 0)
+const candidateScore = (entry: CandidateEntry): number =>
+  TRUST_BY_SOURCE[entry.source] - 2 * entry.failures - (entry.seeder ? 0.5 : 0)

@@ -16,7 +16,7 @@ export type Source = 'tracker' | 'dht' | 'pex' | 'lsd' | 'manual' | 'incoming' |
  * A user-assigned peer priority. A pinned peer is always unchoked and never dropped. A boosted peer is
  * unchoked before others. A banned peer is never connected.
  */
-export type Rank = 'pinned' | 'boosted' | 'normal' | 'banned'
+export type PeerRank = 'pinned' | 'boosted' | 'normal' | 'banned'
 
 /** An endpoint to dial. `address` is an IPv4 or IPv6 address without brackets. */
 export type Candidate = { readonly address: string; readonly port: number }
@@ -118,7 +118,7 @@ export type TorrentEvent =
   /** A streaming reader wants this range of pieces first. `last < first` removes the reader. */
   | { kind: 'read'; reader: number; first: number; last: number }
   /** Sets the rank of all current and future peers at an address. */
-  | { kind: 'rank'; address: string; rank: Rank }
+  | { kind: 'rank'; address: string; rank: PeerRank }
 
 /**
  * The actions that the I/O layer performs for a torrent. Messages to a peer are batched and sent after

@@ -9,7 +9,7 @@ const MAX_IN_FLIGHT = 1024
 
 export class InFlight {
   /** Number of buffers available from the disk layer. */
-  private capacity = 0
+  private bufferCapacity = 0
   /**
    * Per piece: 1 + its index in `slots`, or 0 if not in flight. Allocated lazily, since most torrents only
    * seed.
@@ -21,7 +21,7 @@ export class InFlight {
   /** Blocks per piece. The last piece may have fewer. */
   readonly blocksPerPiece: number
   /** Partial pieces that have unrequested blocks. */
-  readonly open: PartialPiece[] = []
+  readonly piecesWithFreeBlocks: PartialPiece[] = []
   /** Number of pieces being downloaded or verified. */
   count = 0
 
@@ -32,16 +32,16 @@ export class InFlight {
 
   /** Sets the number of buffers. Pieces already in flight beyond that number are still finished. */
   setCapacity(buffers: number): void {
-    this.capacity = Math.min(buffers, MAX_IN_FLIGHT)
+    this.bufferCapacity = Math.min(buffers, MAX_IN_FLIGHT)
   }
 
   /** Total capacity of the buffers, in blocks. */
   get capacityBlocks(): number {
-    return this.capacity * this.blocksPerPiece
+    return this.bufferCapacity * this.blocksPerPiece
   }
 
   get isFull(): boolean {
-    return this.count >= this.capacity
+    return this.count >= this.bufferCapacity
   }
 
   get(piece: number): PartialPiece | null {
@@ -49,7 +49,7 @@ export class InFlight {
     return slot === 0 ? null : this.slots[slot - 1]!
   }
 
-  begin(piece: number, lengthBytes: number, nowMs: number): PartialPiece {
+  beginPiece(piece: number, lengthBytes: number, nowMs: number): PartialPiece {
     const slot = this.freeSlots.pop() ?? this.slots.push(new PartialPiece(this.blocksPerPiece)) - 1
     const partial = this.slots[slot]!
     this.slotOf ??= new Uint16Array(this.piecesCount)
@@ -60,7 +60,7 @@ export class InFlight {
     return partial
   }
 
-  end(partial: PartialPiece): void {
+  endPiece(partial: PartialPiece): void {
     this.removeFromOpen(partial)
     this.freeSlots.push(this.slotOf![partial.piece]! - 1)
     this.slotOf![partial.piece] = 0
@@ -79,13 +79,13 @@ export class InFlight {
   /** Updates the piece's membership in `open` after its free blocks have changed. */
   updateOpen(partial: PartialPiece): void {
     if (partial.freeCount === 0) this.removeFromOpen(partial)
-    else if (partial.openIndex < 0) partial.openIndex = this.open.push(partial) - 1
+    else if (partial.openIndex < 0) partial.openIndex = this.piecesWithFreeBlocks.push(partial) - 1
   }
 
   /** Discards the blocks that the peer contributed to incomplete pieces. */
   discardBlocksFrom(peer: PeerNumber): void {
     for (const partial of this)
-      if (partial.receivedCount < partial.blocks) {
+      if (partial.receivedCount < partial.blockCount) {
         partial.discardBlocksFrom(peer)
         this.updateOpen(partial)
       }
@@ -94,8 +94,9 @@ export class InFlight {
   private removeFromOpen(partial: PartialPiece): void {
     if (partial.openIndex < 0) return
     // Preserve the order, so that older pieces are finished first.
-    this.open.splice(partial.openIndex, 1)
-    for (let i = partial.openIndex; i < this.open.length; i++) this.open[i]!.openIndex = i
+    this.piecesWithFreeBlocks.splice(partial.openIndex, 1)
+    for (let i = partial.openIndex; i < this.piecesWithFreeBlocks.length; i++)
+      this.piecesWithFreeBlocks[i]!.openIndex = i
     partial.openIndex = -1
   }
 

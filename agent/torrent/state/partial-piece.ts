@@ -6,16 +6,16 @@ import type { PeerNumber } from './events.ts'
 /** Request size. Most clients reject larger requests. */
 export const BLOCK_BYTES = 16 * 1024
 /** Value in `receivedFrom` for a block restored from resume data. */
-const FROM_DISK = 0xffff_ffff
+const RESTORED_FROM_DISK = 0xffff_ffff
 
 export class PartialPiece {
   piece = -1
   lengthBytes = 0
-  blocks = 0
+  blockCount = 0
   /** Number of blocks received. */
   receivedCount = 0
   /** Stack of unrequested blocks. The first `freeCount` entries are valid. */
-  private free: Uint32Array
+  private freeBlocks: Uint32Array
   freeCount = 0
   /** Per block: the peer it was requested from, and the peer with a duplicate request. 0 means none. */
   private requestedFrom: Uint32Array
@@ -32,7 +32,7 @@ export class PartialPiece {
   openIndex = -1
 
   constructor(blocks: number) {
-    this.free = new Uint32Array(blocks)
+    this.freeBlocks = new Uint32Array(blocks)
     this.requestedFrom = new Uint32Array(blocks)
     this.duplicateFrom = new Uint32Array(blocks)
     this.receivedFrom = new Uint32Array(blocks)
@@ -41,7 +41,7 @@ export class PartialPiece {
   begin(piece: number, lengthBytes: number, nowMs: number): void {
     this.piece = piece
     this.lengthBytes = lengthBytes
-    this.blocks = Math.ceil(lengthBytes / BLOCK_BYTES)
+    this.blockCount = Math.ceil(lengthBytes / BLOCK_BYTES)
     this.receivedCount = 0
     this.startedBy = 0
     this.exclusivePeer = 0
@@ -49,33 +49,33 @@ export class PartialPiece {
     this.requestedFrom.fill(0)
     this.duplicateFrom.fill(0)
     this.receivedFrom.fill(0)
-    this.freeCount = this.blocks
+    this.freeCount = this.blockCount
     // Fill the stack in reverse, so that the first block is taken first.
-    for (let i = 0; i < this.blocks; i++) this.free[i] = this.blocks - 1 - i
+    for (let i = 0; i < this.blockCount; i++) this.freeBlocks[i] = this.blockCount - 1 - i
   }
 
   /** Marks the blocks found in resume data as received. */
   restore(has: (block: number) => boolean): void {
     this.freeCount = 0
-    for (let block = this.blocks - 1; block >= 0; block--)
+    for (let block = this.blockCount - 1; block >= 0; block--)
       if (has(block)) {
-        this.receivedFrom[block] = FROM_DISK
+        this.receivedFrom[block] = RESTORED_FROM_DISK
         this.receivedCount++
-      } else this.free[this.freeCount++] = block
+      } else this.freeBlocks[this.freeCount++] = block
   }
 
-  lengthOf(block: number): number {
+  blockLengthOf(block: number): number {
     return Math.min(BLOCK_BYTES, this.lengthBytes - block * BLOCK_BYTES)
   }
 
   /** Makes `assignNext` return the free blocks in ascending order, also those that were given back. */
   sortFree(): void {
-    this.free.subarray(0, this.freeCount).sort().reverse()
+    this.freeBlocks.subarray(0, this.freeCount).sort().reverse()
   }
 
   /** Assigns the next free block to the peer and returns it. */
   assignNext(peer: PeerNumber): number {
-    const block = this.free[--this.freeCount]!
+    const block = this.freeBlocks[--this.freeCount]!
     this.requestedFrom[block] = peer
     return block
   }
@@ -86,12 +86,13 @@ export class PartialPiece {
    */
   expects(peer: PeerNumber, begin: number, length: number): 0 | 1 | 2 {
     const block = begin / BLOCK_BYTES
-    if (block >= this.blocks || this.receivedFrom[block] !== 0 || length !== this.lengthOf(block)) return 0
+    if (block >= this.blockCount || this.receivedFrom[block] !== 0 || length !== this.blockLengthOf(block))
+      return 0
     return this.requestedFrom[block] === peer ? 1 : this.duplicateFrom[block] === peer ? 2 : 0
   }
 
   /** Records a received block. Returns the other peer that it was requested from, or 0. */
-  receive(peer: PeerNumber, block: number, nowMs: number): PeerNumber {
+  recordReceived(peer: PeerNumber, block: number, nowMs: number): PeerNumber {
     const other = this.requestedFrom[block] === peer ? this.duplicateFrom[block]! : this.requestedFrom[block]!
     this.requestedFrom[block] = 0
     this.duplicateFrom[block] = 0
@@ -110,7 +111,7 @@ export class PartialPiece {
     } else return false
     if (this.requestedFrom[block] !== 0 || this.duplicateFrom[block] !== 0 || this.receivedFrom[block] !== 0)
       return false
-    this.free[this.freeCount++] = block
+    this.freeBlocks[this.freeCount++] = block
     return true
   }
 
@@ -121,11 +122,11 @@ export class PartialPiece {
 
   /** Marks the blocks that the peer sent as missing. Must not be called while the piece is being verified. */
   discardBlocksFrom(peer: PeerNumber): void {
-    for (let block = 0; block < this.blocks; block++)
+    for (let block = 0; block < this.blockCount; block++)
       if (this.receivedFrom[block] === peer) {
         this.receivedFrom[block] = 0
         this.receivedCount--
-        this.free[this.freeCount++] = block
+        this.freeBlocks[this.freeCount++] = block
       }
   }
 

@@ -1,12 +1,12 @@
 // A torrent's state for one connected peer.
 
 import { bytesOfBits } from './bitfield.ts'
-import type { Candidate, PeerInfo, PeerNumber, Rank } from './events.ts'
+import type { Candidate, PeerInfo, PeerNumber, PeerRank } from './events.ts'
 
 /** Request queue size assumed for a peer that sends no `reqq` (BEP 10), as in libtorrent. */
 export const DEFAULT_PEER_REQQ = 250
 /** Initial pipeline depth, before the peer's rate is known. */
-const INITIAL_DEPTH = 16
+const INITIAL_PIPELINE_DEPTH = 16
 
 export class Peer {
   readonly number: PeerNumber
@@ -48,9 +48,9 @@ export class Peer {
   lastPiece = -1
 
   /** Number of outstanding requests. */
-  outstanding = 0
+  outstandingRequests = 0
   /** Target number of outstanding requests (pipeline depth). */
-  queueDepth = INITIAL_DEPTH
+  queueDepth = INITIAL_PIPELINE_DEPTH
   maxRequests = DEFAULT_PEER_REQQ
   /** True if the peer has sent `reqq`. */
   sentReqq = false
@@ -80,7 +80,7 @@ export class Peer {
   rejectBackoffMs = 0
   /** Rejects minus received blocks since the last tick. */
   excessRejects = 0
-  readonly suggested: number[] = []
+  readonly suggestedPieces: number[] = []
 
   /** True if the peer supports PEX (BEP 11). The next message is due at `nextPexMs`. */
   supportsPex = false
@@ -93,7 +93,7 @@ export class Peer {
   /** An older duplicate connection to the same peer until one is closed, or 0. */
   duplicateOf: PeerNumber = 0
   /** User-assigned priority. */
-  rank: Rank = 'normal'
+  rank: PeerRank = 'normal'
   /** True once a piece that it sent alone has verified, which allows a deeper pipeline. */
   hasVerifiedPiece = false
   /** True if it contributed to a corrupt piece. It then downloads only pieces of its own. */

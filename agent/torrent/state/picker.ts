@@ -8,28 +8,28 @@
 import { bytesOfBits, hasBit } from './bitfield.ts'
 
 /** Priorities of pieces and files: 0 skip, 1 low, 2 normal, 3 high. */
-const HIGH = 3
-const NORMAL = 2
+const HIGH_PRIORITY = 3
+const NORMAL_PRIORITY = 2
 
 /** Number of buckets per priority. Higher availabilities share the last bucket. */
 const BUCKETS_PER_PRIORITY = 256
 /** A piece is rare if fewer peers than this have it. */
-export const RARE = 3
+export const RARE_AVAILABILITY_THRESHOLD = 3
 /** Number of pieces scanned in rarity order before falling back to scanning the peer's bitfield. */
-const MAX_SCAN = 1024
+const MAX_PIECES_SCANNED = 1024
 /** Number of pieces compared in that fallback. */
-const MAX_SAMPLE = 64
+const MAX_PIECES_SAMPLED = 64
 
 /** Piece state: not started. It is in a bucket if it is wanted. */
-const OPEN = 0
+const PIECE_NOT_STARTED = 0
 /** Piece state: being downloaded or verified. */
-const TAKEN = 1
-const COMPLETE = 2
+const PIECE_IN_PROGRESS = 1
+const PIECE_COMPLETE = 2
 
 /** A peer's pieces. `bitfield` is null if it has all of them. */
 export type PieceSource = { readonly bitfield: Uint8Array | null }
 
-type Tables = {
+type RarityTables = {
   readonly state: Uint8Array
   readonly priority: Uint8Array
   readonly availability: Uint16Array
@@ -41,7 +41,7 @@ type Tables = {
 }
 
 export class Picker {
-  readonly count: number
+  readonly pieceCount: number
   /** Number of wanted pieces that we lack, including partial ones. */
   missingCount = 0
   /** Number of wanted pieces that are neither complete nor started. */
@@ -49,11 +49,11 @@ export class Picker {
   private readonly random: () => number
   private readonly have: Uint8Array
   /** Null while nothing is wanted. */
-  private tables: Tables | null = null
+  private tables: RarityTables | null = null
 
   /** `have` belongs to the torrent. The picker only reads it. */
   constructor(count: number, have: Uint8Array, random: () => number) {
-    this.count = count
+    this.pieceCount = count
     this.have = have
     this.random = random
   }
@@ -67,20 +67,20 @@ export class Picker {
    * `addAvailability`.
    */
   activate(priorities: Uint8Array | null): void {
-    const { count } = this
+    const { pieceCount } = this
     this.missingCount = 0
     this.startableCount = 0
     const tables = {
-      state: new Uint8Array(count),
-      priority: priorities?.slice() ?? new Uint8Array(count).fill(NORMAL),
-      availability: new Uint16Array(count),
-      indexInBucket: new Uint32Array(count),
-      buckets: Array.from({ length: HIGH * BUCKETS_PER_PRIORITY }, () => []),
+      state: new Uint8Array(pieceCount),
+      priority: priorities?.slice() ?? new Uint8Array(pieceCount).fill(NORMAL_PRIORITY),
+      availability: new Uint16Array(pieceCount),
+      indexInBucket: new Uint32Array(pieceCount),
+      buckets: Array.from({ length: HIGH_PRIORITY * BUCKETS_PER_PRIORITY }, () => []),
       countByPriority: [0, 0, 0, 0],
     }
     this.tables = tables
-    for (let piece = 0; piece < count; piece++)
-      if (hasBit(this.have, piece)) tables.state[piece] = COMPLETE
+    for (let piece = 0; piece < pieceCount; piece++)
+      if (hasBit(this.have, piece)) tables.state[piece] = PIECE_COMPLETE
       else if (tables.priority[piece] !== 0) {
         this.missingCount++
         this.insert(tables, piece)
@@ -95,13 +95,13 @@ export class Picker {
   /** True if the piece is wanted and not complete. */
   wants(piece: number): boolean {
     const t = this.tables
-    return t !== null && t.state[piece] !== COMPLETE && t.priority[piece] !== 0
+    return t !== null && t.state[piece] !== PIECE_COMPLETE && t.priority[piece] !== 0
   }
 
   /** True if the piece is wanted and can be started now. */
   isStartable(piece: number): boolean {
     const t = this.tables
-    return t !== null && t.state[piece] === OPEN && t.priority[piece] !== 0
+    return t !== null && t.state[piece] === PIECE_NOT_STARTED && t.priority[piece] !== 0
   }
 
   /** Adjusts a piece's availability by +1 or -1. Seeders are not counted. */
@@ -124,7 +124,8 @@ export class Picker {
     const t = this.tables
     if (t === null || this.startableCount === 0) return false
     for (let first = 0; first < t.buckets.length; first += BUCKETS_PER_PRIORITY)
-      for (let bucket = first; bucket < first + RARE; bucket++) if (t.buckets[bucket]!.length > 0) return true
+      for (let bucket = first; bucket < first + RARE_AVAILABILITY_THRESHOLD; bucket++)
+        if (t.buckets[bucket]!.length > 0) return true
     return false
   }
 
@@ -132,10 +133,10 @@ export class Picker {
   pick(source: PieceSource): number {
     const t = this.tables
     if (t === null || this.startableCount === 0) return -1
-    let scansLeft = MAX_SCAN
-    for (let priority = HIGH; priority > 0; priority--) {
+    let scansLeft = MAX_PIECES_SCANNED
+    for (let priority = HIGH_PRIORITY; priority > 0; priority--) {
       if (t.countByPriority[priority] === 0) continue
-      const first = (HIGH - priority) * BUCKETS_PER_PRIORITY
+      const first = (HIGH_PRIORITY - priority) * BUCKETS_PER_PRIORITY
       for (let bucket = first; bucket < first + BUCKETS_PER_PRIORITY; bucket++) {
         const pieces = t.buckets[bucket]!
         const from = pieces.length > 1 ? Math.floor(this.random() * pieces.length) : 0
@@ -153,15 +154,15 @@ export class Picker {
    * Fallback for a peer without rare pieces: returns the best of a sample of its pieces, from a random
    * offset.
    */
-  private pickFromSample(t: Tables, bits: Uint8Array): number {
-    const bytes = bytesOfBits(this.count)
+  private pickFromSample(t: RarityTables, bits: Uint8Array): number {
+    const bytes = bytesOfBits(this.pieceCount)
     const from = Math.floor(this.random() * bytes)
     let best = -1
-    let samplesLeft = MAX_SAMPLE
+    let samplesLeft = MAX_PIECES_SAMPLED
     for (let i = 0; i < bytes && samplesLeft > 0; i++) {
       const byte = from + i < bytes ? from + i : from + i - bytes
       if ((bits[byte]! & ~this.have[byte]!) === 0) continue
-      for (let piece = byte * 8; piece < Math.min(byte * 8 + 8, this.count); piece++) {
+      for (let piece = byte * 8; piece < Math.min(byte * 8 + 8, this.pieceCount); piece++) {
         if (!hasBit(bits, piece) || !this.isStartable(piece)) continue
         if (best < 0 || bucketOf(t, piece) < bucketOf(t, best)) best = piece
         samplesLeft--
@@ -170,37 +171,37 @@ export class Picker {
     return best
   }
 
-  take(piece: number): void {
+  markStarted(piece: number): void {
     const t = this.tables
     if (t === null) return
     if (t.priority[piece] !== 0) this.remove(t, piece)
-    t.state[piece] = TAKEN
+    t.state[piece] = PIECE_IN_PROGRESS
   }
 
   /** Makes a discarded or lost piece available again. */
   release(piece: number): void {
     const t = this.tables
     if (t === null) return
-    if (t.state[piece] === COMPLETE && t.priority[piece] !== 0) this.missingCount++
-    t.state[piece] = OPEN
+    if (t.state[piece] === PIECE_COMPLETE && t.priority[piece] !== 0) this.missingCount++
+    t.state[piece] = PIECE_NOT_STARTED
     if (t.priority[piece] !== 0) this.insert(t, piece)
   }
 
   /** Marks a taken piece as complete. */
-  finish(piece: number): void {
+  markComplete(piece: number): void {
     const t = this.tables
     if (t === null) return
-    t.state[piece] = COMPLETE
+    t.state[piece] = PIECE_COMPLETE
     if (t.priority[piece] !== 0) this.missingCount--
   }
 
-  private insert(t: Tables, piece: number): void {
+  private insert(t: RarityTables, piece: number): void {
     t.indexInBucket[piece] = t.buckets[bucketOf(t, piece)]!.push(piece) - 1
     t.countByPriority[t.priority[piece]!]!++
     this.startableCount++
   }
 
-  private remove(t: Tables, piece: number): void {
+  private remove(t: RarityTables, piece: number): void {
     const pieces = t.buckets[bucketOf(t, piece)]!
     const last = pieces.pop()!
     if (last !== piece) {
@@ -212,6 +213,6 @@ export class Picker {
   }
 }
 
-const bucketOf = (t: Tables, piece: number): number =>
-  (HIGH - t.priority[piece]!) * BUCKETS_PER_PRIORITY +
+const bucketOf = (t: RarityTables, piece: number): number =>
+  (HIGH_PRIORITY - t.priority[piece]!) * BUCKETS_PER_PRIORITY +
   Math.min(t.availability[piece]!, BUCKETS_PER_PRIORITY - 1)

@@ -5,48 +5,54 @@ import { createHash } from 'node:crypto'
 import { test } from 'node:test'
 import { encode, latin1 } from '../../../wire/bittorrent/bencode.ts'
 import { type Hash, readContents } from '../../../wire/bittorrent/contents.ts'
-import { LEAF_BYTES, leavesOf, merkleRoot, NODE_BYTES, widthOf } from '../../../wire/bittorrent/merkle.ts'
+import {
+  LEAF_BYTES,
+  leavesOf,
+  merkleRoot,
+  NODE_BYTES,
+  treeWidthFor,
+} from '../../../wire/bittorrent/merkle.ts'
 import { PieceRoots } from './piece-layers.ts'
 
 const hash: Hash = (name, bytes) => createHash(name).update(bytes).digest()
-const PIECE = 2 * LEAF_BYTES
+const PIECE_BYTES = 2 * LEAF_BYTES
 /** More hashes than fit in one request. */
-const PIECES = 1300
+const PIECE_COUNT = 1300
 
 const sha256 = (text: string) => hash('sha256', Buffer.from(text))
-const large = Buffer.concat(Array.from({ length: PIECES }, (_, i) => sha256(`piece ${i}`)))
-const largeRoot = merkleRoot(large, widthOf(PIECES), hash, 1)
-const small = Buffer.alloc(LEAF_BYTES + 1, 7)
-const smallRoot = merkleRoot(leavesOf(small, hash), 2, hash)
-const file = (length: number, root: Uint8Array) => ({ '': { length, 'pieces root': root } })
-const read = readContents(
+const largeFileLayer = Buffer.concat(Array.from({ length: PIECE_COUNT }, (_, i) => sha256(`piece ${i}`)))
+const largeRoot = merkleRoot(largeFileLayer, treeWidthFor(PIECE_COUNT), hash, 1)
+const smallFileData = Buffer.alloc(LEAF_BYTES + 1, 7)
+const smallRoot = merkleRoot(leavesOf(smallFileData, hash), 2, hash)
+const makeFileTreeEntry = (length: number, root: Uint8Array) => ({ '': { length, 'pieces root': root } })
+const parsedContents = readContents(
   encode({
     name: 'n',
     'meta version': 2,
-    'piece length': PIECE,
+    'piece length': PIECE_BYTES,
     'file tree': {
-      a: file(small.length, smallRoot),
-      b: file(PIECES * PIECE - 5, largeRoot),
-      c: file(PIECES * PIECE - 5, largeRoot),
+      a: makeFileTreeEntry(smallFileData.length, smallRoot),
+      b: makeFileTreeEntry(PIECE_COUNT * PIECE_BYTES - 5, largeRoot),
+      c: makeFileTreeEntry(PIECE_COUNT * PIECE_BYTES - 5, largeRoot),
     },
   }),
   hash,
 )
-assert(read.ok)
-const { contents } = read
-const known = new Map([[latin1(largeRoot), large]])
+assert(parsedContents.ok)
+const { contents } = parsedContents
+const knownLayers = new Map([[latin1(largeRoot), largeFileLayer]])
 
 test("returns each piece's Merkle root, and the file's root for a single-piece file", () => {
-  const roots = new PieceRoots(contents, known, hash)
+  const roots = new PieceRoots(contents, knownLayers, hash)
   assert(roots.complete)
   assert.deepEqual(roots.get(0), { root: smallRoot, width: 2 })
   assert.deepEqual(roots.get(1 + 7)?.root, sha256('piece 7'))
-  assert.deepEqual(roots.get(1 + PIECES + 1299)?.root, sha256('piece 1299'))
+  assert.deepEqual(roots.get(1 + PIECE_COUNT + 1299)?.root, sha256('piece 1299'))
 })
 
 test('requests missing piece layers and accepts only hashes that verify', () => {
-  const server = new PieceRoots(contents, known, hash)
-  const roots = new PieceRoots(contents, new Map([[latin1(largeRoot), large.subarray(32)]]), hash)
+  const server = new PieceRoots(contents, knownLayers, hash)
+  const roots = new PieceRoots(contents, new Map([[latin1(largeRoot), largeFileLayer.subarray(32)]]), hash)
   assert.equal(roots.get(1), null)
   assert.notEqual(roots.get(0), null)
   const requests = roots.missingRequests(100)
@@ -66,12 +72,12 @@ test('requests missing piece layers and accepts only hashes that verify', () => 
     assert(roots.addHashes(request, hashes), 'receiving the same hashes twice is harmless')
   }
   assert(roots.complete)
-  assert.deepEqual(roots.asPieceLayers(), new Map([[latin1(largeRoot), Uint8Array.from(large)]]))
-  assert.deepEqual(roots.get(PIECES)?.root, Uint8Array.from(sha256('piece 1299')))
+  assert.deepEqual(roots.asPieceLayers(), new Map([[latin1(largeRoot), Uint8Array.from(largeFileLayer)]]))
+  assert.deepEqual(roots.get(PIECE_COUNT)?.root, Uint8Array.from(sha256('piece 1299')))
 })
 
 test('rejects requests for hashes that it does not have', () => {
-  const server = new PieceRoots(contents, known, hash)
+  const server = new PieceRoots(contents, knownLayers, hash)
   const [request] = new PieceRoots(contents, new Map(), hash).missingRequests(1)
   assert.notEqual(server.hashesFor(request!), null)
   assert.equal(server.hashesFor({ ...request!, baseLayer: 0 }), null)

@@ -5,17 +5,17 @@
 import { latin1 } from '../../../wire/bittorrent/bencode.ts'
 import { type Contents, fileAt, type Hash } from '../../../wire/bittorrent/contents.ts'
 import {
+  buildHashesResponse,
+  buildLayersFrom,
   type HashRequest,
-  hashesFor,
-  heightOf,
   isValidHashRequest,
   LEAF_BYTES,
-  layersFrom,
   merkleRoot,
   NODE_BYTES,
-  unclesOf,
+  treeHeightFor,
+  treeWidthFor,
+  uncleHashCount,
   verifyProof,
-  widthOf,
 } from '../../../wire/bittorrent/merkle.ts'
 
 /** Number of hashes per request, as in other clients. */
@@ -44,20 +44,20 @@ export class PieceRoots {
   /** Layers by file index. */
   private readonly byFile: (Layer | undefined)[]
   /** Height of the piece layer above the leaves. */
-  private readonly height: number
+  private readonly pieceLayerHeight: number
   /** File indices by Merkle root, built on the first request for block hashes. */
   private byRoot: Map<string, number> | null = null
   /** Number of incomplete layers. */
-  private unfinished = 0
+  private incompleteLayerCount = 0
   /** Callbacks waiting for missing hashes. */
-  private waiting: (() => void)[] = []
+  private hashWaiters: (() => void)[] = []
   private ended = false
 
   /** `known` holds the piece layers from a .torrent file. Invalid layers are treated as missing. */
   constructor(contents: Contents, known: ReadonlyMap<string, Uint8Array>, hash: Hash) {
     this.contents = contents
     this.hash = hash
-    this.height = heightOf(contents.pieceLengthBytes / LEAF_BYTES)
+    this.pieceLayerHeight = treeHeightFor(contents.pieceLengthBytes / LEAF_BYTES)
     this.byFile = contents.files.map(({ piecesRoot, lengthBytes }) => {
       if (piecesRoot === null || lengthBytes <= contents.pieceLengthBytes) return undefined
       const name = latin1(piecesRoot)
@@ -69,7 +69,7 @@ export class PieceRoots {
 
   /** True if the root of every piece is known. */
   get complete(): boolean {
-    return this.unfinished === 0
+    return this.incompleteLayerCount === 0
   }
 
   /**
@@ -82,7 +82,7 @@ export class PieceRoots {
     const layer = this.byFile[at]
     const { lengthBytes, offsetBytes, piecesRoot } = files[at]!
     if (layer === undefined)
-      return piecesRoot && { root: piecesRoot, width: widthOf(Math.ceil(lengthBytes / LEAF_BYTES)) }
+      return piecesRoot && { root: piecesRoot, width: treeWidthFor(Math.ceil(lengthBytes / LEAF_BYTES)) }
     const indexInFile = piece - offsetBytes / pieceLengthBytes
     if (layer.nodes === null || layer.missing.has(indexInFile - (indexInFile % HASHES_PER_REQUEST)))
       return null
@@ -97,19 +97,19 @@ export class PieceRoots {
     for (;;) {
       const found = this.get(piece)
       if (found !== null || this.ended) return found
-      await new Promise<void>((resolve) => this.waiting.push(resolve))
+      await new Promise<void>((resolve) => this.hashWaiters.push(resolve))
     }
   }
 
   /** Stops waiting for hashes and releases all waiters. */
   end(): void {
     this.ended = true
-    this.wake()
+    this.wakeWaiters()
   }
 
-  private wake(): void {
-    const waiting = this.waiting
-    this.waiting = []
+  private wakeWaiters(): void {
+    const waiting = this.hashWaiters
+    this.hashWaiters = []
     for (const resume of waiting) resume()
   }
 
@@ -132,17 +132,21 @@ export class PieceRoots {
     const layer = this.layers.get(latin1(request.piecesRoot))
     if (layer === undefined) return false
     const { index, length, proofLayers } = this.requestOf(layer, request.index)
-    if (request.baseLayer !== this.height || request.length !== length || request.proofLayers !== proofLayers)
+    if (
+      request.baseLayer !== this.pieceLayerHeight ||
+      request.length !== length ||
+      request.proofLayers !== proofLayers
+    )
       return false
     if (!isValidHashRequest(request, layer.lengthBytes)) return false
     const verified = verifyProof(request, hashes, this.hash)
-    if (verified === null || !same(verified.node, layer.root)) return false
+    if (verified === null || !bytesEqual(verified.node, layer.root)) return false
     if (!layer.missing.delete(index)) return true
     layer.nodes ??= new Uint8Array(layer.piecesCount * NODE_BYTES)
     const count = Math.min(length, layer.piecesCount - index)
     layer.nodes.set(hashes.subarray(0, count * NODE_BYTES), index * NODE_BYTES)
-    if (layer.missing.size === 0) this.unfinished--
-    this.wake()
+    if (layer.missing.size === 0) this.incompleteLayerCount--
+    this.wakeWaiters()
     return true
   }
 
@@ -153,9 +157,10 @@ export class PieceRoots {
   hashesFor(request: HashRequest): Uint8Array | null {
     const layer = this.layers.get(latin1(request.piecesRoot))
     if (layer === undefined || layer.nodes === null || layer.missing.size > 0) return null
-    if (request.baseLayer < this.height || !isValidHashRequest(request, layer.lengthBytes)) return null
-    layer.rows ??= layersFrom(layer.nodes, this.height, layer.lengthBytes, this.hash)
-    return hashesFor(request, layer.rows, this.height, this.hash)
+    if (request.baseLayer < this.pieceLayerHeight || !isValidHashRequest(request, layer.lengthBytes))
+      return null
+    layer.rows ??= buildLayersFrom(layer.nodes, this.pieceLayerHeight, layer.lengthBytes, this.hash)
+    return buildHashesResponse(request, layer.rows, this.pieceLayerHeight, this.hash)
   }
 
   /**
@@ -174,7 +179,7 @@ export class PieceRoots {
   verifyBlockHashes(piece: number, hashes: Uint8Array): boolean {
     const expected = this.get(piece)
     if (expected === null || hashes.length !== expected.width * NODE_BYTES) return false
-    return same(merkleRoot(hashes, expected.width, this.hash), expected.root)
+    return bytesEqual(merkleRoot(hashes, expected.width, this.hash), expected.root)
   }
 
   /** Returns the number of file bytes in a piece, which is what its tree covers. */
@@ -208,16 +213,21 @@ export class PieceRoots {
   blockHashResponse(request: HashRequest, piece: number, leaves: Uint8Array): Uint8Array | null {
     const width = this.get(piece)?.width
     if (width === undefined) return null
-    const proofLayers = Math.min(request.proofLayers, heightOf(width) - 1)
+    const proofLayers = Math.min(request.proofLayers, treeHeightFor(width) - 1)
     const inside = { ...request, index: request.index % width, proofLayers }
-    const found = hashesFor(inside, layersFrom(leaves, 0, width * LEAF_BYTES, this.hash), 0, this.hash)
-    const above = unclesOf(request) - unclesOf(inside)
+    const found = buildHashesResponse(
+      inside,
+      buildLayersFrom(leaves, 0, width * LEAF_BYTES, this.hash),
+      0,
+      this.hash,
+    )
+    const above = uncleHashCount(request) - uncleHashCount(inside)
     if (above === 0) return found
     // Append the sibling piece's root and the proof for the pair.
     const indexInFile = Math.floor(request.index / width)
     const pair = {
       ...request,
-      baseLayer: this.height,
+      baseLayer: this.pieceLayerHeight,
       index: indexInFile - (indexInFile & 1),
       length: 2,
       proofLayers: above - 1,
@@ -246,10 +256,10 @@ export class PieceRoots {
     const valid =
       known !== undefined &&
       known.length === piecesCount * NODE_BYTES &&
-      same(merkleRoot(known, widthOf(piecesCount), this.hash, this.height), root)
+      bytesEqual(merkleRoot(known, treeWidthFor(piecesCount), this.hash, this.pieceLayerHeight), root)
     const missing = new Set<number>()
     if (!valid) for (let index = 0; index < piecesCount; index += HASHES_PER_REQUEST) missing.add(index)
-    if (!valid) this.unfinished++
+    if (!valid) this.incompleteLayerCount++
     return { root, lengthBytes, piecesCount, nodes: valid ? known : null, missing, rows: null }
   }
 
@@ -257,12 +267,13 @@ export class PieceRoots {
   private requestOf({ root, lengthBytes, piecesCount }: Layer, index: number): HashRequest {
     return {
       piecesRoot: root,
-      baseLayer: this.height,
+      baseLayer: this.pieceLayerHeight,
       index,
-      length: Math.min(HASHES_PER_REQUEST, widthOf(piecesCount)),
-      proofLayers: heightOf(widthOf(Math.ceil(lengthBytes / LEAF_BYTES))) - this.height - 1,
+      length: Math.min(HASHES_PER_REQUEST, treeWidthFor(piecesCount)),
+      proofLayers:
+        treeHeightFor(treeWidthFor(Math.ceil(lengthBytes / LEAF_BYTES))) - this.pieceLayerHeight - 1,
     }
   }
 }
 
-const same = (a: Uint8Array, b: Uint8Array): boolean => a.every((byte, i) => byte === b[i])
+const bytesEqual = (a: Uint8Array, b: Uint8Array): boolean => a.every((byte, i) => byte === b[i])

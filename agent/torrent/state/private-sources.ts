@@ -9,5 +9,5 @@ type PeerSource = Source | 'other-trackers'
 /** A private torrent gets peers only from its own trackers, the user and incoming connections. */
 const PRIVATE_SOURCES: readonly PeerSource[] = ['tracker', 'manual', 'incoming']
 
-export const mayUse = (source: PeerSource, isPrivate: boolean): boolean =>
+export const isSourceAllowed = (source: PeerSource, isPrivate: boolean): boolean =>
   !isPrivate || PRIVATE_SOURCES.includes(source)

@@ -4,7 +4,7 @@
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { bytesOfBits, countBits, hasBit } from './bitfield.ts'
 import { Candidates } from './candidates.ts'
-import type { PeerNumber, Rank } from './events.ts'
+import type { PeerNumber, PeerRank } from './events.ts'
 import { InFlight } from './in-flight.ts'
 import type { Peer } from './peer.ts'
 import { Picker } from './picker.ts'
@@ -23,7 +23,7 @@ export type Settings = {
   sha1: ((bytes: Uint8Array) => Uint8Array) | null
 }
 
-const DEFAULTS: Settings = {
+const DEFAULT_TORRENT_SETTINGS: Settings = {
   uploadSlots: 8,
   maxConnections: 200,
   peerId: new Uint8Array(),
@@ -46,17 +46,17 @@ export class Torrent {
   readonly peers = new Map<PeerNumber, Peer>()
   readonly candidates: Candidates
   /** User-assigned ranks by address. Other addresses are `normal`. */
-  readonly ranks = new Map<string, Rank>()
+  readonly rankByAddress = new Map<string, PeerRank>()
   /** Hash failures whose corrupt sender has not been identified yet. */
   hashFailures: HashFailure[] = []
   /** True if blocks or buffers became free in this step. Starved peers then get requests at its end. */
-  freed = false
+  hasFreedBlocks = false
   /** Piece priorities from 0 to 3, or null if all are normal. */
   priorities: Uint8Array | null
   /** Streaming readers, by an ID that the I/O layer assigns. */
-  readonly readers = new Map<number, Reader>()
+  readonly readers = new Map<number, ReaderRange>()
   /** The cursor of sequential mode, or null for rarest-first. */
-  sequential: Reader | null = null
+  sequential: ReaderRange | null = null
   paused = false
   /** The current disk error, or null if the disk is working. */
   diskError: string | null = null
@@ -66,7 +66,7 @@ export class Torrent {
   /**
    * State for suggesting pieces while seeding (agent/torrent/initial-seeding.ts), or null until first needed.
    */
-  initialSeeding: Spread | null = null
+  initialSeeding: InitialSeedingState | null = null
 
   /** Payload bytes downloaded, wasted and uploaded. */
   downBytes = 0
@@ -77,12 +77,12 @@ export class Torrent {
   /** Time of the current step. */
   nowMs = 0
   /** Times of the last rate measurement and the last choking round. */
-  measuredMs = 0
-  chokedMs = Number.NEGATIVE_INFINITY
+  lastMeasuredAtMs = 0
+  lastChokeRoundAtMs = Number.NEGATIVE_INFINITY
   /** Time when a candidate was last dialed to replace an idle peer. */
-  replacedMs = 0
+  lastReplacementAtMs = 0
   /** The optimistically unchoked peer, and the number of rounds for which it has had the slot. */
-  optimistic: PeerNumber = 0
+  optimisticPeer: PeerNumber = 0
   optimisticRounds = 0
 
   constructor(
@@ -93,7 +93,7 @@ export class Torrent {
   ) {
     this.contents = contents
     this.random = random
-    this.settings = { ...DEFAULTS, ...settings }
+    this.settings = { ...DEFAULT_TORRENT_SETTINGS, ...settings }
     this.peerId = String.fromCharCode(...this.settings.peerId)
     this.have = have === null ? new Uint8Array(bytesOfBits(contents.piecesCount)) : new Uint8Array(have)
     this.havePieces = countBits(this.have)
@@ -110,7 +110,7 @@ export class Torrent {
     const { picker } = this
     const { piecesCount } = this.contents
     picker.activate(this.priorities)
-    for (const partial of this.inFlight) picker.take(partial.piece)
+    for (const partial of this.inFlight) picker.markStarted(partial.piece)
     for (const peer of this.peers.values()) {
       peer.wantedPieces = 0
       peer.startablePieces = 0
@@ -150,7 +150,7 @@ export const newTorrent = (
 ): Torrent => new Torrent(contents, have, random, settings)
 
 /** The inclusive range of pieces that a reader wants. */
-export type Reader = { first: number; last: number }
+export type ReaderRange = { first: number; last: number }
 
 /** A piece that failed its hash check, with each block's hash and sender. */
 export type HashFailure = {
@@ -161,7 +161,7 @@ export type HashFailure = {
   readonly addresses: ReadonlyMap<PeerNumber, string>
 }
 
-export type Spread = {
+export type InitialSeedingState = {
   /** Bitfield of the pieces that have been uploaded or seen at another peer. */
   readonly distributed: Uint8Array
   remaining: number

@@ -10,8 +10,8 @@ import {
   httpGet,
   startTracker,
   type Tracker,
-  trackerReady,
   trackerStats,
+  waitForTrackerReady,
   writeNetworkKey,
 } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -107,7 +107,7 @@ export function startLanCluster(
         return replicas[roles.findIndex((stats) => stats?.role === 'follower')]
       }),
     async ready() {
-      await Promise.all(replicas.map(({ tracker, host }) => trackerReady(tracker, host.address4)))
+      await Promise.all(replicas.map(({ tracker, host }) => waitForTrackerReady(tracker, host.address4)))
       for (const { name, host } of replicas)
         await until(`the sidecar of ${name} is ready`, READY_MS, () =>
           httpGet(`http://${host.address4}:${HEALTH_PORT}/readyz`),

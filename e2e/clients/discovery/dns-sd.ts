@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
-import { environment } from '@skep/testing/harness/environment.ts'
+import { environmentWithoutSkepVariables } from '@skep/testing/harness/environment.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -54,7 +54,10 @@ export async function testDnsSd(lan: LanCluster, host: Host, folder: string): Pr
     const found = await until('skep discover finds both replicas by DNS-SD', FOUND_MS, () => {
       const flags = ['--interface', 'eth0', '--json', '--group', '239.255.255.1:9', '--group6', 'off']
       const [command, ...args] = skep(host, 'discover', ...flags)
-      const { stdout } = spawnSync(command!, args, { encoding: 'utf8', env: environment() })
+      const { stdout } = spawnSync(command!, args, {
+        encoding: 'utf8',
+        env: environmentWithoutSkepVariables(),
+      })
       const list = JSON.parse(stdout || '[]') as { members: string[]; announceList: string[][] }[]
       return list.length === 2 ? list : undefined
     })

@@ -4,7 +4,7 @@
 import { mkdirSync } from 'node:fs'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { missing } from '@skep/testing/prerequisites.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import type { Client } from '../drivers/programs.ts'
 import { hasAvahi } from './avahi.ts'
 import { PAIR_HOSTS, planLanPairs } from './clients.ts'
@@ -45,7 +45,7 @@ export async function runLanTests({
   const parts = planLanPairs(lan, clients, others, folder)
   parts.push({ name: 'loopback proxy for clients', run: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
   if (hasAvahi()) parts.push({ name: 'avahi', run: () => testDnsSd(lan, avahiHost, folder) })
-  else missing('avahi', 'the DNS-SD test needs avahi-daemon, avahi-utils and dbus')
+  else reportMissingPrerequisite('avahi', 'the DNS-SD test needs avahi-daemon, avahi-utils and dbus')
   try {
     await lan.ready()
     return await Promise.all(

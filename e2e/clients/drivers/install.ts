@@ -3,12 +3,12 @@
 
 import { spawnSync } from 'node:child_process'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { LIBTORRENT_VERSION, libtorrentPackage } from '@skep/testing/tools/packages.ts'
+import { installLibtorrent, LIBTORRENT_VERSION } from '@skep/testing/tools/packages.ts'
 import { detectClients, LIBTORRENT } from './programs.ts'
 
 export async function installClients(print: (line: string) => void): Promise<void> {
   if (hasProgram('python3'))
-    await libtorrentPackage()
+    await installLibtorrent()
       .then((folder) => {
         process.env[LIBTORRENT] = folder
       })
@@ -31,5 +31,6 @@ export function installPackages(packages: readonly string[], print: (line: strin
     env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
     encoding: 'utf8',
   })
-  if (done.status !== 0) print(`apt-get could not install the clients: ${done.stderr.trim().split('\n').at(-1)}`)
+  if (done.status !== 0)
+    print(`apt-get could not install the clients: ${done.stderr.trim().split('\n').at(-1)}`)
 }

@@ -3,10 +3,10 @@
 
 import { existsSync, mkdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { type Host, HUB_4, HUB_6, loopback } from '@skep/testing/harness/network.ts'
+import { type Host, HUB_IPV4_ADDRESS, HUB_IPV6_ADDRESS, loopback } from '@skep/testing/harness/network.ts'
 import { logTail, type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, sha256Of, writeTorrent } from '@skep/testing/harness/torrent.ts'
-import { startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { Client, Transport } from './programs.ts'
@@ -77,7 +77,7 @@ export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
 function announceUrl(run: Run): string {
   const ipv6 = run.transport.endsWith('6')
   // Transmission announces over UDP/IPv6 only to a host name that has no IPv4 address.
-  const remote = run.transport === 'udp6' ? NAME_6 : ipv6 ? `[${HUB_6}]` : HUB_4
+  const remote = run.transport === 'udp6' ? NAME_6 : ipv6 ? `[${HUB_IPV6_ADDRESS}]` : HUB_IPV4_ADDRESS
   const address = run.local ? (ipv6 ? '[::1]' : '127.0.0.1') : remote
   return run.transport.startsWith('udp')
     ? `udp://${address}:${UDP_PORT}/announce`
@@ -166,6 +166,6 @@ export async function startClientTracker(folder: string): Promise<Program> {
       '5s',
     ],
   })
-  await trackerReady(tracker)
+  await waitForTrackerReady(tracker)
   return tracker.program
 }

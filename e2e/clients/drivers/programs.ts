@@ -6,7 +6,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { missing } from '@skep/testing/prerequisites.ts'
+import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 
 export type Task = {
   readonly host: Host
@@ -181,6 +181,6 @@ export function detectClients(): { available: Client[]; missing: { client: Clien
 /** Returns the installed clients, and reports the others as missing prerequisites. */
 export function availableClients(): Client[] {
   const detected = detectClients()
-  for (const { client, reason } of detected.missing) missing(client.name, reason)
+  for (const { client, reason } of detected.missing) reportMissingPrerequisite(client.name, reason)
   return detected.available
 }

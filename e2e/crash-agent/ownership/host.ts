@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
-import { environment } from '@skep/testing/harness/environment.ts'
+import { environmentWithoutSkepVariables } from '@skep/testing/harness/environment.ts'
 import { logTail, type Program } from '@skep/testing/harness/processes.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 
@@ -63,7 +63,7 @@ export class Host {
     const { program, client, controlPort } = await startAgent({
       home: dirname(data),
       flags: { 'data-dir': data, 'download-dir': downloads, 'share-dir': shared, 'log-level': 'error' },
-      env: { NODE_COMPILE_CACHE: COMPILE_CACHE, ...environment() },
+      env: { NODE_COMPILE_CACHE: COMPILE_CACHE, ...environmentWithoutSkepVariables() },
     })
     this.program = program
     const connect = (): Promise<AgentClient> => AgentClient.connect('127.0.0.1', controlPort, data)

@@ -327,7 +327,7 @@ export class Sequence {
   private async connect(torrent: string, pieces?: number): Promise<void> {
     const known = this.known(torrent)
     if (known === undefined) return
-    this.context.seeder.offer(known, pieces)
+    this.context.seeder.offerPieces(known, pieces)
     await this.request({ command: 'add-peers', torrent, peers: [this.context.seeder.address] })
   }
 

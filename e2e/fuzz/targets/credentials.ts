@@ -7,17 +7,23 @@ import { parseBearerToken } from '@skep/tracker/admin/auth/guard.ts'
 import { Tokens } from '@skep/tracker/admin/auth/tokens.ts'
 import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { encodePasskey, keySecret } from '@skep/tracker/frontend/auth/passkey.ts'
-import { ADMITTED } from '@skep/tracker/frontend/auth/rejections.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
-import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
+import { ADMITTED } from '@skep/tracker/frontend/auth/rejections.ts'
 import { addEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { credentialKeys, credentialsOf } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
-import { allocate, limitsFor } from '@skep/tracker/swarm/table/layout.ts'
+import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
+import { allocate, limitsFor } from '@skep/tracker/swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
 import { Store } from '@skep/tracker/swarm/table/store.ts'
-import { clientKeyLine, type Hmac, readClientKey, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
+import {
+  clientKeyLine,
+  type Hmac,
+  readClientKey,
+  signedTarget,
+  signedUrlData,
+} from '@skep/wire/crypto/signing.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 
@@ -69,12 +75,13 @@ export function credentialTargets(): FuzzTarget[] {
       if (admits() && !good) throw new Error('a request without a valid passkey was accepted')
     }),
     target('signed queries', (random, keep) => {
-      const nonce = String(random.word()).padStart(16, 'n')
+      const nonce = String(random.nextUint32()).padStart(16, 'n')
       const signed = signedTarget(key, '/announce?port=1', { hmac, atSeconds: SECONDS, nonce }).slice(10)
       const text = mutateText(random, signed, MAX_URL_LENGTH)
       keep(text)
       shown.parseSignedQuery('/announce', text, 0, text.length)
-      if (admits() && text !== signed) throw new Error('a request was accepted with the signature of another request')
+      if (admits() && text !== signed)
+        throw new Error('a request was accepted with the signature of another request')
     }),
     target('authorization headers', (random, keep) => {
       const right = `Bearer ${TOKEN}`

@@ -33,7 +33,11 @@ const NULL_KEY: SealingKey = {
 
 export const lanTargets = (): FuzzTarget[] => [
   target('discovery responses', (random: Random, keep) => {
-    const bytes = mutateBytes(random, encodeDiscovered(random.word(), FOUND), DISCOVERY_QUERY_BYTES + 99)
+    const bytes = mutateBytes(
+      random,
+      encodeDiscovered(random.nextUint32(), FOUND),
+      DISCOVERY_QUERY_BYTES + 99,
+    )
     keep(bytes)
     const read = decodeDiscovered(bytes)
     if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read)))

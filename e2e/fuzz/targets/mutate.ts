@@ -43,7 +43,7 @@ export function mutateBytes(random: Random, bytes: Uint8Array, maxLength: number
 export function randomBytes(random: Random, length: number): Uint8Array {
   const out = new Uint8Array(length)
   for (let i = 0, word = 0; i < length; i++, word >>>= 8) {
-    if (i % 4 === 0) word = random.word()
+    if (i % 4 === 0) word = random.nextUint32()
     out[i] = word
   }
   return out
@@ -113,7 +113,7 @@ export function validRequests(random: Random, connectionId: bigint): Uint8Array[
   const announce = {
     kind: 'announce' as const,
     connectionId,
-    transactionId: random.word(),
+    transactionId: random.nextUint32(),
     infoHash,
     peerId: randomBytes(random, 20),
     downloaded: 0n,
@@ -121,19 +121,19 @@ export function validRequests(random: Random, connectionId: bigint): Uint8Array[
     uploaded: 0n,
     event: random.below(5),
     ip: 0,
-    key: random.word(),
+    key: random.nextUint32(),
     numWant: random.below(100) - 1,
     port: 1 + random.below(65535),
     urlData: new Uint8Array(0),
   }
   return [
-    encodeRequest({ kind: 'connect', transactionId: random.word() }),
+    encodeRequest({ kind: 'connect', transactionId: random.nextUint32() }),
     encodeRequest(announce),
     join(encodeRequest(announce), encodeUrlData(randomBytes(random, random.below(300)))),
     encodeRequest({
       kind: 'scrape',
       connectionId,
-      transactionId: random.word(),
+      transactionId: random.nextUint32(),
       infoHashes: Array.from({ length: 1 + random.below(74) }, () => infoHash),
     }),
   ]

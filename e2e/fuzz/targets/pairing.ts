@@ -6,8 +6,8 @@ import { readDevices } from '@skep/agent/startup/devices.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readCommand } from '@skep/wire/agent/control.ts'
 import {
+  createPairingCode,
   formatPairingCode,
-  pairingCode,
   readPairingCode,
   readPairingRequest,
 } from '@skep/wire/agent/pairing.ts'
@@ -24,7 +24,7 @@ const COMMANDS = [
 ]
 
 export function pairingTargets(): FuzzTarget[] {
-  const code = (random: Random): string => pairingCode(randomBytes(random, 8))
+  const code = (random: Random): string => createPairingCode(randomBytes(random, 8))
   return [
     target('pairing requests', (random, keep) => {
       const good = { code: formatPairingCode(code(random)), name: 'Android, Chrome', token: 'b'.repeat(43) }

@@ -113,7 +113,7 @@ function randomRequestWithProxyHeader(random: Random): Uint8Array {
   const v4 = random.below(2) === 0
   const client = mappedAddress(v4 ? '192.0.2.1' : '2001:db8::1')!
   const group = mappedAddress(v4 ? '239.192.69.69' : 'ff15::efc0:4545')!
-  const arrived = random.below(2) === 0 ? null : random.word()
+  const arrived = random.below(2) === 0 ? null : random.nextUint32()
   const head =
     random.below(2) === 0
       ? writeProxyV2(out, 0, client, 6881, group, 5556, arrived)
@@ -216,7 +216,7 @@ export function parserTargets(): FuzzTarget[] {
   ]
   return [
     target('BEP 15 requests, BEP 41 options', (random, keep) => {
-      const pool = validRequests(random, BigInt(random.word()))
+      const pool = validRequests(random, BigInt(random.nextUint32()))
       const bytes = mutateBytes(random, pool[random.below(pool.length)]!, MAX_DATAGRAM_BYTES)
       keep(bytes)
       decodeRequest(bytes)

@@ -17,8 +17,8 @@ import {
   decodeHandshake,
   encodeBlockHead,
   encodeHandshake,
-  encodeLong,
-  encodeShort,
+  encodeLongMessage,
+  encodeShortMessage,
   MESSAGE,
   PeerDecoder,
 } from '@skep/wire/bittorrent/peer-wire.ts'
@@ -38,13 +38,16 @@ function message(random: Random): Uint8Array {
     encodeBlockHead(block, 0, random.below(9), random.below(3) * 16384, block.length - 13)
     return block
   }
-  if (kind === MESSAGE.bitfield) return encodeLong(kind, randomBytes(random, random.below(20)))
-  if (kind === MESSAGE.extended) return encodeLong(kind, extension(random))
-  if (kind === MESSAGE.hashes) return encodeLong(kind, randomBytes(random, 48 + 32 * random.below(4)))
+  if (kind === MESSAGE.bitfield) return encodeLongMessage(kind, randomBytes(random, random.below(20)))
+  if (kind === MESSAGE.extended) return encodeLongMessage(kind, extension(random))
+  if (kind === MESSAGE.hashes) return encodeLongMessage(kind, randomBytes(random, 48 + 32 * random.below(4)))
   if (kind === MESSAGE.hashRequest || kind === MESSAGE.hashReject)
-    return encodeLong(kind, randomBytes(random, 48))
+    return encodeLongMessage(kind, randomBytes(random, 48))
   const short = new Uint8Array(17)
-  return short.subarray(0, encodeShort(short, 0, kind, random.word(), random.word(), random.word()))
+  return short.subarray(
+    0,
+    encodeShortMessage(short, 0, kind, random.nextUint32(), random.nextUint32(), random.nextUint32()),
+  )
 }
 
 function extension(random: Random): Uint8Array {
@@ -60,7 +63,7 @@ function extension(random: Random): Uint8Array {
         pex: 2,
         client: 'Other 1.0',
         name: 'kitchen',
-        maxRequests: random.word(),
+        maxRequests: random.nextUint32(),
         port: 6881,
         yourAddress: '10.0.0.2',
         metadataBytes: random.below(100_000),

@@ -3,11 +3,16 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { bootstrappedTable } from '@skep/tracker/swarm/bootstrap.case.ts'
+import {
+  BatchWriter,
+  batchEntry,
+  replaceEntry,
+  restoreChunkEntry,
+} from '@skep/tracker/swarm/entries/entry.ts'
+import { RestoreChunkValidator, restoreChunksOf } from '@skep/tracker/swarm/snapshot/restore-chunks.ts'
 import { IPV6, PUT, SEEDER } from '@skep/tracker/swarm/table/change.ts'
-import { BatchWriter, batchEntry, replaceEntry, restoreChunkEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { limitsFor } from '@skep/tracker/swarm/table/layout.ts'
 import { publicationRecord } from '@skep/tracker/swarm/table/publications.ts'
-import { RestoreChunkValidator, restoreChunksOf } from '@skep/tracker/swarm/snapshot/restore-chunks.ts'
 import { mutateBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
 
@@ -58,7 +63,7 @@ export function restoreChunkTarget(): FuzzTarget {
         2,
         -1,
         2 ** 31 - 1,
-        random.word(),
+        random.nextUint32(),
         random.below(100),
       ])
     return words

@@ -25,7 +25,7 @@ const announceJson = (random: Random): string =>
     infoHash: Buffer.from(randomBytes(random, 20)).toString(random.below(2) === 0 ? 'hex' : 'base64'),
     peerId: Buffer.from(randomBytes(random, 20)).toString('base64'),
     port: random.below(70_000),
-    leftBytes: String(random.word()),
+    leftBytes: String(random.nextUint32()),
     event: 'started',
   })
 
@@ -39,7 +39,7 @@ function otherRequestJson(random: Random): string {
       return JSON.stringify({
         infoHash,
         name,
-        sizeBytes: String(random.word()),
+        sizeBytes: String(random.nextUint32()),
         peerId,
         port: 6881,
         private: true,

@@ -16,8 +16,8 @@ import {
   LEAF_BYTES,
   merkleRoot,
   NODE_BYTES,
+  treeWidthFor,
   verifyProof,
-  widthOf,
 } from '@skep/wire/bittorrent/merkle.ts'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
 import { type FuzzTarget, target } from './parsers.ts'
@@ -51,7 +51,7 @@ function torrent(random: Random): { contents: Contents; layers: Map<string, Uint
   let lengthBytes = 0
   const files = PIECES.map((count) => {
     const nodes = randomBytes(random, count * NODE_BYTES)
-    const piecesRoot = merkleRoot(nodes, widthOf(count), hash)
+    const piecesRoot = merkleRoot(nodes, treeWidthFor(count), hash)
     layers.set(latin1(piecesRoot), nodes)
     const offsetBytes = lengthBytes
     lengthBytes += count * LEAF_BYTES

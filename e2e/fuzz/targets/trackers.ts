@@ -3,10 +3,10 @@
 // only one line of printable text.
 
 import { hostPortOf } from '@skep/agent/discovery/address-policy.ts'
-import { httpReply } from '@skep/agent/discovery/trackers/announce.ts'
+import { interpretHttpResponse } from '@skep/agent/discovery/trackers/announce.ts'
 import { TrackerHosts } from '@skep/agent/discovery/trackers/hosts.ts'
 import { Tiers } from '@skep/agent/discovery/trackers/tiers.ts'
-import { type Outcome, UdpRequests } from '@skep/agent/discovery/trackers/udp-requests.ts'
+import { type RequestOutcome, UdpRequests } from '@skep/agent/discovery/trackers/udp-requests.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
@@ -83,17 +83,20 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
       onTrackerId: () => {},
       resolveNames: () => 0,
     }
-    const reply = httpReply({ status, retryAfterSeconds, bytes, address: '192.0.2.1' }, listening)
+    const reply = interpretHttpResponse({ status, retryAfterSeconds, bytes, address: '192.0.2.1' }, listening)
     const text = reply.kind === 'success' ? reply.warning : reply.reason
-    if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400) throw new Error(`unsafe text would be shown to the user: ${text}`)
-    const tiers = new Tiers(false, () => random.unit(), NO_HOST_STATE)
-    tiers.set([['a']], () => null)
+    if (/[\p{Cc}\p{Cf}]/u.test(text) || text.length > 400)
+      throw new Error(`unsafe text would be shown to the user: ${text}`)
+    const tiers = new Tiers(false, () => random.nextFraction(), NO_HOST_STATE)
+    tiers.setTrackers([['a']], () => null)
     const [request] = tiers.takeDue(0, TRANSFER_STATS)
     tiers.recordSent(request!.tracker, 0)
     tiers.recordReply(request!, reply, 1, TRANSFER_STATS)
     const nextMs = tiers.nextMs(1, TRANSFER_STATS)
     if (!(nextMs >= MIN_INTERVAL_MS))
-      throw new Error(`the next announce is scheduled after ${nextMs} ms for the response ${JSON.stringify(reply)}`)
+      throw new Error(
+        `the next announce is scheduled after ${nextMs} ms for the response ${JSON.stringify(reply)}`,
+      )
   }),
   target('trackers: personal announce URLs and DNS records', (random, keep) => {
     const url = mutateText(random, random.pick(URLS), MAX_BYTES)
@@ -108,7 +111,7 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
   }),
   target('trackers: datagrams', (random, keep) => {
     const from = { address: '192.0.2.1', port: 6969 }
-    const outcomes: Outcome[] = []
+    const outcomes: RequestOutcome[] = []
     let received: Uint8Array[] = []
     const requests = new UdpRequests(
       (_to, bytes) => {
@@ -126,7 +129,7 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
         )
         received.push(random.chance(0.3) ? good : mutateBytes(random, good, MAX_BYTES))
       },
-      () => random.word(),
+      () => random.nextUint32(),
       new TrackerHosts(),
     )
     requests.request(0, {

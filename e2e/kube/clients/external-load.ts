@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
 import { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
-import { BOUND_MS, Users, type UsersReport } from '@skep/testing/harness/cluster/users.ts'
+import { STALENESS_BOUND_MS, Users, type UsersReport } from '@skep/testing/harness/cluster/users.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { startBalancer } from './balancer.ts'
 
@@ -30,12 +30,12 @@ async function main(): Promise<void> {
     },
   })
   const seed = Number(values.seed)
-  const client = new ClusterClient(new History(TORRENTS, BOUND_MS), seed, isPod)
+  const client = new ClusterClient(new History(TORRENTS, STALENESS_BOUND_MS), seed, isPod)
   await client.open(values.addresses.split(','))
   const balancer = await startBalancer(values.kubectl, values.namespace, values.service)
   const users = new Users(client, () => balancer.targets(), new Random(seed), Number(values.rate))
   users.start()
-  users.mark()
+  users.startMeasurement()
   const printReport = (report: UsersReport): void => {
     const whole: Report = { ...report, ready: balancer.ready() }
     process.stdout.write(`${JSON.stringify(whole)}\n`)
@@ -44,7 +44,7 @@ async function main(): Promise<void> {
     const command = JSON.parse(line) as Command
     if (command.do === 'stop') break
     const before = users.report()
-    if (command.do === 'mark') users.mark()
+    if (command.do === 'mark') users.startMeasurement()
     if (command.do === 'forget') client.clearConnectionIds()
     if (command.do === 'check') await users.check()
     printReport(command.do === 'mark' ? before : users.report())

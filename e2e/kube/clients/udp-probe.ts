@@ -3,7 +3,7 @@
 
 import { createInterface } from 'node:readline'
 import { startJsonProcess } from '@skep/testing/harness/processes.ts'
-import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 
 const PORT = 6969
@@ -37,7 +37,7 @@ if (import.meta.main) {
   const [address, kind] = process.argv.slice(2)
   const client = await UdpClient.open(address!, PORT)
   const times: number[] = []
-  const infoHash = hash20(1)
+  const infoHash = hashFromNumber(1)
   let connectedMs = 0
   setInterval(async () => {
     if (Date.now() - connectedMs > ID_RENEW_MS) void client.connect().then(() => (connectedMs = Date.now()))

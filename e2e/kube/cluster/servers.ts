@@ -5,11 +5,11 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync, mkdirSync, symlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { cached, cacheFolder, keyOf } from '@skep/testing/tools/cache.ts'
+import { cacheFolder, getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
 import { fetchPrograms } from '@skep/testing/tools/conda.ts'
-import { KUBE_PACKAGES, kubeTools } from '@skep/testing/tools/kube.ts'
+import { findKubeTools, KUBE_PACKAGES } from '@skep/testing/tools/kube.ts'
 import { type Entry, fileEntry, type ImageConfig, writeImage } from '../../../tools/image/archive.ts'
-import { librariesOf } from '../../../tools/image/image.ts'
+import { findSharedLibraries } from '../../../tools/image/image.ts'
 
 /** conda-forge packages, pinned to the newest versions available there. */
 const SERVERS = ['kubernetes-server=1.34.3', 'kubernetes-node=1.34.3', 'etcd=3.4.16', 'coredns=1.8.4']
@@ -47,12 +47,12 @@ export async function buildServers(print: (line: string) => void): Promise<Built
   const name = cacheKey()
   if (!existsSync(join(cacheFolder(), name)) && !runs('micromamba', ['--version']))
     return missing('micromamba is needed to install the Kubernetes servers: https://mamba.readthedocs.io')
-  const tools = await kubeTools()
+  const tools = await findKubeTools()
   if (tools.kind === 'missing') return missing(tools.reason)
   const packages = installPackages(print)
   if (packages !== undefined) return missing(packages)
   const { kubectl, helm4: helm } = tools.tools
-  await cached(name, async (into) => {
+  await getOrCreateCachedFolder(name, async (into) => {
     print(`downloading ${SERVERS.join(', ')} to the tool cache`)
     const error = fetchPrograms(into, SERVERS)
     if (error !== undefined) throw new Error(`cannot download the Kubernetes servers: ${error}`)
@@ -124,7 +124,7 @@ export async function packProgram(
     Volumes: {},
   }
   // ldd is unreliable for Go programs, so every image gets the libraries that `sleep` needs.
-  const libraries = [...librariesOf('/bin/sleep')].map(([to, from]): Entry => {
+  const libraries = [...findSharedLibraries('/bin/sleep')].map(([to, from]): Entry => {
     return { kind: 'file', path: to.slice(1), from, mode: 0o755 }
   })
   const arch = process.arch === 'arm64' ? 'arm64' : 'amd64'

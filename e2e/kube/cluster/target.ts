@@ -7,8 +7,8 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
-import { LATEST_RELEASE, olderTree, THIS_TREE } from '@skep/testing/harness/release.ts'
-import { kubeTools } from '@skep/testing/tools/kube.ts'
+import { LATEST_RELEASE, prepareOlderTree, THIS_TREE } from '@skep/testing/harness/release.ts'
+import { findKubeTools } from '@skep/testing/tools/kube.ts'
 import { buildImage } from '../../../tools/image/image.ts'
 import { type ExternalClients, startExternalClients } from '../clients/external-process.ts'
 import { type Api, openApi } from './api.ts'
@@ -86,7 +86,7 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
   const { print } = options
   const built = await buildServers(print)
   if (built.kind === 'missing') return { missing: built.reason }
-  const found = await kubeTools()
+  const found = await findKubeTools()
   if (found.kind === 'missing') return { missing: found.reason }
   const { helm3, helm4, kubectl } = found.tools
   const lab =
@@ -116,7 +116,7 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
 }
 
 async function openExternal(options: TargetOptions): Promise<Target | { missing: string }> {
-  const found = await kubeTools()
+  const found = await findKubeTools()
   const { helm3, helm4, kubectl } =
     found.kind === 'tools' ? found.tools : { helm3: 'helm', helm4: 'helm', kubectl: 'kubectl' }
   const env = withTempHelmHome(process.env)
@@ -191,7 +191,7 @@ async function buildAndLoadImages(
   const images = { repository: REPOSITORY, tag: VERSION, next: NEXT_VERSION }
   if (from === undefined) return { ...images, older: undefined }
   // Without the older tree only the upgrade scenarios fail, so continue.
-  const tree = await olderTree(from, print).catch((error: Error) => print(`FAILED  ${error.message}`))
+  const tree = await prepareOlderTree(from, print).catch((error: Error) => print(`FAILED  ${error.message}`))
   if (tree === undefined) return { ...images, older: undefined }
   await each(tree.version, async (output, name) => {
     const pack = ['npm', '--prefix', tree.root, 'run', 'image', '--', '--output', output, '--name', name]

@@ -6,9 +6,9 @@ import { join } from 'node:path'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import {
-  anacrolixProgram,
-  libtorrentPackage,
-  rqbitProgram,
+  buildAnacrolix,
+  buildRqbit,
+  installLibtorrent,
   webTorrentPackages,
 } from '@skep/testing/tools/packages.ts'
 
@@ -67,7 +67,7 @@ async function findOtherCheckout(root: string): Promise<BenchClient> {
 }
 
 async function findLibtorrent(): Promise<BenchClient> {
-  const packages = await libtorrentPackage()
+  const packages = await installLibtorrent()
   return {
     name: LIBTORRENT,
     environment: { ...process.env, PYTHONPATH: packages },
@@ -120,7 +120,7 @@ async function findAria2(): Promise<BenchClient> {
 
 async function findAnacrolix(): Promise<BenchClient> {
   if (!hasProgram('go')) throw new Error('Go is needed to build it, but is not installed')
-  const program = await anacrolixProgram()
+  const program = await buildAnacrolix()
   return {
     name: 'anacrolix',
     completionLog: 'downloaded ALL the torrents',
@@ -137,7 +137,7 @@ async function findAnacrolix(): Promise<BenchClient> {
 
 async function findRqbit(): Promise<BenchClient> {
   if (!hasProgram('cargo')) throw new Error('Cargo is needed to build it, but is not installed')
-  const program = await rqbitProgram()
+  const program = await buildRqbit()
   return {
     name: 'rqbit',
     completionLog: 'torrent finished downloading',

@@ -5,10 +5,10 @@
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
-import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
-import { someOf } from '@skep/testing/harness/suite.ts'
+import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
+import { canCreateNamespaces, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
+import { nameListParser } from '@skep/testing/harness/suite.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { printGoals } from '../rivals/report.ts'
 import { type BenchClient, CLIENT_NAMES, findClients, LIBTORRENT, SKEP } from './clients.ts'
@@ -49,15 +49,15 @@ const command = newCommand(
   'npm run bench -- agent',
   'Compare the agent with libtorrent and other clients, over plain TCP in a private network namespace.',
 )
-  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), DEFAULT_ROWS)
+  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, nameListParser(ROWS), DEFAULT_ROWS)
   .option('--hostile', 'Measure only the download speed with and without hostile peers.')
-  .option('--rounds <n>', 'Number of interleaved rounds.', wholeNumber(1), 5)
-  .option('--size <MiB>', 'Size of the transferred file.', wholeNumber(16, 16_384), 1024)
-  .option('--only <names>', 'Measure only these clients.', someOf(CLIENT_NAMES))
+  .option('--rounds <n>', 'Number of interleaved rounds.', integerArgumentParser(1), 5)
+  .option('--size <MiB>', 'Size of the transferred file.', integerArgumentParser(16, 16_384), 1024)
+  .option('--only <names>', 'Measure only these clients.', nameListParser(CLIENT_NAMES))
   .option('--beside <tree>', 'Also measure another Skep checkout, for comparison.')
   .option('--save', 'Save the tables and raw data in load/results.')
   .option('--json <file>', 'Write the results as JSON.')
-  .option('--seed <n>', 'Seed for the order of the rounds.', wholeNumber(0), 1)
+  .option('--seed <n>', 'Seed for the order of the rounds.', integerArgumentParser(0), 1)
   .option('--folder <path>', 'Directory for the files. It needs twice their size.', TMPFS_DIR)
   .option('--inside', 'Internal: the process is already in its network namespace.')
   .addHelpText(
@@ -131,11 +131,11 @@ async function run(options: Options): Promise<number> {
 }
 
 async function main(args: string[]): Promise<number> {
-  const exitCode = parseOr(command, args)
+  const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.inside === true) return run(options)
-  if (!canNamespace()) {
+  if (!canCreateNamespaces()) {
     printErrorLines('this benchmark needs Linux and root to create a network namespace')
     return 1
   }

@@ -1,19 +1,19 @@
 // Sets up the network 10.99.0.0/16 on the loopback device for the benchmarked clients. It must run inside a
 // private network namespace (see testing/harness/namespaces.ts).
 
-import { ip } from '@skep/testing/harness/network.ts'
+import { runIpCommand } from '@skep/testing/harness/network.ts'
 
 const CLIENTS = 9
 /** Address of the tracker and the benchmark process. */
 export const BENCH_ADDRESS = '10.99.0.1'
 
 export function makeNetwork(): void {
-  ip('link', 'set', 'lo', 'up')
+  runIpCommand('link', 'set', 'lo', 'up')
   // Assign the first addresses explicitly, for clients that enumerate their interface addresses.
-  for (let i = 1; i <= CLIENTS; i++) ip('addr', 'add', `10.99.0.${i}/16`, 'dev', 'lo')
+  for (let i = 1; i <= CLIENTS; i++) runIpCommand('addr', 'add', `10.99.0.${i}/16`, 'dev', 'lo')
   // This interface carries no traffic. It makes the network count as local, for clients that refuse to dial
   // private addresses of other networks.
-  ip('link', 'add', 'near', 'type', 'veth', 'peer', 'name', 'far')
-  for (const end of ['near', 'far']) ip('link', 'set', end, 'up')
-  ip('addr', 'add', '10.99.255.254/16', 'dev', 'near')
+  runIpCommand('link', 'add', 'near', 'type', 'veth', 'peer', 'name', 'far')
+  for (const end of ['near', 'far']) runIpCommand('link', 'set', end, 'up')
+  runIpCommand('addr', 'add', '10.99.255.254/16', 'dev', 'near')
 }

@@ -8,10 +8,10 @@ import { type ClientHttp2Session, connect as connectHttp2 } from 'node:http2'
 import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
+import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import type { Program } from '@skep/testing/harness/processes.ts'
-import { numberIn } from '@skep/testing/harness/suite.ts'
+import { numberRangeParser } from '@skep/testing/harness/suite.ts'
 import { announceQuery, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { cpuMicroseconds } from '../../stats/process-cost.ts'
 import { median } from '../../stats/statistics.ts'
@@ -46,12 +46,12 @@ const command = newCommand(
   'npm run bench -- calls',
   'Measure the CPU time per announce through the gRPC/Connect API.',
 )
-  .option('--seconds <n>', 'Length of a round.', numberIn(0.1, 600), 2)
-  .option('--rounds <n>', 'Number of interleaved rounds per server.', wholeNumber(1), 5)
-  .option('--torrents <n>', 'Number of torrents.', wholeNumber(1), 2000)
-  .option('--peers <n>', 'Number of peers.', wholeNumber(1), 20_000)
+  .option('--seconds <n>', 'Length of a round.', numberRangeParser(0.1, 600), 2)
+  .option('--rounds <n>', 'Number of interleaved rounds per server.', integerArgumentParser(1), 5)
+  .option('--torrents <n>', 'Number of torrents.', integerArgumentParser(1), 2000)
+  .option('--peers <n>', 'Number of peers.', integerArgumentParser(1), 20_000)
   .option('--json', 'Print JSON instead of a table.', false)
-  .option('--watched <n>', 'Number of swarms to watch; 0 skips this part.', wholeNumber(0), 100_000)
+  .option('--watched <n>', 'Number of swarms to watch; 0 skips this part.', integerArgumentParser(0), 100_000)
 
 type PeerAnnounce = {
   readonly infoHash: Uint8Array
@@ -282,7 +282,7 @@ function report(rows: readonly Row[], watched: WatchCost | null, asJson: boolean
 }
 
 async function main(args: string[]): Promise<number> {
-  const usage = parseOr(command, args)
+  const usage = parseArgsOrExitCode(command, args)
   if (usage !== null) return usage
   const values = command.opts<Options>()
   const core = pinInPlace()

@@ -5,9 +5,9 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
-import { someOf } from '@skep/testing/harness/suite.ts'
+import { InvalidArgumentError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
+import { nameListParser } from '@skep/testing/harness/suite.ts'
 import { rerun } from '../common/pin.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { printGoals } from '../rivals/report.ts'
@@ -50,20 +50,20 @@ const command = newCommand(
 )
   .option('--quick', 'Run only two rounds and three kills.')
   .option('--full', 'Transfer a snapshot of ten million peers instead of one million.')
-  .option('--rounds <n>', 'Number of measurements per load.', wholeNumber(1), 5)
-  .option('--kills <n>', 'Number of leader kills per heartbeat interval.', wholeNumber(1), 10)
+  .option('--rounds <n>', 'Number of measurements per load.', integerArgumentParser(1), 5)
+  .option('--kills <n>', 'Number of leader kills per heartbeat interval.', integerArgumentParser(1), 10)
   .option(
     '--keepalive <time>',
     'Measure failover only at this heartbeat interval (default: 1s and 100ms).',
     readKeepalive,
   )
-  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), [...ROWS])
+  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, nameListParser(ROWS), [...ROWS])
   .option('--beside <tree>', 'Also measure the joins and mix rows with another Skep checkout.', (path) =>
     resolve(path),
   )
   .option('--save', 'Save the tables and raw data in load/results.')
   .option('--json <file>', 'Write the results as JSON.')
-  .option('--seed <n>', 'Seed for the torrents and peers.', wholeNumber(0), 1)
+  .option('--seed <n>', 'Seed for the torrents and peers.', integerArgumentParser(0), 1)
   .option('--folder <path>', "Directory for the replicas' data. Its disk determines the commit latency.")
   .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
   .addHelpText('after', '\nExit codes: 0 measured, 1 a row could not be measured, 64 usage error.')
@@ -139,7 +139,7 @@ async function run(options: Options): Promise<number> {
 }
 
 async function main(args: string[]): Promise<number> {
-  const exitCode = parseOr(command, args)
+  const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.priority !== true) return run(options)

@@ -133,7 +133,7 @@ export const paired = (a: LoadRow, b: LoadRow, what: 'cpuUs' | 'p99Ms'): number 
   median(a.rounds.map((window, i) => window[what] / b.rounds[i]![what]))
 
 async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
-  return { cluster, loads: [loads[cluster.replicas.indexOf(await cluster.leader())]!] }
+  return { cluster, loads: [loads[cluster.replicas.indexOf(await cluster.waitForLeader())]!] }
 }
 
 /**
@@ -218,7 +218,7 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
   const loads: Generator[] = []
   try {
     loads.push(...(await openLoads(cluster.replicas, LARGE, settings.seed)))
-    const leader = await cluster.leader()
+    const leader = await cluster.waitForLeader()
     const leaderLoads = [loads[cluster.replicas.indexOf(leader)]!]
     const paced = (joinsPermille: number): Workload =>
       clusterWork(joinsPermille, { rate: BYTES_RATE, window: RATE_WINDOW, burst: RATE_BURST })
@@ -235,7 +235,8 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
       await measureCluster(cluster, some, work, { warmMs: 0, ms: settings.windowMs * 2 })
       await drain(some, work, SETTLE_MS)
       const after = await readCounters(leader)
-      if ((await cluster.leader()) !== leader) throw new Error('the leader changed during the measurement')
+      if ((await cluster.waitForLeader()) !== leader)
+        throw new Error('the leader changed during the measurement')
       const count = after[what] - before[what]
       const links = settings.replicas - 1
       rows.push({

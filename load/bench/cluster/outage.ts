@@ -192,7 +192,7 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
     await probe.start(cluster.replicas)
     await sleep(BASELINE_MS)
     for (let kill = 0; kill < settings.kills; kill++) {
-      const leader = await cluster.leader()
+      const leader = await cluster.waitForLeader()
       probe.forget()
       await sleep(200)
       const survivors = cluster.replicas
@@ -214,7 +214,7 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
       )
       await leader.program.exited
       leader.restart()
-      await cluster.ready()
+      await cluster.waitUntilReady()
       await sleep(BASELINE_MS)
       const lost = during.filter((one) => Number.isNaN(one.respondedMs)).length
       unanswered += lost
@@ -274,7 +274,7 @@ export async function leadershipTransferRow(settings: ClusterSettings): Promise<
     await probe.start(cluster.replicas)
     await sleep(BASELINE_MS)
     for (let move = 0; move < settings.moves; move++) {
-      const leader = await cluster.leader()
+      const leader = await cluster.waitForLeader()
       const others = cluster.replicas.filter((member) => member !== leader)
       const to = others[move % others.length]!
       probe.forget()
@@ -282,7 +282,8 @@ export async function leadershipTransferRow(settings: ClusterSettings): Promise<
       const startMs = performance.now()
       await leader.control('TransferLeadership', { member: to.name })
       await sleep(LEADERSHIP_TRANSFER_MS)
-      if ((await cluster.leader()) !== to) throw new Error(`${to.name} is not the leader after the transfer`)
+      if ((await cluster.waitForLeader()) !== to)
+        throw new Error(`${to.name} is not the leader after the transfer`)
       await sleep(RESPONSE_TIMEOUT_MS / 2)
       const all = probe.probes.flatMap((target) => target.all)
       const waits = (fromMs: number): number[] =>

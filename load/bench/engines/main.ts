@@ -6,10 +6,10 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
+import { InvalidArgumentError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { someOf } from '@skep/testing/harness/suite.ts'
+import { nameListParser } from '@skep/testing/harness/suite.ts'
 import { measure } from '../../generator/measure.ts'
 import { buildModel } from '../../generator/model.ts'
 import { short } from '../../stats/table.ts'
@@ -46,17 +46,17 @@ const command = newCommand(
   'npm run bench -- engines',
   'Compare the CPU time per response of sockets and AF_XDP.',
 )
-  .option('--rounds <n>', 'Number of interleaved rounds.', wholeNumber(1), 15)
-  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), ROWS)
+  .option('--rounds <n>', 'Number of interleaved rounds.', integerArgumentParser(1), 15)
+  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, nameListParser(ROWS), ROWS)
   .option('--beside <tree>', 'Also measure another Skep checkout with sockets. Repeatable.', addTree)
-  .option('--torrents <n>', 'Number of peers in the swarm table.', wholeNumber(1), 10_000)
-  .option('--peers <n>', 'Number of peers in the swarm table.', wholeNumber(1), 100_000)
+  .option('--torrents <n>', 'Number of peers in the swarm table.', integerArgumentParser(1), 10_000)
+  .option('--peers <n>', 'Number of peers in the swarm table.', integerArgumentParser(1), 100_000)
   .option('--save', 'Save the tables and raw data in load/results.')
   .option('--udp-engine <xdp>', 'Ignored. The rivals benchmark passes this option on.', readEngine)
   .option(
     '--inside <pid>',
     "Internal: run in the client namespace of this process's veth pairs.",
-    wholeNumber(1),
+    integerArgumentParser(1),
   )
   .addHelpText(
     'after',
@@ -155,7 +155,7 @@ async function interleave<R>(
 }
 
 async function main(args: string[]): Promise<number> {
-  const exitCode = parseOr(command, args)
+  const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.inside !== undefined)

@@ -6,11 +6,11 @@ import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
-import { canNamespace, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
-import { testNetwork } from '@skep/testing/harness/network.ts'
-import { someOf } from '@skep/testing/harness/suite.ts'
+import { InvalidArgumentError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
+import { canCreateNamespaces, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
+import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
+import { nameListParser } from '@skep/testing/harness/suite.ts'
 import { machine, saveResult } from '../common/results.ts'
 import { plotTimeline, printFailures } from './report.ts'
 import { type BenchmarkResult, runBenchmark } from './run.ts'
@@ -39,18 +39,18 @@ const command = newCommand(
   'Measure client latency during cluster faults. See docs/performance/benchmarks.md.',
 )
   .option('--replicas <sizes>', 'Cluster sizes to measure.', readSizes, [3, 5])
-  .option('--rate <n>', 'Requests per second, over all clients.', wholeNumber(50, 5000), 1000)
+  .option('--rate <n>', 'Requests per second, over all clients.', integerArgumentParser(50, 5000), 1000)
   .option(
     '--scenarios <names>',
     'Run only these scenarios.',
-    someOf(Object.keys(SCENARIOS)),
+    nameListParser(Object.keys(SCENARIOS)),
     Object.keys(SCENARIOS),
   )
-  .option('--times <n>', 'Number of runs per scenario.', wholeNumber(1, 100), 3)
+  .option('--times <n>', 'Number of runs per scenario.', integerArgumentParser(1, 100), 3)
   .option(
     '--keepalive <ms>',
     'Heartbeat interval. The election timeout is two intervals.',
-    wholeNumber(50, 5000),
+    integerArgumentParser(50, 5000),
     200,
   )
   .option('--save', 'Save the table, plots and raw data in load/results.')
@@ -64,7 +64,7 @@ const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
 async function run(options: Options, commandLine: string): Promise<number> {
   const maxReplicas = Math.max(...options.replicas)
-  const { hosts, sources } = await testNetwork(true, maxReplicas, CLIENTS)
+  const { hosts, sources } = await setUpTestNetwork(true, maxReplicas, CLIENTS)
   const results: BenchmarkResult[] = []
   for (const count of options.replicas) {
     log(`== ${count} replicas, ${options.rate} requests per second`)
@@ -97,13 +97,13 @@ async function run(options: Options, commandLine: string): Promise<number> {
 }
 
 async function main(args: string[]): Promise<number> {
-  const bad = parseOr(command, args)
+  const bad = parseArgsOrExitCode(command, args)
   if (bad !== null) return bad
   const options = command.opts<Options>()
   const commandLine = ['npm run bench -- failure', ...args.filter((_, i) => args[i - 1] !== '--inside')]
   if (options.inside !== undefined)
     return run(options, commandLine.filter((arg) => arg !== '--inside').join(' '))
-  if (!canNamespace()) {
+  if (!canCreateNamespaces()) {
     log('this benchmark needs root and ip(8) to give each replica a network namespace')
     return 77
   }

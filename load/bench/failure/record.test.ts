@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Outcome } from '@skep/testing/harness/cluster/client.ts'
+import type { RequestOutcome } from '@skep/testing/harness/cluster/client.ts'
 import { clientStats } from './record.ts'
 
 /** Returns one request per client every 100 ms. The `silent` clients get no responses between 1 s and 2 s. */
-const asked = (silent: readonly string[]): Outcome[] =>
+const asked = (silent: readonly string[]): RequestOutcome[] =>
   ['a', 'b', 'c'].flatMap((source) =>
     Array.from({ length: 30 }, (_, i) => {
       const sentMs = 10_000 + i * 100

@@ -1,7 +1,7 @@
 // Computes latency and availability statistics, overall and per second, from recorded requests. All times are
 // milliseconds on the recorder's clock.
 
-import type { Outcome } from '@skep/testing/harness/cluster/client.ts'
+import type { RequestOutcome } from '@skep/testing/harness/cluster/client.ts'
 import { quantile } from '../../stats/statistics.ts'
 import { longestGap } from '../cluster/outage.ts'
 
@@ -26,11 +26,11 @@ export type ClientStats = {
   readonly seconds: readonly Second[]
 }
 
-const latencies = (of: readonly Outcome[]): number[] =>
+const latencies = (of: readonly RequestOutcome[]): number[] =>
   of.flatMap(({ sentMs, respondedMs }) => (respondedMs === undefined ? [] : [respondedMs - sentMs]))
 
 /** Returns statistics for the requests sent from `fromMs` up to `toMs`. */
-export function clientStats(all: readonly Outcome[], fromMs: number, toMs: number): ClientStats {
+export function clientStats(all: readonly RequestOutcome[], fromMs: number, toMs: number): ClientStats {
   const sent = all.filter(({ sentMs }) => sentMs >= fromMs && sentMs < toMs)
   const took = latencies(sent)
   const clients = [...Map.groupBy(all, ({ source }) => source).values()].map((theirs) =>

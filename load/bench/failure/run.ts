@@ -5,15 +5,19 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { ClusterClient, type Outcome, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
+import {
+  ClusterClient,
+  type ReplicaEndpoint,
+  type RequestOutcome,
+} from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
 import { Load } from '@skep/testing/harness/cluster/load.ts'
 import {
+  areAllServing,
   assertNoneExited,
-  leaseOf,
+  leaseDurationMs,
   type Replica,
   Replicas,
-  serving,
 } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -72,12 +76,12 @@ export type BenchmarkResult = {
 
 export async function runBenchmark(options: BenchmarkOptions): Promise<BenchmarkResult> {
   const { hosts, rate, keepaliveMs, print } = options
-  const leaseMs = leaseOf(keepaliveMs)
+  const leaseMs = leaseDurationMs(keepaliveMs)
   const history = new History(TORRENTS, leaseMs)
   const client = new ClusterClient(history, 1)
   const replicas = new Replicas(options.folder, hosts, false, ['--keepalive', `${keepaliveMs}ms`])
-  const outcomes: Outcome[] = []
-  client.outcome = (one) => void outcomes.push(one)
+  const outcomes: RequestOutcome[] = []
+  client.onOutcome = (one) => void outcomes.push(one)
   const ready = new Set<string>()
   const targets = (): ReplicaEndpoint[] => {
     const all = replicas.targets().map((endpoint) => ({ ...endpoint, faultInjected: false }))
@@ -93,12 +97,12 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
   })
   const runs: ScenarioRun[] = []
   try {
-    replicas.begin(hosts.length)
+    replicas.bootstrap(hosts.length)
     await client.open(options.sources)
     const waitUntilRecovered = async (): Promise<void> => {
       await until('all replicas respond', HEAL_MS, async () => {
         assertNoneExited(replicas)
-        return (await serving(replicas)) && ready.size === hosts.length
+        return (await areAllServing(replicas)) && ready.size === hosts.length
       })
     }
     await waitUntilRecovered()
@@ -117,16 +121,16 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     load.stop()
     clearInterval(probing)
     client.close()
-    await replicas.end()
+    await replicas.killAll()
   }
-  const { checked, faults } = history
+  const { checkedResponseCount, faults } = history
   return {
     replicas: hosts.length,
     clients: options.sources.length,
     rate,
     keepaliveMs,
     runs,
-    checked,
+    checked: checkedResponseCount,
     violations: faults,
   }
 }
@@ -134,7 +138,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
 type RunContext = {
   readonly replicas: Replicas
   readonly client: ClusterClient
-  readonly outcomes: readonly Outcome[]
+  readonly outcomes: readonly RequestOutcome[]
   waitUntilRecovered(): Promise<void>
 }
 
@@ -152,7 +156,7 @@ async function one(name: string, context: RunContext): Promise<ScenarioRun> {
   await waitUntilRecovered()
   await sleep(AFTER_MS)
   const toMs = performance.now()
-  await client.settled(replicas.all.map((each) => each.name))
+  await client.waitForOutstanding(replicas.all.map((each) => each.name))
   const detectedAtMs = fixture.losesLeader ? leaderLossDetectedAt(replicas, followers, lostMs) : Number.NaN
   const writeAckTimes = outcomes
     .filter(({ change, sentMs, respondedMs }) => change && sentMs > lostMs && respondedMs! > detectedAtMs)

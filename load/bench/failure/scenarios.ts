@@ -61,9 +61,9 @@ export const SCENARIOS: Readonly<Record<string, Fixture>> = {
     async run({ replicas, leader, mark }) {
       mark(`${leader.name} partitioned`)
       leader.fault = 'cut'
-      await replicas.cut([leader], 'both')
+      await replicas.partition([leader], 'both')
       await sleep(FAULT_MS)
-      await replicas.cut([leader], undefined)
+      await replicas.partition([leader], undefined)
       leader.fault = undefined
       mark('healed')
     },
@@ -73,7 +73,7 @@ export const SCENARIOS: Readonly<Record<string, Fixture>> = {
     losesLeader: false,
     async run({ replicas, leader, mark }) {
       mark(`writes of ${leader.name} take ${SLOW_MS} ms longer`)
-      await replicas.control(leader, 'InjectFault', {
+      await replicas.callControlApi(leader, 'InjectFault', {
         own: 'OWN_FAULT_SLOW_DISK',
         delayMs: SLOW_MS,
         durationMs: FAULT_MS,

@@ -9,9 +9,9 @@ import { join } from 'node:path'
 import { performance } from 'node:perf_hooks'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { fileURLToPath } from 'node:url'
-import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
-import { someOf } from '@skep/testing/harness/suite.ts'
+import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
+import { nameListParser } from '@skep/testing/harness/suite.ts'
 import { buildModel, type Model } from '../../generator/model.ts'
 import { cpuMicroseconds, stolenMs } from '../../stats/process-cost.ts'
 import { fixed, short, table } from '../../stats/table.ts'
@@ -58,21 +58,21 @@ const command = newCommand(
   'npm run bench -- flood',
   'Measure the latency and loss of honest clients during a flood, compared with other trackers. See docs/performance/benchmarks.md.',
 )
-  .option('--seconds <n>', 'Duration of each flood.', wholeNumber(1, 600), 5)
+  .option('--seconds <n>', 'Duration of each flood.', integerArgumentParser(1, 600), 5)
   .option(
     '--announces <n>',
     'Minimum number of honest requests per flood. A flood is extended to reach it.',
-    wholeNumber(0),
+    integerArgumentParser(0),
     0,
   )
   .option(
     '--kinds <names>',
     'Run only these floods.',
-    someOf(Object.keys(KINDS)),
+    nameListParser(Object.keys(KINDS)),
     Object.keys(KINDS) as Kind[],
   )
-  .option('--only <names>', 'Measure only these trackers.', someOf(SERVER_NAMES))
-  .option('--seed <n>', 'Seed for the requests.', wholeNumber(0), 1)
+  .option('--only <names>', 'Measure only these trackers.', nameListParser(SERVER_NAMES))
+  .option('--seed <n>', 'Seed for the requests.', integerArgumentParser(0), 1)
   .option('--save', 'Save the table and raw data in load/results.')
   .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
   .option(PINNED, 'Internal: the process is already pinned to its core.')
@@ -299,7 +299,7 @@ async function run(options: Options): Promise<number> {
 }
 
 async function main(args: string[]): Promise<number> {
-  const exitCode = parseOr(command, args)
+  const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.pinned !== true && canPin())

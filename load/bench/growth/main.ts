@@ -6,8 +6,8 @@ import { mkdtempSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { tmpdir, totalmem } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
+import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { fixed, short, table } from '../../stats/table.ts'
 import { joinRows } from '../cluster/measurements.ts'
 import { canPin, PINNED, pin, unpin } from '../common/pin.ts'
@@ -44,8 +44,8 @@ const command = newCommand(
   'npm run bench -- growth',
   'Measure throughput, memory and disk use by table size, and joins by cluster size. See docs/performance/sizing.md.',
 )
-  .option('--max-peers <n>', 'Largest table size to measure.', wholeNumber(10_000), 50_000_000)
-  .option('--rounds <n>', 'Number of rounds per measurement.', wholeNumber(1), 3)
+  .option('--max-peers <n>', 'Largest table size to measure.', integerArgumentParser(10_000), 50_000_000)
+  .option('--rounds <n>', 'Number of rounds per measurement.', integerArgumentParser(1), 3)
   .option('--folder <path>', "Directory for the trackers' data.")
   .option('--save', 'Save the tables, plots and raw data in load/results.')
   .option(PINNED, 'Internal: the process is already pinned to its core.')
@@ -197,7 +197,7 @@ async function run(options: Options): Promise<number> {
 }
 
 async function main(args: string[]): Promise<number> {
-  const exitCode = parseOr(command, args)
+  const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.pinned !== true && canPin()) return pin(fileURLToPath(import.meta.url), args)

@@ -6,11 +6,11 @@ import { spawnSync } from 'node:child_process'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
+import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { hasProgram, type Program } from '@skep/testing/harness/processes.ts'
-import { numberIn } from '@skep/testing/harness/suite.ts'
+import { numberRangeParser } from '@skep/testing/harness/suite.ts'
 import { announceQuery, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { cpuMicroseconds } from '../../stats/process-cost.ts'
 import { median } from '../../stats/statistics.ts'
@@ -47,10 +47,10 @@ type Options = {
 }
 
 const command = newCommand('npm run bench -- http', 'Compare HTTP announces with a constant-response server.')
-  .option('--seconds <n>', 'Length of a round.', numberIn(0.1, 600), 3)
-  .option('--rounds <n>', 'Number of interleaved rounds per server.', wholeNumber(1), 5)
-  .option('--torrents <n>', 'Number of torrents.', wholeNumber(1), 10_000)
-  .option('--peers <n>', 'Number of peers.', wholeNumber(1), 100_000)
+  .option('--seconds <n>', 'Length of a round.', numberRangeParser(0.1, 600), 3)
+  .option('--rounds <n>', 'Number of interleaved rounds per server.', integerArgumentParser(1), 5)
+  .option('--torrents <n>', 'Number of torrents.', integerArgumentParser(1), 10_000)
+  .option('--peers <n>', 'Number of peers.', integerArgumentParser(1), 100_000)
   .option('--json', 'Print JSON instead of a table.', false)
   .option('--url <url>', 'Measure this local tracker instead of starting one.')
   .option('--pid <n>', 'Process ID of the tracker at --url, for its CPU time.')
@@ -128,7 +128,7 @@ async function round(
 }
 
 async function main(args: string[]): Promise<number> {
-  const usage = parseOr(command, args)
+  const usage = parseArgsOrExitCode(command, args)
   if (usage !== null) return usage
   const values = command.opts<Options>()
   const core = pinInPlace()

@@ -8,11 +8,11 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { loadavg, tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
+import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
 import { OK, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
-import { textIn } from '@skep/testing/harness/suite.ts'
-import { trackerReady } from '@skep/testing/harness/tracker.ts'
+import { nameSubstringParser } from '@skep/testing/harness/suite.ts'
+import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
@@ -222,14 +222,14 @@ async function main(args: string[]): Promise<number> {
     'npm run bench -- k6',
     'Measure the announces per CPU-second of k6 and the bridge.',
   )
-    .option('--seconds <s>', 'Measured time per variant.', wholeNumber(1, 30), 5)
+    .option('--seconds <s>', 'Measured time per variant.', integerArgumentParser(1, 30), 5)
     .option(
       '--only <text>',
       'Measure only the variants whose name contains this text.',
-      textIn(VARIANTS.map(({ name }) => name)),
+      nameSubstringParser(VARIANTS.map(({ name }) => name)),
       '',
     )
-  const exitCode = parseOr(program, args)
+  const exitCode = parseArgsOrExitCode(program, args)
   if (exitCode !== null) return exitCode
   const { seconds, only } = program.opts<{ seconds: number; only: string }>()
   const k6 = findK6()
@@ -249,7 +249,7 @@ async function main(args: string[]): Promise<number> {
   })
   const rows: Row[] = []
   try {
-    await trackerReady({ program: server, udpPort: port, httpPort })
+    await waitForTrackerReady({ program: server, udpPort: port, httpPort })
     for (const variant of VARIANTS.filter(({ name }) => name.includes(only))) {
       try {
         rows.push(await measure(variant, k6, `udp://127.0.0.1:${port}/announce`, folder, seconds))

@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { startTracker, trackerReady } from '@skep/testing/harness/tracker.ts'
+import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { bridgeAddress } from '../../bridge/command.ts'
 import { type Bridge, openBridge } from '../../bridge/server.ts'
@@ -42,7 +42,7 @@ test('the steady, life, sessions and http scenarios pass against a real tracker 
     extraFlags: ['--memory', '64MiB', '--udp-workers', '1'],
   })
   t.after(() => tracker.program.stop())
-  await trackerReady(tracker)
+  await waitForTrackerReady(tracker)
   for (const [scenario, target, rate] of [
     ['steady', `udp://127.0.0.1:${udpPort}/announce`, 500],
     ['life', `udp://127.0.0.1:${udpPort}/announce`, 5],

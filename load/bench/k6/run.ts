@@ -5,8 +5,8 @@ import { spawn } from 'node:child_process'
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type Command, InvalidArgumentError, newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr, printErrorLines } from '@skep/cli/errors.ts'
+import { type Command, InvalidArgumentError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { buildK6, fetchK6, findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { bridgeAddress, newToken } from '../../bridge/command.ts'
@@ -57,19 +57,23 @@ function command(): Command {
     .option(
       '--rate <n>',
       'Announces per second. Each scenario has its own default.',
-      wholeNumber(1, 1_000_000),
+      integerArgumentParser(1, 1_000_000),
     )
-    .option('--p99 <ms>', 'Threshold for the 99th percentile of announce latency.', wholeNumber(1, 60_000))
+    .option(
+      '--p99 <ms>',
+      'Threshold for the 99th percentile of announce latency.',
+      integerArgumentParser(1, 60_000),
+    )
     .option(
       '--timeout <s>',
       'Time after which a request without a response counts as lost.',
-      wholeNumber(1, 60),
+      integerArgumentParser(1, 60),
       5,
     )
     .option(
       '--seed <n>',
       'Seed for the torrents and peers. 0 picks a random seed.',
-      wholeNumber(0, 2 ** 31 - 1),
+      integerArgumentParser(0, 2 ** 31 - 1),
       0,
     )
     .option('--report <folder>', 'Directory for the summary.', 'k6-results')
@@ -80,7 +84,7 @@ function command(): Command {
 
 async function main(args: string[]): Promise<number> {
   const program = command()
-  const usageExitCode = parseOr(program, args)
+  const usageExitCode = parseArgsOrExitCode(program, args)
   if (usageExitCode !== null) return usageExitCode
   const options = program.opts<Options>()
   const [scenario] = program.args

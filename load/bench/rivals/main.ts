@@ -7,9 +7,9 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { newCommand, wholeNumber } from '@skep/cli/command.ts'
-import { parseOr } from '@skep/cli/errors.ts'
-import { someOf } from '@skep/testing/harness/suite.ts'
+import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
+import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
+import { nameListParser } from '@skep/testing/harness/suite.ts'
 import { canPin, PINNED, pin } from '../common/pin.ts'
 import { invocationOf, machine, saveResult } from '../common/results.ts'
 import { goals, type Results } from './goals.ts'
@@ -49,9 +49,9 @@ const command = newCommand(
 )
   .option('--quick', 'Run for about two minutes: a few rounds of the hot, fixed, joins and memory rows.')
   .option('--full', 'Also measure ten million peers.')
-  .option('--rounds <n>', 'Number of interleaved rounds.', wholeNumber(1), 7)
-  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, someOf(ROWS), [...ROWS])
-  .option('--only <names>', 'Measure only these trackers.', someOf(SERVER_NAMES))
+  .option('--rounds <n>', 'Number of interleaved rounds.', integerArgumentParser(1), 7)
+  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, nameListParser(ROWS), [...ROWS])
+  .option('--only <names>', 'Measure only these trackers.', nameListParser(SERVER_NAMES))
   .option(
     '--beside <tree>',
     'Also measure another Skep checkout. Repeatable.',
@@ -60,7 +60,7 @@ const command = newCommand(
   .option('--udp-engine <xdp>', 'Run the engines benchmark instead, with the other options.')
   .option('--json <file>', 'Write the results as JSON.')
   .option('--save', 'Save the tables and raw data in load/results.')
-  .option('--seed <n>', 'Seed for the order of the rounds.', wholeNumber(0), 1)
+  .option('--seed <n>', 'Seed for the order of the rounds.', integerArgumentParser(0), 1)
   .option('--folder <path>', "Directory for the trackers' data. Its disk determines the commit latency.")
   .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
   .option(PINNED, 'Internal: the process is already pinned to its core.')
@@ -170,7 +170,7 @@ async function main(args: string[]): Promise<number> {
     const engines = fileURLToPath(new URL('../engines/main.ts', import.meta.url))
     return spawnSync(process.execPath, [engines, ...args], { stdio: 'inherit' }).status ?? 1
   }
-  const exitCode = parseOr(command, args)
+  const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.pinned !== true && canPin())

@@ -3,7 +3,7 @@
 
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import type { ClusterEvent } from '../../model/elections.ts'
-import { paired } from '../../state/store.ts'
+import { currentPairedAgent } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
 import { clusterMessages } from './language.ts'
 
@@ -11,9 +11,9 @@ import { clusterMessages } from './language.ts'
 export const CALL_TIMEOUT_MS = 3000
 /** Timeout for listing swarms, in milliseconds. The first listing after startup can be slow. */
 const LIST_TIMEOUT_MS = 15_000
-const CLUSTER = '/skep.cluster.v1.Cluster/'
-const LIST = '/skep.tracker.v1.Tracker/ListSwarms'
-const WATCH = '/skep.tracker.v1.Tracker/WatchSwarms'
+const CLUSTER_SERVICE_PATH = '/skep.cluster.v1.Cluster/'
+const LIST_SWARMS_PATH = '/skep.tracker.v1.Tracker/ListSwarms'
+const WATCH_SWARMS_PATH = '/skep.tracker.v1.Tracker/WatchSwarms'
 
 /** A failed call. `code` is a Connect error code such as `permission_denied`. */
 export class CallError extends Error {
@@ -25,7 +25,7 @@ export class CallError extends Error {
   }
 }
 
-async function post(
+async function postRequest(
   path: string,
   type: string,
   body: BodyInit,
@@ -35,7 +35,7 @@ async function post(
   const response = await fetch(path, {
     method: 'POST',
     headers: {
-      authorization: `Bearer ${paired.value?.token ?? ''}`,
+      authorization: `Bearer ${currentPairedAgent.value?.token ?? ''}`,
       'content-type': type,
       ...(member === '' ? {} : { [MEMBER_HEADER]: member }),
     },
@@ -56,7 +56,7 @@ async function post(
  * Calls a method of the Cluster service. `member` names the target replica, and empty means any. Rejects with
  * `CallError`, or with the error from reading the response.
  */
-export async function call<T>(
+export async function callClusterApi<T>(
   method: string,
   request: object = {},
   member = '',
@@ -64,7 +64,9 @@ export async function call<T>(
 ): Promise<T> {
   const body = JSON.stringify(request)
   const signal = AbortSignal.timeout(timeoutMs)
-  return (await (await post(CLUSTER + method, 'application/json', body, member, signal)).json()) as T
+  return (await (
+    await postRequest(CLUSTER_SERVICE_PATH + method, 'application/json', body, member, signal)
+  ).json()) as T
 }
 
 /** Shows `text` when the promise resolves, or the error message when it rejects. */
@@ -92,15 +94,26 @@ export type ListedSwarms = {
 
 export const listSwarms = async (request: object): Promise<ListedSwarms> =>
   (await (
-    await post(LIST, 'application/json', JSON.stringify(request), '', AbortSignal.timeout(LIST_TIMEOUT_MS))
+    await postRequest(
+      LIST_SWARMS_PATH,
+      'application/json',
+      JSON.stringify(request),
+      '',
+      AbortSignal.timeout(LIST_TIMEOUT_MS),
+    )
   ).json()) as ListedSwarms
 
 /** Returns a member's events after sequence number `since`, oldest first. */
-export async function eventsSince(since: number, member: string): Promise<ClusterEvent[]> {
+export async function fetchEventsSince(since: number, member: string): Promise<ClusterEvent[]> {
   const events: ClusterEvent[] = []
   const payload = { since: String(since) }
   const signal = AbortSignal.timeout(CALL_TIMEOUT_MS)
-  for await (const event of stream<ClusterEvent>(`${CLUSTER}Events`, payload, member, signal))
+  for await (const event of streamResponses<ClusterEvent>(
+    `${CLUSTER_SERVICE_PATH}Events`,
+    payload,
+    member,
+    signal,
+  ))
     events.push(event)
   return events
 }
@@ -123,13 +136,13 @@ export type SwarmPeer = {
 
 /** Streams the swarm's current state and then its changes, until `signal` aborts. */
 export const watchSwarm = (request: object, signal: AbortSignal): AsyncGenerator<WatchedSwarm> =>
-  stream<WatchedSwarm>(WATCH, request, '', signal)
+  streamResponses<WatchedSwarm>(WATCH_SWARMS_PATH, request, '', signal)
 
 /**
  * Makes a server-streaming Connect call. Each message has a flags byte and a 4-byte length, and the last one
  * carries the status.
  */
-async function* stream<T>(
+async function* streamResponses<T>(
   path: string,
   request: object,
   member: string,
@@ -139,7 +152,7 @@ async function* stream<T>(
   const body = new Uint8Array(5 + payload.length)
   new DataView(body.buffer).setUint32(1, payload.length)
   body.set(payload, 5)
-  const response = await post(path, 'application/connect+json', body, member, signal)
+  const response = await postRequest(path, 'application/connect+json', body, member, signal)
   const reader = response.body!.getReader()
   let bytes = new Uint8Array(0)
   for (;;) {

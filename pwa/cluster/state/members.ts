@@ -1,17 +1,17 @@
 // Maps announce endpoints to cluster member names. Unreachable members are skipped.
 
-import { memberAt, type Status } from '../../model/cluster.ts'
-import { call } from './api.ts'
+import { memberNameAtEndpoint, type Status } from '../../model/cluster.ts'
+import { callClusterApi } from './api.ts'
 
 /**
  * Returns a function from an endpoint to its member's name, or to the endpoint itself if unknown. Rejects if
  * no member responds.
  */
 export async function memberNameResolver(): Promise<(endpoint: string) => string> {
-  const first = await call<Status>('Status')
+  const first = await callClusterApi<Status>('Status')
   const others = (first.raft?.members ?? []).filter(({ name }) => name !== first.name)
   const statuses = await Promise.all(
-    others.map(({ name }) => call<Status>('Status', {}, name).catch(() => null)),
+    others.map(({ name }) => callClusterApi<Status>('Status', {}, name).catch(() => null)),
   )
-  return (endpoint) => memberAt(endpoint, [first, ...statuses]) ?? endpoint
+  return (endpoint) => memberNameAtEndpoint(endpoint, [first, ...statuses]) ?? endpoint
 }

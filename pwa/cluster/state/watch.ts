@@ -2,14 +2,19 @@
 // responds supplies the member list.
 
 import { batch, signal } from '@preact/signals'
-import { type Instance, instancesOf, type Status, upgraded } from '../../model/cluster.ts'
+import {
+  type Instance,
+  instancesFromStatuses,
+  normalizeLegacyStatus,
+  type Status,
+} from '../../model/cluster.ts'
 import { type ClusterEvent, leaderTermsOf } from '../../model/elections.ts'
-import { type Sample, withSample } from '../../model/history.ts'
+import { appendSample, type Sample } from '../../model/history.ts'
 import { checkInvariants, INITIAL_INVARIANT_STATE } from '../../model/invariants.ts'
-import { CALL_TIMEOUT_MS, CallError, call, eventsSince } from './api.ts'
+import { CALL_TIMEOUT_MS, CallError, callClusterApi, fetchEventsSince } from './api.ts'
 
 /** Polling interval in milliseconds. */
-const PERIOD_MS = 1000
+const POLL_INTERVAL_MS = 1000
 const UNREACHABLE_TIMEOUT_MS = 800
 
 export const instances = signal<readonly Instance[]>([])
@@ -18,19 +23,19 @@ export const events = signal<ReadonlyMap<string, readonly ClusterEvent[]>>(new M
 /** Metric samples, one per poll. */
 export const samples = signal<readonly Sample[]>([])
 export const invariants = signal(INITIAL_INVARIANT_STATE)
-let last: { readonly atMs: number; readonly instances: readonly Instance[] } | null = null
+let lastPoll: { readonly atMs: number; readonly instances: readonly Instance[] } | null = null
 /** True if the cluster rejected the token. */
 export const tokenRejected = signal(false)
 /** The error of the last poll, or empty. */
 export const pollError = signal('')
 
 /** Starts polling. Returns a function that stops it. */
-export function watch(): () => void {
+export function startPollingCluster(): () => void {
   let timer = 0
   let ended = false
   const tick = async (): Promise<void> => {
-    if (document.visibilityState === 'visible') await poll()
-    if (!ended) timer = window.setTimeout(tick, PERIOD_MS)
+    if (document.visibilityState === 'visible') await pollReplicas()
+    if (!ended) timer = window.setTimeout(tick, POLL_INTERVAL_MS)
   }
   void tick()
   return () => {
@@ -39,9 +44,9 @@ export function watch(): () => void {
   }
 }
 
-async function poll(): Promise<void> {
+async function pollReplicas(): Promise<void> {
   try {
-    const first = upgraded(await call<Status>('Status'))
+    const first = normalizeLegacyStatus(await callClusterApi<Status>('Status'))
     const ownName = first.name ?? ''
     const known = [
       ...(first.raft?.members ?? []),
@@ -59,11 +64,14 @@ async function poll(): Promise<void> {
         )
         const timeoutMs =
           wasResponding || connection === 'connected' ? CALL_TIMEOUT_MS : UNREACHABLE_TIMEOUT_MS
-        return [name, await call<Status>('Status', {}, name, timeoutMs).then(upgraded, () => null)] as const
+        return [
+          name,
+          await callClusterApi<Status>('Status', {}, name, timeoutMs).then(normalizeLegacyStatus, () => null),
+        ] as const
       }),
     )
     const all = new Map([[ownName, first] as const, ...statuses])
-    const now = { atMs: Date.now(), instances: instancesOf(all) }
+    const now = { atMs: Date.now(), instances: instancesFromStatuses(all) }
     const seen = await Promise.all(
       [...all]
         .filter(([, status]) => status !== null)
@@ -72,7 +80,7 @@ async function poll(): Promise<void> {
     batch(() => {
       pollError.value = ''
       tokenRejected.value = false
-      samples.value = withSample(samples.value, last, now)
+      samples.value = appendSample(samples.value, lastPoll, now)
       instances.value = now.instances
       events.value = new Map(seen)
       invariants.value = checkInvariants(
@@ -80,7 +88,7 @@ async function poll(): Promise<void> {
         now.instances,
         seen.map(([, statuses]) => leaderTermsOf(statuses)),
       )
-      last = now
+      lastPoll = now
     })
   } catch (error) {
     tokenRejected.value = error instanceof CallError && error.code === 'unauthenticated'
@@ -94,6 +102,6 @@ async function poll(): Promise<void> {
  */
 async function fetchEvents(name: string): Promise<readonly ClusterEvent[]> {
   const known = events.value.get(name) ?? []
-  const more = await eventsSince(Number(known.at(-1)?.number ?? 0), name).catch(() => [])
+  const more = await fetchEventsSince(Number(known.at(-1)?.number ?? 0), name).catch(() => [])
   return more.length === 0 ? known : [...known, ...more]
 }

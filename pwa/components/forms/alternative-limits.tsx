@@ -6,7 +6,7 @@ import { send, showCommandError } from '../../state/outbox.ts'
 import { messages } from '../../state/preferences.ts'
 import '../../styles/screens.css'
 import { lazyMessages } from '../../state/lazy-messages.ts'
-import { Rate } from './rate.tsx'
+import { RateLimitSelect } from './rate.tsx'
 
 type Props = { readonly alternative: Settings['alternative']; readonly close: () => void }
 
@@ -27,8 +27,8 @@ export function AlternativeLimitsDialog({ alternative, close }: Props) {
         <p class="hint">
           {lazyMessages.value.chooseLimit} {lazyMessages.value.lowerLimit}
         </p>
-        <Rate name={t.down} value={down} onChange={setDown} />
-        <Rate name={t.up} value={up} onChange={setUp} />
+        <RateLimitSelect name={t.down} value={down} onChange={setDown} />
+        <RateLimitSelect name={t.up} value={up} onChange={setUp} />
         <div class="actions">
           <button type="submit">{t.cancel}</button>
           <button type="submit" class="primary" disabled={down === null && up === null} onClick={apply}>

@@ -4,22 +4,25 @@ import type { Settings } from '@skep/wire/agent/control.ts'
 import { language, messages } from '../../state/preferences.ts'
 import { Switch } from '../switch.tsx'
 
-type Times = NonNullable<Settings['alternative']['schedule']>
-type Props = { readonly times: Times | null; readonly onChange: (times: Times | null) => void }
+type WeeklySchedule = NonNullable<Settings['alternative']['schedule']>
+type Props = {
+  readonly times: WeeklySchedule | null
+  readonly onChange: (times: WeeklySchedule | null) => void
+}
 
-const WORKDAYS: Times = { fromMinute: 8 * 60, toMinute: 18 * 60, days: [1, 2, 3, 4, 5] }
+const WORKDAY_SCHEDULE: WeeklySchedule = { fromMinute: 8 * 60, toMinute: 18 * 60, days: [1, 2, 3, 4, 5] }
 /** Monday first. */
-const DAYS = [1, 2, 3, 4, 5, 6, 0]
+const WEEKDAY_ORDER = [1, 2, 3, 4, 5, 6, 0]
 /** An arbitrary Sunday, used to format weekday names. */
-const SUNDAY = Date.UTC(2023, 0, 1)
+const REFERENCE_SUNDAY_MS = Date.UTC(2023, 0, 1)
 
-const clock = (minute: number): string =>
+const formatTimeOfDay = (minute: number): string =>
   [Math.floor(minute / 60), minute % 60].map((part) => String(part).padStart(2, '0')).join(':')
 
 export function Schedule({ times, onChange }: Props) {
   const t = messages.value
   const day = (style: 'short' | 'long', day: number): string =>
-    new Date(SUNDAY + day * 86_400_000).toLocaleDateString(language.value, {
+    new Date(REFERENCE_SUNDAY_MS + day * 86_400_000).toLocaleDateString(language.value, {
       weekday: style,
       timeZone: 'UTC',
     })
@@ -29,7 +32,7 @@ export function Schedule({ times, onChange }: Props) {
       <input
         type="time"
         required
-        value={clock(times![end])}
+        value={formatTimeOfDay(times![end])}
         onChange={({ currentTarget }) => {
           const [hours, minutes] = currentTarget.value.split(':').map(Number)
           if (minutes !== undefined) onChange({ ...times!, [end]: hours! * 60 + minutes })
@@ -39,14 +42,18 @@ export function Schedule({ times, onChange }: Props) {
   )
   return (
     <>
-      <Switch name={t.schedule} on={times !== null} onChange={(on) => onChange(on ? WORKDAYS : null)} />
+      <Switch
+        name={t.schedule}
+        on={times !== null}
+        onChange={(on) => onChange(on ? WORKDAY_SCHEDULE : null)}
+      />
       {times === null ? null : (
         <>
           <div class="times">
             {time(t.from, 'fromMinute')} {time(t.to, 'toMinute')}
           </div>
           <div class="days">
-            {DAYS.map((option) => {
+            {WEEKDAY_ORDER.map((option) => {
               const on = times.days.includes(option)
               const days = on ? times.days.filter((day) => day !== option) : [...times.days, option]
               return (

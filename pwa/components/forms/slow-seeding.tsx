@@ -5,12 +5,12 @@ import type { Settings } from '@skep/wire/agent/control.ts'
 import { lazyMessages } from '../../state/lazy-messages.ts'
 import { language } from '../../state/preferences.ts'
 import { Switch } from '../switch.tsx'
-import { Rate } from './rate.tsx'
+import { RateLimitSelect } from './rate.tsx'
 
 type Rule = Settings['slowSeeding']
 type Props = { readonly rule: Rule; readonly onChange: (rule: Rule) => void }
 
-const RATIOS = [1, 1.5, 2, 3, 5, 10]
+const SHARE_RATIO_CHOICES = [1, 1.5, 2, 3, 5, 10]
 const DEFAULT_RULE = { ratio: 2, up: 50_000 }
 
 export function SlowSeeding({ rule, onChange }: Props) {
@@ -27,14 +27,14 @@ export function SlowSeeding({ rule, onChange }: Props) {
               value={rule.ratio}
               onChange={({ currentTarget }) => onChange({ ...rule, ratio: Number(currentTarget.value) })}
             >
-              {[...new Set([...RATIOS, rule.ratio])].map((ratio) => (
+              {[...new Set([...SHARE_RATIO_CHOICES, rule.ratio])].map((ratio) => (
                 <option key={ratio} value={ratio}>
                   {ratio.toLocaleString(language.value)}
                 </option>
               ))}
             </select>
           </label>
-          <Rate
+          <RateLimitSelect
             name={t.slowSeedingLimit}
             value={rule.up}
             onChange={(up) => onChange(up === null ? null : { ...rule, up })}

@@ -6,23 +6,23 @@ import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { type CDPSession, chromium, type Page } from '@playwright/test'
 import { median } from '@skep/load/stats/statistics.ts'
-import type { FromAgent, Patch, TorrentRow } from '@skep/wire/agent/control.ts'
+import type { MessageFromAgent, Patch, TorrentRow } from '@skep/wire/agent/control.ts'
 import { CONTROL_PATH, PROTOCOL } from '@skep/wire/agent/control-socket.ts'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { WebUiFiles } from '../../files.ts'
 import { launchOptions, PHONE } from '../support/testbed.ts'
-import { type Span, tasksOf } from './trace.ts'
+import { extractTaskTimings, type TaskTiming } from './trace.ts'
 
-const TORRENTS = 5000
-const CHANGED = 50
-const PATCH_MS = 250
-const TRACED_MS = 10_000
+const TORRENT_COUNT = 5000
+const TORRENTS_PER_PATCH = 50
+const PATCH_INTERVAL_MS = 250
+const TRACE_DURATION_MS = 10_000
 const PATCHES_PER_HOUR = 14_400
 /** Replay pauses while more than this many bytes are buffered for the browser. */
 const MAX_BUFFERED_BYTES = 1 << 20
 const MB = 1_000_000
 
-const agent = {
+const fakeAgentRow = {
   name: 'bench',
   version: '0',
   listenPort: 0,
@@ -37,9 +37,9 @@ const agent = {
   trackers: [],
 }
 
-const rowOf = (i: number): TorrentRow => ({
+const makeTorrentRow = (i: number): TorrentRow => ({
   infoHash: i.toString(16).padStart(40, '0'),
-  name: `Recording ${(i * 7919) % TORRENTS} of the village choir.flac`,
+  name: `Recording ${(i * 7919) % TORRENT_COUNT} of the village choir.flac`,
   state: i % 3 === 0 ? 'seeding' : 'downloading',
   problem: null,
   progress: i % 3 === 0 ? 1 : (i % 97) / 100,
@@ -64,7 +64,7 @@ const rowOf = (i: number): TorrentRow => ({
 })
 
 /** A fake agent that sends deterministic data. */
-class Feed {
+class FakeAgentFeed {
   private lastSequenceNumber = 0
   private socket: WebSocket | null = null
 
@@ -76,22 +76,22 @@ class Feed {
       this.send({
         kind: 'state',
         number: 1,
-        agent,
-        torrents: Array.from({ length: TORRENTS }, (_, i) => rowOf(i)),
+        agent: fakeAgentRow,
+        torrents: Array.from({ length: TORRENT_COUNT }, (_, i) => makeTorrentRow(i)),
       })
     }
     socket.send(JSON.stringify({ kind: 'reply', id, result: null }))
   }
 
   /** Sends one patch. If `name` is given, it renames the newest torrent. */
-  patch(name?: string): void {
+  sendPatch(name?: string): void {
     const number = ++this.lastSequenceNumber
-    const torrents = Array.from({ length: CHANGED }, (_, i) => {
-      const { infoHash } = rowOf((number * CHANGED + i * 97) % TORRENTS)
+    const torrents = Array.from({ length: TORRENTS_PER_PATCH }, (_, i) => {
+      const { infoHash } = makeTorrentRow((number * TORRENTS_PER_PATCH + i * 97) % TORRENT_COUNT)
       const downBytesPerSecond = (number * 7919 + i * 104_729) % 5_000_000
       return { infoHash, downBytesPerSecond, downloadedBytes: number * 1e6, secondsLeft: number % 4000 }
     })
-    const last = name === undefined ? [] : [{ infoHash: rowOf(TORRENTS - 1).infoHash, name }]
+    const last = name === undefined ? [] : [{ infoHash: makeTorrentRow(TORRENT_COUNT - 1).infoHash, name }]
     const patch: Patch = {
       kind: 'patch',
       number,
@@ -103,29 +103,29 @@ class Feed {
 
   async replay(patches: number): Promise<void> {
     for (let i = 0; i < patches; i++) {
-      this.patch()
+      this.sendPatch()
       while (this.socket!.bufferedAmount > MAX_BUFFERED_BYTES)
         await new Promise((resolve) => setTimeout(resolve, 5))
     }
   }
 
-  private send(message: FromAgent): void {
+  private send(message: MessageFromAgent): void {
     this.socket?.send(JSON.stringify(message))
   }
 }
 
-async function traced(page: Page, session: CDPSession): Promise<Span[]> {
+async function traceBrowserTasks(page: Page, session: CDPSession): Promise<TaskTiming[]> {
   const events: object[] = []
   const collect = ({ value }: { value: object[] }): void => void events.push(...value)
   session.on('Tracing.dataCollected', collect)
   const categories = 'toplevel,devtools.timeline,disabled-by-default-devtools.timeline'
   await session.send('Tracing.start', { traceConfig: { includedCategories: categories.split(',') } })
-  await page.waitForTimeout(TRACED_MS)
+  await page.waitForTimeout(TRACE_DURATION_MS)
   const complete = new Promise((resolve) => session.once('Tracing.tracingComplete', resolve))
   await session.send('Tracing.end')
   await complete
   session.off('Tracing.dataCollected', collect)
-  return tasksOf(events)
+  return extractTaskTimings(events)
 }
 
 async function heapMegabytes(session: CDPSession): Promise<number> {
@@ -134,7 +134,7 @@ async function heapMegabytes(session: CDPSession): Promise<number> {
 }
 
 const files = new WebUiFiles()
-const feed = new Feed()
+const feed = new FakeAgentFeed()
 const server = createServer(({ url }, response) => {
   const file = files.answer(url!.split('?')[0]!, { encoding: 'gzip', etag: '' })
   response.writeHead(file?.code ?? 404, file?.headers).end(file?.body)
@@ -142,7 +142,7 @@ const server = createServer(({ url }, response) => {
 const sockets = new WebSocketServer({ server, path: CONTROL_PATH, handleProtocols: () => PROTOCOL })
 sockets.on('connection', (socket) => {
   socket.on('message', (data) => feed.receive(socket, String(data)))
-  socket.send(JSON.stringify({ kind: 'welcome', agent }))
+  socket.send(JSON.stringify({ kind: 'welcome', agent: fakeAgentRow }))
 })
 await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
 const browser = await chromium.launch(launchOptions())
@@ -151,14 +151,14 @@ try {
   const session = await page.context().newCDPSession(page)
   await page.goto(`http://127.0.0.1:${(server.address() as AddressInfo).port}/#token=bench`)
   await page.getByRole('listitem').first().waitFor()
-  const timer = setInterval(() => feed.patch(), PATCH_MS)
+  const timer = setInterval(() => feed.sendPatch(), PATCH_INTERVAL_MS)
   console.log(
-    `${TORRENTS} torrents, ${(CHANGED * 1000) / PATCH_MS} changes per second; times in milliseconds`,
+    `${TORRENT_COUNT} torrents, ${(TORRENTS_PER_PATCH * 1000) / PATCH_INTERVAL_MS} changes per second; times in milliseconds`,
   )
   console.log('order      median frame    p99 task    max task')
   for (const order of ['added', 'rate', 'name']) {
     await page.getByRole('combobox').selectOption(order)
-    const tasks = await traced(page, session)
+    const tasks = await traceBrowserTasks(page, session)
     const frames = tasks.map(({ workMs }) => workMs).filter((ms) => ms > 0.2)
     const lengths = tasks.map(({ ms }) => ms).sort((a, b) => a - b)
     const shown = [median(frames), lengths[Math.floor(lengths.length * 0.99)]!, lengths.at(-1)!]
@@ -169,7 +169,7 @@ try {
   const before = await heapMegabytes(session)
   const from = performance.now()
   await feed.replay(PATCHES_PER_HOUR)
-  feed.patch('Replay finished')
+  feed.sendPatch('Replay finished')
   await page.getByText('Replay finished').waitFor({ timeout: 300_000 })
   const after = await heapMegabytes(session)
   const seconds = ((performance.now() - from) / 1000).toFixed(0)

@@ -1,10 +1,10 @@
 // Parses a Chromium trace into the renderer's main-thread tasks, with their script and layout time.
 
 /** One main-thread task, in milliseconds. `workMs` is the part spent in script, style and layout. */
-export type Span = { readonly ms: number; readonly workMs: number }
+export type TaskTiming = { readonly ms: number; readonly workMs: number }
 
 /** An event in Trace Event Format. Complete events (`X`) have a start and duration in microseconds. */
-type Event = {
+type TraceEvent = {
   readonly name: string
   readonly ph: string
   readonly pid: number
@@ -14,28 +14,34 @@ type Event = {
   readonly args?: { readonly name?: string }
 }
 
-const TASK = /RunTask$/
-const WORK = new Set(['FunctionCall', 'RunMicrotasks', 'EvaluateScript', 'UpdateLayoutTree', 'Layout'])
+const TASK_EVENT_NAME = /RunTask$/
+const WORK_EVENT_NAMES = new Set([
+  'FunctionCall',
+  'RunMicrotasks',
+  'EvaluateScript',
+  'UpdateLayoutTree',
+  'Layout',
+])
 
 /** Returns the tasks of the busiest renderer. The browser's other renderers are idle. */
-export function tasksOf(trace: readonly object[]): Span[] {
-  const events = trace as readonly Event[]
+export function extractTaskTimings(trace: readonly object[]): TaskTiming[] {
+  const events = trace as readonly TraceEvent[]
   const mains = events.filter((each) => each.name === 'thread_name' && each.args?.name === 'CrRendererMain')
   const all = mains.map(({ pid, tid }) =>
     spans(events.filter((each) => each.pid === pid && each.tid === tid && each.ph === 'X')),
   )
-  const sum = (tasks: readonly Span[]): number => tasks.reduce((total, { workMs }) => total + workMs, 0)
+  const sum = (tasks: readonly TaskTiming[]): number => tasks.reduce((total, { workMs }) => total + workMs, 0)
   return all.sort((a, b) => sum(b) - sum(a))[0] ?? []
 }
 
-function spans(events: readonly Event[]): Span[] {
+function spans(events: readonly TraceEvent[]): TaskTiming[] {
   const sorted = events
-    .filter(({ name }) => TASK.test(name) || WORK.has(name))
+    .filter(({ name }) => TASK_EVENT_NAME.test(name) || WORK_EVENT_NAMES.has(name))
     .sort((a, b) => a.ts - b.ts || b.dur! - a.dur!)
   const found: { ms: number; workMs: number }[] = []
   let [taskEnd, workEnd] = [0, 0]
   for (const { name, ts, dur = 0 } of sorted)
-    if (TASK.test(name)) {
+    if (TASK_EVENT_NAME.test(name)) {
       if (ts < taskEnd) continue
       taskEnd = ts + dur
       found.push({ ms: dur / 1000, workMs: 0 })

@@ -8,7 +8,7 @@ import { DESKTOP, type Device, PHONE, type Testbed } from './testbed.ts'
 
 /** Maximum cumulative layout shift of a screen. 0.1 is the Web Vitals threshold for "good". */
 const MAX_LAYOUT_SHIFT = 0.1
-const TAGS = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']
+const AXE_RULE_TAGS = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']
 
 /**
  * Checks all screens of the web UI at `url`. `screens` prepares the browser page and returns the routes.
@@ -25,13 +25,13 @@ export async function checkAccessibility(
   for (const device of [PHONE, DESKTOP])
     for (const colorScheme of ['light', 'dark'] as const) {
       const reducedMotion = colorScheme === 'dark' ? 'reduce' : 'no-preference'
-      const page = await testbed.open(url, device, { colorScheme, reducedMotion, bypassCSP: true })
+      const page = await testbed.openPage(url, device, { colorScheme, reducedMotion, bypassCSP: true })
       for (const screen of await screens(page)) {
-        await open(page, screen)
+        await openScreen(page, screen)
         await waitForScreen(page)
         await page.evaluate(axe)
         const found = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>(
-          `axe.run({ runOnly: ${JSON.stringify(TAGS)} })`,
+          `axe.run({ runOnly: ${JSON.stringify(AXE_RULE_TAGS)} })`,
         )
         for (const { id, nodes } of found.violations)
           violations.push(`${screen} ${colorScheme}: ${id}: ${nodes[0]!.html.slice(0, 120)}`)
@@ -48,7 +48,7 @@ export async function checkAccessibility(
 }
 
 /** Navigates to a screen and restarts the layout shift measurement. */
-const open = (page: Page, screen: string): Promise<void> =>
+const openScreen = (page: Page, screen: string): Promise<void> =>
   page.evaluate(`{
     const shifts = (window.shifts = [])
     new PerformanceObserver((list) => shifts.push(...list.getEntries().map(({ value }) => value)))

@@ -3,14 +3,14 @@
 import { randomBytes } from 'node:crypto'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { environment } from '@skep/testing/harness/environment.ts'
+import { environmentWithoutSkepVariables } from '@skep/testing/harness/environment.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { startProgram, toFlags } from '@skep/testing/harness/processes.ts'
 import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
 import { httpGet, LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import type { Testbed } from './testbed.ts'
 
-const CLUSTER_START_MS = 170_000
+const CLUSTER_START_TIMEOUT_MS = 170_000
 /** Matches a replica's row in the output of `skep start`, and captures its name, process ID and HTTP port. */
 const REPLICA_ROW = /^ +(r\d) +\d +(\d+) +\d+ +(\d+) +\d+ /gm
 
@@ -75,13 +75,17 @@ export async function startCluster(testbed: Testbed, env: Record<string, string>
   })
   const program = startProgram(skepCommand(['start', ...LOCAL_FLAGS, ...flags]), {
     log: join(dataDir, 'log'),
-    env: { ...environment(), SKEP_AGENT_DHT: 'off', SKEP_AGENT_LSD: 'off', ...env },
+    env: { ...environmentWithoutSkepVariables(), SKEP_AGENT_DHT: 'off', SKEP_AGENT_LSD: 'off', ...env },
   })
   testbed.defer(() => program.stop())
-  const rows = await program.until('the cluster and its agent are ready', CLUSTER_START_MS, async () => {
-    const found = [...readFileSync(program.log, 'utf8').matchAll(REPLICA_ROW)]
-    return found.length === 3 && (await httpGet(`${agent.origin}/readyz`)) !== undefined && found
-  })
+  const rows = await program.until(
+    'the cluster and its agent are ready',
+    CLUSTER_START_TIMEOUT_MS,
+    async () => {
+      const found = [...readFileSync(program.log, 'utf8').matchAll(REPLICA_ROW)]
+      return found.length === 3 && (await httpGet(`${agent.origin}/readyz`)) !== undefined && found
+    },
+  )
   return {
     agent,
     pids: new Map(rows.map(([, name, pid]) => [name!, Number(pid)])),

@@ -34,7 +34,7 @@ export class Testbed {
   }
 
   /** Starts an agent without DHT and LSD, so that it knows only the peers that the test gives it. */
-  async agent(name = 'agent', extraFlags: readonly string[] = []): Promise<RestartableAgent> {
+  async startAgent(name = 'agent', extraFlags: readonly string[] = []): Promise<RestartableAgent> {
     const home = join(this.folder, name)
     const [controlPort, peerPort] = (await freePorts(2)) as [number, number]
     let program: Program | undefined
@@ -50,7 +50,7 @@ export class Testbed {
     return Object.assign(agent, { start, kill: () => program?.kill('SIGKILL') })
   }
 
-  async context(device: Device, options: BrowserContextOptions = {}): Promise<BrowserContext> {
+  async newBrowserContext(device: Device, options: BrowserContextOptions = {}): Promise<BrowserContext> {
     const context = await this.#browser.newContext({ ...device, ...options })
     this.defer(() => context.close())
     context.setDefaultTimeout(30_000)
@@ -63,8 +63,8 @@ export class Testbed {
   }
 
   /** Opens a URL in a new context. */
-  async open(url: string, device: Device, options: BrowserContextOptions = {}): Promise<Page> {
-    const page = await (await this.context(device, options)).newPage()
+  async openPage(url: string, device: Device, options: BrowserContextOptions = {}): Promise<Page> {
+    const page = await (await this.newBrowserContext(device, options)).newPage()
     await page.goto(url)
     return page
   }

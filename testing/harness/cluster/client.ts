@@ -13,10 +13,10 @@ import {
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { announceRequest } from '../udp-client.ts'
 import type { ClientRequest, ClientResponse, History } from './history.ts'
-import { agentFrom, announceByHttp } from './http.ts'
+import { announceByHttp, createHttpAgent } from './http.ts'
 
 /** Age at which a connection ID is renewed. BEP 15 lets a client use one for a minute. */
-const ID_RENEW_MS = 45_000
+const CONNECTION_ID_RENEW_MS = 45_000
 /**
  * A request without a response for this long counts as unanswered. The tracker never holds a request this
  * long.
@@ -24,14 +24,14 @@ const ID_RENEW_MS = 45_000
 const RESPONSE_TIMEOUT_MS = 6000
 /** How long a request is remembered, so that a late response can still be matched to it. */
 const LATE_RESPONSE_MS = 90_000
-const SWEEP_MS = 250
+const TIMEOUT_SWEEP_INTERVAL_MS = 250
 const CONNECT_RETRY_MS = 200
-const BUFFER_BYTES = 8 << 20
+const SOCKET_BUFFER_BYTES = 8 << 20
 /** Number of requests and responses kept for diagnosing a failure. */
 const MAX_LOG_ENTRIES = 200_000
 const MAX_ANSWERED_IDS = 50_000
 /** HTTP event names, indexed by BEP 15 event number. */
-const EVENTS = ['', 'completed', 'started', 'stopped'] as const
+const ANNOUNCE_EVENTS = ['', 'completed', 'started', 'stopped'] as const
 
 export type ReplicaEndpoint = {
   readonly name: string
@@ -51,7 +51,7 @@ type PendingRequest = {
   /** Resolves to the response, or to undefined on timeout. Absent for connect requests. */
   result?: PromiseWithResolvers<ClientResponse | undefined>
 }
-type Source = {
+type SourceSocket = {
   readonly address: string
   readonly socket: Socket
   readonly agent: Agent
@@ -65,7 +65,7 @@ export const ALL_REPLICAS = 'anybody'
 /** Response statistics of one replica, for the report. `longestMs` is the longest gap between responses. */
 export type ResponseStats = { lastMs: number; longestMs: number; responses: number; unanswered: number }
 
-export type Outcome = {
+export type RequestOutcome = {
   /** Source address of the request. */
   readonly source: string
   readonly replica: string
@@ -78,16 +78,16 @@ export class ClusterClient {
   readonly history: History
   readonly infoHash: (torrent: number) => Uint8Array
   readonly responseStats = new Map<string, ResponseStats>()
-  private readonly sources: Source[] = []
+  private readonly sources: SourceSocket[] = []
   private readonly inFlight = new Map<number, PendingRequest>()
   /** Arrival times of recent responses by transaction ID, for detecting duplicates. */
-  private readonly answered = new Map<number, number>()
+  private readonly responseTimesById = new Map<number, number>()
   private readonly log: object[] = []
   private readonly responses = new EventEmitter()
-  private transaction = 1
+  private transactionCounter = 1
   private countedSinceMs = 0
-  private sweeper: NodeJS.Timeout | undefined
-  private sweptMs = performance.now()
+  private sweepTimer: NodeJS.Timeout | undefined
+  private lastSweepAtMs = performance.now()
 
   /**
    * Returns true for addresses whose responses are dropped, as a connected UDP socket would drop them. Behind
@@ -95,9 +95,9 @@ export class ClusterClient {
    * entry, and the response then arrives without address translation.
    */
   private readonly isIgnoredSource: (address: string) => boolean
-  strays = 0
+  strayResponseCount = 0
   /** Called once per request, on its response or on its timeout (`answeredMs` is then undefined). */
-  outcome: (done: Outcome) => void = () => {}
+  onOutcome: (done: RequestOutcome) => void = () => {}
 
   constructor(history: History, seed: number, stray: (address: string) => boolean = () => false) {
     this.history = history
@@ -115,18 +115,25 @@ export class ClusterClient {
       const socket = createSocket('udp4')
       socket.bind(0, address)
       await once(socket, 'listening')
-      socket.setRecvBufferSize(BUFFER_BYTES)
+      socket.setRecvBufferSize(SOCKET_BUFFER_BYTES)
       socket.on('error', () => {})
-      const agent = agentFrom(address)
-      const source: Source = { address, socket, agent, id: 0n, idAtMs: -Infinity, idRequestedMs: -Infinity }
+      const agent = createHttpAgent(address)
+      const source: SourceSocket = {
+        address,
+        socket,
+        agent,
+        id: 0n,
+        idAtMs: -Infinity,
+        idRequestedMs: -Infinity,
+      }
       socket.on('message', (bytes, from) => this.onDatagram(source, bytes, from.address))
       this.sources.push(source)
     }
-    this.sweeper = setInterval(() => this.sweep(), SWEEP_MS)
+    this.sweepTimer = setInterval(() => this.sweepTimeouts(), TIMEOUT_SWEEP_INTERVAL_MS)
   }
 
   close(): void {
-    clearInterval(this.sweeper)
+    clearInterval(this.sweepTimer)
     for (const { socket, agent } of this.sources) {
       socket.close()
       agent.destroy()
@@ -137,7 +144,7 @@ export class ClusterClient {
     return this.sources.map(({ address }) => address)
   }
 
-  outstanding(): number {
+  countOutstanding(): number {
     let waiting = 0
     for (const { hasConnectionId, request } of this.inFlight.values())
       if (!hasConnectionId && request !== undefined) waiting++
@@ -155,9 +162,9 @@ export class ClusterClient {
   ): Promise<ClientResponse | undefined> {
     const source = this.sources.find((each) => each.address === address)!
     const now = performance.now()
-    if (now - source.idAtMs > ID_RENEW_MS) {
+    if (now - source.idAtMs > CONNECTION_ID_RENEW_MS) {
       this.connect(source, place, now)
-      if (now - source.idAtMs > ID_RENEW_MS * 1.3) return Promise.resolve(undefined)
+      if (now - source.idAtMs > CONNECTION_ID_RENEW_MS * 1.3) return Promise.resolve(undefined)
     }
     const request = make(now)
     this.history.hasAnnounced(request)
@@ -171,7 +178,11 @@ export class ClusterClient {
       hasConnectionId: false,
       result,
     })
-    source.socket.send(encodeRequest(this.requestOf(request, source.id, number)), place.port, place.address)
+    source.socket.send(
+      encodeRequest(this.buildRequest(request, source.id, number)),
+      place.port,
+      place.address,
+    )
     return result.promise
   }
 
@@ -199,8 +210,8 @@ export class ClusterClient {
       result: deferred,
     }
     this.inFlight.set(number, pending)
-    const { numWant, event, left, ...request } = this.requestOf(ask, 0n, number) as AnnounceRequest
-    const query = { ...request, left, numwant: numWant, event: EVENTS[event]! }
+    const { numWant, event, left, ...request } = this.buildRequest(ask, 0n, number) as AnnounceRequest
+    const query = { ...request, left, numwant: numWant, event: ANNOUNCE_EVENTS[event]! }
     const to = { address: place.address, httpPort: place.httpPort! }
     void announceByHttp(agent, to, query, 2 * RESPONSE_TIMEOUT_MS).then((result) => {
       if (!this.inFlight.delete(number)) return
@@ -219,7 +230,7 @@ export class ClusterClient {
   }
 
   /** Waits until every request already sent to these replicas has a response or has timed out. */
-  async settled(names: readonly string[]): Promise<void> {
+  async waitForOutstanding(names: readonly string[]): Promise<void> {
     const asked = [...this.inFlight.values()].filter(({ place }) => names.includes(place.name))
     await Promise.all(asked.map(({ result }) => result?.promise))
   }
@@ -257,23 +268,23 @@ export class ClusterClient {
   }
 
   /** Returns the recent requests and responses as JSON lines. */
-  lines(): string {
+  logAsJsonLines(): string {
     const plain = (_: string, value: unknown): unknown => (typeof value === 'bigint' ? String(value) : value)
     return this.log.map((one) => JSON.stringify(one, plain)).join('\n')
   }
 
-  note(what: object): void {
+  appendToLog(what: object): void {
     this.log.push({ atMs: Math.round(performance.now() * 10) / 10, ...what })
     if (this.log.length > MAX_LOG_ENTRIES) this.log.splice(0, MAX_LOG_ENTRIES / 4)
   }
 
   private nextTransactionId(): number {
-    this.transaction = (this.transaction + 1) & 0x7fffffff
-    return this.transaction
+    this.transactionCounter = (this.transactionCounter + 1) & 0x7fffffff
+    return this.transactionCounter
   }
 
   /** Requests a connection ID. An ID from any replica is valid at every replica. */
-  private connect(source: Source, place: ReplicaEndpoint, now: number): void {
+  private connect(source: SourceSocket, place: ReplicaEndpoint, now: number): void {
     if (now - source.idRequestedMs < CONNECT_RETRY_MS) return
     source.idRequestedMs = now
     const number = this.nextTransactionId()
@@ -287,7 +298,7 @@ export class ClusterClient {
     source.socket.send(encodeRequest({ kind: 'connect', transactionId: number }), place.port, place.address)
   }
 
-  private requestOf(ask: ClientRequest, connectionId: bigint, transactionId: number): Request {
+  private buildRequest(ask: ClientRequest, connectionId: bigint, transactionId: number): Request {
     if (ask.kind === 'scrape') {
       const infoHashes = ask.torrents.map(this.infoHash)
       return { kind: 'scrape', connectionId, transactionId, infoHashes }
@@ -312,34 +323,35 @@ export class ClusterClient {
     })
   }
 
-  private onDatagram(source: Source, bytes: Buffer, from: string): void {
+  private onDatagram(source: SourceSocket, bytes: Buffer, from: string): void {
     if (this.isIgnoredSource(from)) {
-      this.strays++
+      this.strayResponseCount++
       return
     }
     const now = performance.now()
     const response = decodeUdpResponse(bytes, 4)
     if (response.kind === 'refused') {
-      this.history.fail(
+      this.history.recordViolation(
         `${from} sent ${bytes.length} bytes that are not a valid response: ${response.reason}`,
       )
       return
     }
     const pending = this.inFlight.get(response.transactionId >>> 0)
     if (pending === undefined) {
-      const before = this.answered.get(response.transactionId >>> 0)
+      const before = this.responseTimesById.get(response.transactionId >>> 0)
       const how =
         before === undefined ? 'without a request' : `twice, first ${(now - before).toFixed(0)} ms ago`
-      this.note({ from, unexpected: response, how })
-      this.history.fail(`${from} responded ${how}: ${response.kind}`)
+      this.appendToLog({ from, unexpected: response, how })
+      this.history.recordViolation(`${from} responded ${how}: ${response.kind}`)
       return
     }
-    this.answered.set(response.transactionId >>> 0, now)
-    if (this.answered.size > MAX_ANSWERED_IDS) this.answered.delete(this.answered.keys().next().value!)
+    this.responseTimesById.set(response.transactionId >>> 0, now)
+    if (this.responseTimesById.size > MAX_ANSWERED_IDS)
+      this.responseTimesById.delete(this.responseTimesById.keys().next().value!)
     const { request, place } = pending
     this.inFlight.delete(response.transactionId >>> 0)
     if (from !== place.address)
-      this.history.fail(`${from} responded to a request that was sent to ${place.name}`)
+      this.history.recordViolation(`${from} responded to a request that was sent to ${place.name}`)
     if (request === undefined) {
       // A connect needs no lease, so a partitioned replica may respond. It does not count as a sign of
       // service.
@@ -349,7 +361,7 @@ export class ClusterClient {
       return
     }
     if (response.kind !== request.kind && response.kind !== 'error') {
-      this.history.fail(
+      this.history.recordViolation(
         `${place.name} sent a response of type ${response.kind} to a request of type ${request.kind}`,
       )
       pending.result?.resolve(undefined)
@@ -371,7 +383,7 @@ export class ClusterClient {
       one.responses++
     }
     this.record(request!, result, now, hasConnectionId)
-    this.history.answered(request!, result, now, hasConnectionId)
+    this.history.checkResponse(request!, result, now, hasConnectionId)
     deferred?.resolve(result)
     this.responses.emit('answer')
   }
@@ -382,7 +394,7 @@ export class ClusterClient {
     if (pending.request !== undefined) {
       this.reportOutcome(pending, undefined)
       this.record(pending.request, undefined, now, false)
-      this.history.unanswered(pending.request)
+      this.history.recordTimeout(pending.request)
     }
     pending.result?.resolve(undefined)
   }
@@ -392,7 +404,7 @@ export class ClusterClient {
     respondedMs: number | undefined,
   ): void {
     const change = request!.peer !== undefined && request!.event !== 0
-    this.outcome({ source, replica: place.name, change, sentMs, respondedMs })
+    this.onOutcome({ source, replica: place.name, change, sentMs, respondedMs })
   }
 
   private record(ask: ClientRequest, result: ClientResponse | undefined, now: number, late: boolean): void {
@@ -400,13 +412,22 @@ export class ClusterClient {
     const who = peer === undefined ? {} : { peer: peer.port, event }
     const counts = result === undefined || result.kind === 'error' ? result : result.counts
     const ms = Math.round((now - sentMs) * 10) / 10
-    this.note({ kind, replica, torrents, ...who, sentMs: Math.round(sentMs * 10) / 10, ms, late, counts })
+    this.appendToLog({
+      kind,
+      replica,
+      torrents,
+      ...who,
+      sentMs: Math.round(sentMs * 10) / 10,
+      ms,
+      late,
+      counts,
+    })
   }
 
-  private sweep(): void {
+  private sweepTimeouts(): void {
     const now = performance.now()
-    this.history.lagMs = Math.max(this.history.lagMs, now - this.sweptMs - SWEEP_MS)
-    this.sweptMs = now
+    this.history.lagMs = Math.max(this.history.lagMs, now - this.lastSweepAtMs - TIMEOUT_SWEEP_INTERVAL_MS)
+    this.lastSweepAtMs = now
     for (const [number, pending] of this.inFlight) {
       if (now - pending.sentMs < RESPONSE_TIMEOUT_MS) break
       if (!pending.hasConnectionId) {

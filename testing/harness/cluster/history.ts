@@ -9,7 +9,7 @@ import { EVENT_COMPLETED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.t
 export const MAX_SWARM_SIZE = 150
 /** The `numWant` value that requests every peer of a swarm. */
 export const NUM_WANT_ALL = 200
-const FIRST_PORT = 2000
+const FIRST_PEER_PORT = 2000
 /** Maximum number of violations stored. One bug usually causes many. */
 const MAX_VIOLATIONS = 50
 
@@ -59,13 +59,13 @@ export type ClientResponse =
 
 type Torrent = { readonly peers: Peer[]; readonly completed: number[]; completionsAnnounced: number }
 /** Minimum and maximum size of a swarm, and its minimum numbers of seeders and leechers. */
-type Bounds = { min: number; max: number; seeders: number; leechers: number }
+type CountBounds = { min: number; max: number; seeders: number; leechers: number }
 
 export class History {
   readonly faults: string[] = []
   faultCount = 0
   /** Number of responses checked. */
-  checked = 0
+  checkedResponseCount = 0
   acknowledged = 0
   readonly errors = new Map<string, number>()
   /**
@@ -73,12 +73,12 @@ export class History {
    */
   lagMs = 0
   private readonly torrents: Torrent[]
-  private readonly boundMs: number
-  private readonly silent = new Map<string, { fromMs: number; graceMs: number }>()
+  private readonly stalenessBoundMs: number
+  private readonly partitionedReplicas = new Map<string, { fromMs: number; graceMs: number }>()
 
   /** `boundMs` is the staleness bound: the maximum age of the state from which a replica may respond. */
   constructor(torrents: number, boundMs: number) {
-    this.boundMs = boundMs
+    this.stalenessBoundMs = boundMs
     this.torrents = Array.from({ length: torrents }, () => ({
       peers: [],
       completed: [],
@@ -86,7 +86,7 @@ export class History {
     }))
   }
 
-  get count(): number {
+  get torrentCount(): number {
     return this.torrents.length
   }
 
@@ -100,7 +100,7 @@ export class History {
     if (peers.length >= MAX_SWARM_SIZE) return undefined
     const peer: Peer = {
       torrent,
-      port: FIRST_PORT + peers.length,
+      port: FIRST_PEER_PORT + peers.length,
       address,
       seeder,
       hasAnnounced: false,
@@ -119,11 +119,11 @@ export class History {
 
   /** Returns true if every replica that may respond at `atMs` must know the peer. */
   isPresent(peer: Peer, atMs: number): boolean {
-    return peer.sinceMs <= atMs - this.boundMs && !peer.mayLeave
+    return peer.sinceMs <= atMs - this.stalenessBoundMs && !peer.mayLeave
   }
 
   isGone(peer: Peer, atMs: number): boolean {
-    return !peer.outcomeUnknown && (!peer.hasAnnounced || peer.leftMs <= atMs - this.boundMs)
+    return !peer.outcomeUnknown && (!peer.hasAnnounced || peer.leftMs <= atMs - this.stalenessBoundMs)
   }
 
   /** Records a request. Call this before sending it. */
@@ -143,7 +143,7 @@ export class History {
   }
 
   /** Records that a request timed out. */
-  unanswered({ peer, event }: ClientRequest): void {
+  recordTimeout({ peer, event }: ClientRequest): void {
     if (peer === undefined) return
     peer.waiting--
     peer.outcomeUnknown = true
@@ -154,16 +154,16 @@ export class History {
    * Requires a partitioned replica not to respond from `fromMs` on. Passing undefined lifts the requirement.
    */
   requireNoResponses(replica: string, fromMs: number | undefined, graceMs = 0): void {
-    if (fromMs === undefined) this.silent.delete(replica)
-    else this.silent.set(replica, { fromMs, graceMs })
+    if (fromMs === undefined) this.partitionedReplicas.delete(replica)
+    else this.partitionedReplicas.set(replica, { fromMs, graceMs })
   }
 
   /**
    * Checks a response and records its effect. `late` is true if `unanswered` was already called for the
    * request.
    */
-  answered(request: ClientRequest, response: ClientResponse, atMs: number, late: boolean): void {
-    this.checked++
+  checkResponse(request: ClientRequest, response: ClientResponse, atMs: number, late: boolean): void {
+    this.checkedResponseCount++
     this.checkLease(request.replica, request.sentMs, atMs)
     const { peer } = request
     if (peer !== undefined && !late) peer.waiting--
@@ -180,19 +180,19 @@ export class History {
 
   /** Checks that the replica still held a lease. Every response except a connect response needs one. */
   private checkLease(replica: string, sentMs: number, atMs: number): void {
-    const silent = this.silent.get(replica)
+    const silent = this.partitionedReplicas.get(replica)
     if (silent === undefined) return
     if (sentMs > silent.fromMs)
-      this.fail(
+      this.recordViolation(
         `${replica} was partitioned, but responded to a request sent ${(sentMs - silent.fromMs).toFixed(0)} ms after its lease had expired`,
       )
     else if (atMs - this.lagMs > silent.fromMs + silent.graceMs)
-      this.fail(
+      this.recordViolation(
         `${replica} was partitioned, but responded ${(atMs - silent.fromMs).toFixed(0)} ms after its lease had expired`,
       )
   }
 
-  fail(what: string): void {
+  recordViolation(what: string): void {
     this.faultCount++
     if (this.faults.length < MAX_VIOLATIONS) this.faults.push(what)
   }
@@ -202,7 +202,7 @@ export class History {
    */
   private recordRejection({ peer, event }: ClientRequest, message: string, late: boolean): void {
     this.errors.set(message, (this.errors.get(message) ?? 0) + 1)
-    if (/connection/i.test(message)) this.fail(`a valid connection ID was rejected: ${message}`)
+    if (/connection/i.test(message)) this.recordViolation(`a valid connection ID was rejected: ${message}`)
     if (peer === undefined || late) return
     // The rejected request had no effect on an existing peer, but marking its state as unknown is safe.
     if (event === EVENT_STOPPED || peer.sinceMs !== Infinity || peer.outcomeUnknown)
@@ -232,7 +232,7 @@ export class History {
    * replica must reflect it at once, and the others after the staleness bound.
    */
   private mustReflect(request: ClientRequest, atMs: number, by: string): boolean {
-    return atMs <= request.sentMs - this.boundMs || (by === request.replica && atMs < request.sentMs)
+    return atMs <= request.sentMs - this.stalenessBoundMs || (by === request.replica && atMs < request.sentMs)
   }
 
   private mustInclude(request: ClientRequest, peer: Peer): boolean {
@@ -248,8 +248,8 @@ export class History {
     )
   }
 
-  private bounds(request: ClientRequest, torrent: number): Bounds {
-    const bounds: Bounds = { min: 0, max: 0, seeders: 0, leechers: 0 }
+  private expectedCountBounds(request: ClientRequest, torrent: number): CountBounds {
+    const bounds: CountBounds = { min: 0, max: 0, seeders: 0, leechers: 0 }
     for (const peer of this.torrents[torrent]!.peers) {
       if (this.mayInclude(request, peer)) bounds.max++
       if (!this.mustInclude(request, peer)) continue
@@ -265,24 +265,27 @@ export class History {
   private checkCounts(request: ClientRequest, torrent: number, counts: Counts | undefined): void {
     const what = `for swarm ${torrent}, ${request.replica} counts`
     if (counts === undefined) {
-      this.fail(`${request.replica} left out the counts of swarm ${torrent}`)
+      this.recordViolation(`${request.replica} left out the counts of swarm ${torrent}`)
       return
     }
-    const { min, max, seeders, leechers } = this.bounds(request, torrent)
+    const { min, max, seeders, leechers } = this.expectedCountBounds(request, torrent)
     const total = counts.seeders + counts.leechers
-    if (total < min) this.fail(`${what} ${total} peers, but ${min} were acknowledged and have not left`)
-    if (total > max) this.fail(`${what} ${total} peers, but at most ${max} are possible`)
+    if (total < min)
+      this.recordViolation(`${what} ${total} peers, but ${min} were acknowledged and have not left`)
+    if (total > max) this.recordViolation(`${what} ${total} peers, but at most ${max} are possible`)
     if (counts.seeders < seeders)
-      this.fail(`${what} ${counts.seeders} seeders, but at least ${seeders} were acknowledged`)
+      this.recordViolation(`${what} ${counts.seeders} seeders, but at least ${seeders} were acknowledged`)
     if (counts.leechers < leechers)
-      this.fail(`${what} ${counts.leechers} leechers, but at least ${leechers} were acknowledged`)
+      this.recordViolation(`${what} ${counts.leechers} leechers, but at least ${leechers} were acknowledged`)
     if (counts.completed === undefined) return
     const { completed, completionsAnnounced } = this.torrents[torrent]!
     const done = completed.filter((atMs) => this.mustReflect(request, atMs, '')).length
     if (counts.completed < done)
-      this.fail(`${what} ${counts.completed} completions, but ${done} were acknowledged`)
+      this.recordViolation(`${what} ${counts.completed} completions, but ${done} were acknowledged`)
     if (counts.completed > completionsAnnounced)
-      this.fail(`${what} ${counts.completed} completions, but only ${completionsAnnounced} were announced`)
+      this.recordViolation(
+        `${what} ${counts.completed} completions, but only ${completionsAnnounced} were announced`,
+      )
   }
 
   private checkPeers(request: ClientRequest, shown: readonly { address: string; port: number }[]): void {
@@ -290,15 +293,15 @@ export class History {
     const { peers } = this.torrents[torrent]!
     const named = new Set<Peer>()
     for (const { address, port } of shown) {
-      const peer = peers[port - FIRST_PORT]
+      const peer = peers[port - FIRST_PEER_PORT]
       const label = `${address}:${port} in swarm ${torrent}`
       if (peer === undefined || peer.address !== address)
-        this.fail(`${request.replica} returned the peer ${label}, which never announced`)
+        this.recordViolation(`${request.replica} returned the peer ${label}, which never announced`)
       else if (peer === request.peer)
-        this.fail(`${request.replica} returned the requesting peer itself, ${label}`)
-      else if (named.has(peer)) this.fail(`${request.replica} returned the peer ${label} twice`)
+        this.recordViolation(`${request.replica} returned the requesting peer itself, ${label}`)
+      else if (named.has(peer)) this.recordViolation(`${request.replica} returned the peer ${label} twice`)
       else if (!this.mayInclude(request, peer))
-        this.fail(
+        this.recordViolation(
           `${request.replica} returned the peer ${label}, which ${peer.hasAnnounced ? `left through ${peer.leftAckedBy}` : 'was rejected'}`,
         )
       if (peer !== undefined) named.add(peer)
@@ -306,7 +309,7 @@ export class History {
     if (request.numWant < NUM_WANT_ALL || request.event === EVENT_STOPPED) return
     for (const peer of peers)
       if (!named.has(peer) && this.mustInclude(request, peer))
-        this.fail(
+        this.recordViolation(
           `${request.replica} omitted the peer ${peer.address}:${peer.port} in swarm ${torrent}, which ${peer.by} acknowledged ${(request.sentMs - peer.sinceMs).toFixed(0)} ms earlier`,
         )
   }

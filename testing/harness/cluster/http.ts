@@ -4,12 +4,12 @@ import { Agent, request } from 'node:http'
 import { type AnnounceRequest, announceQuery, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import type { ClientResponse } from './history.ts'
 
-const OK = 200
+const HTTP_OK = 200
 /** Maximum number of connections from one source address to one replica. */
 const MAX_CONNECTIONS = 64
 
 /** Returns a keep-alive HTTP agent bound to `localAddress`. */
-export const agentFrom = (localAddress: string): Agent =>
+export const createHttpAgent = (localAddress: string): Agent =>
   new Agent({ localAddress, keepAlive: true, maxSockets: MAX_CONNECTIONS })
 
 /**
@@ -38,7 +38,7 @@ export function announceByHttp(
       response.on('data', (part: Buffer) => parts.push(part))
       response.on('error', () => resolve(undefined))
       response.on('end', () =>
-        resolve(response.statusCode === OK ? parseResponse(Buffer.concat(parts)) : undefined),
+        resolve(response.statusCode === HTTP_OK ? parseResponse(Buffer.concat(parts)) : undefined),
       )
     })
     outgoing.end()

@@ -10,13 +10,13 @@ import { type ClientRequest, type History, MAX_SWARM_SIZE, NUM_WANT_ALL, type Pe
 const TICK_MS = 5
 /** Maximum backlog that the generator catches up on after falling behind. */
 const MAX_BACKLOG_MS = 50
-const SCRAPE_HASHES = 8
-const SEEDERS = 0.3
+const HASHES_PER_SCRAPE = 8
+const SEEDER_FRACTION = 0.3
 /** Fraction of announces sent over HTTP. */
 const HTTP_FRACTION = 0.15
 /** Probability that a peer hops after an acknowledged event. */
-const HOP_PROBABILITY = 0.2
-const MAX_HOPS = 3
+const REPLICA_SWITCH_PROBABILITY = 0.2
+const MAX_REPLICA_SWITCHES = 3
 /** Maximum number of requests in flight over all replicas. */
 const MAX_IN_FLIGHT = 20_000
 
@@ -27,12 +27,12 @@ export class Load {
   /**
    * A separate generator, because hops depend on response timing and must not shift the main random sequence.
    */
-  private readonly hops: Random
-  private readonly boundMs: number
-  private readonly perSecond: (targets: number) => number
+  private readonly switchRandom: Random
+  private readonly stalenessBoundMs: number
+  private readonly requestsPerSecond: (targets: number) => number
   private readonly targets: () => readonly ReplicaEndpoint[]
   private timer: NodeJS.Timeout | undefined
-  private dueMs = 0
+  private nextRequestAtMs = 0
   private targetIndex = 0
 
   /**
@@ -51,14 +51,14 @@ export class Load {
     this.client = client
     this.history = client.history
     this.random = random
-    this.hops = random.fork()
-    this.boundMs = options.boundMs
-    this.perSecond = options.perSecond
+    this.switchRandom = random.fork()
+    this.stalenessBoundMs = options.boundMs
+    this.requestsPerSecond = options.perSecond
     this.targets = options.targets
   }
 
   start(): void {
-    this.dueMs = performance.now()
+    this.nextRequestAtMs = performance.now()
     this.timer = setInterval(() => this.tick(), TICK_MS)
   }
 
@@ -71,19 +71,21 @@ export class Load {
     const now = performance.now()
     const targets = this.targets()
     if (targets.length === 0) return
-    const stepMs = 1000 / this.perSecond(targets.length)
-    this.dueMs = Math.max(this.dueMs, now - MAX_BACKLOG_MS)
-    for (; this.dueMs <= now; this.dueMs += stepMs) {
+    const stepMs = 1000 / this.requestsPerSecond(targets.length)
+    this.nextRequestAtMs = Math.max(this.nextRequestAtMs, now - MAX_BACKLOG_MS)
+    for (; this.nextRequestAtMs <= now; this.nextRequestAtMs += stepMs) {
       this.targetIndex = (this.targetIndex + 1) % targets.length
-      if (this.client.outstanding() < MAX_IN_FLIGHT) this.one(targets[this.targetIndex]!, now)
+      if (this.client.countOutstanding() < MAX_IN_FLIGHT) this.sendOneRequest(targets[this.targetIndex]!, now)
     }
   }
 
-  private one(target: ReplicaEndpoint, now: number): void {
+  private sendOneRequest(target: ReplicaEndpoint, now: number): void {
     const { random, client } = this
-    const drawn = random.unit()
+    const drawn = random.nextFraction()
     if (drawn < (target.faultInjected ? 0.85 : 0.2)) {
-      const torrents = Array.from({ length: SCRAPE_HASHES }, () => random.below(this.history.count))
+      const torrents = Array.from({ length: HASHES_PER_SCRAPE }, () =>
+        random.below(this.history.torrentCount),
+      )
       void client.request(
         (sentMs) => ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }),
         target,
@@ -97,7 +99,7 @@ export class Load {
     // Most announces request a few peers, as clients do. The rest request all, so that the whole list can be
     // checked.
     const numWant = random.chance(0.15) ? NUM_WANT_ALL : random.pick([0, 30, 50])
-    this.sendAnnounce(target, peer, event, numWant, random.chance(HTTP_FRACTION), MAX_HOPS)
+    this.sendAnnounce(target, peer, event, numWant, random.chance(HTTP_FRACTION), MAX_REPLICA_SWITCHES)
   }
 
   private sendAnnounce(
@@ -109,14 +111,15 @@ export class Load {
     hopsLeft: number,
   ): void {
     const { client } = this
-    const make = (sentMs: number): ClientRequest => announce(target.name, peer, event, numWant, sentMs)
+    const make = (sentMs: number): ClientRequest =>
+      makeAnnounceRequest(target.name, peer, event, numWant, sentMs)
     const pending =
       byHttp && target.httpPort !== undefined
         ? client.announceOverHttp(make, target, peer.address)
         : client.request(make, target, peer.address)
     void pending.then((response) => {
       if (response?.kind === 'announce' && event !== EVENT_NONE && hopsLeft > 0)
-        this.hop(target, peer, hopsLeft - 1)
+        this.switchReplica(target, peer, hopsLeft - 1)
     })
   }
 
@@ -124,40 +127,49 @@ export class Load {
    * Possibly sends the peer's next event to another replica at once. That replica must order it after the
    * acknowledged event, even if it has not applied that event yet.
    */
-  private hop(from: ReplicaEndpoint, peer: Peer, hopsLeft: number): void {
-    const { hops } = this
-    if (this.timer === undefined || peer.waiting > 0 || peer.outcomeUnknown || !hops.chance(HOP_PROBABILITY))
+  private switchReplica(from: ReplicaEndpoint, peer: Peer, hopsLeft: number): void {
+    const { switchRandom } = this
+    if (
+      this.timer === undefined ||
+      peer.waiting > 0 ||
+      peer.outcomeUnknown ||
+      !switchRandom.chance(REPLICA_SWITCH_PROBABILITY)
+    )
       return
     const others = this.targets().filter(({ name, faultInjected }) => name !== from.name && !faultInjected)
     if (others.length === 0) return
     const present = peer.sinceMs !== Infinity
-    const leaves = present && (peer.seeder || hops.chance(0.5))
+    const leaves = present && (peer.seeder || switchRandom.chance(0.5))
     const event = leaves ? EVENT_STOPPED : present ? EVENT_COMPLETED : EVENT_STARTED
-    this.sendAnnounce(hops.pick(others), peer, event, 0, hops.chance(0.5), hopsLeft)
+    this.sendAnnounce(switchRandom.pick(others), peer, event, 0, switchRandom.chance(0.5), hopsLeft)
   }
 
   /** Picks a random peer and its next event. Returns undefined if that peer cannot announce now. */
   private nextAction(now: number): { peer: Peer; event: number } | undefined {
     const { random, history } = this
-    const torrent = random.below(history.count)
+    const torrent = random.below(history.torrentCount)
     const peers = history.peersOf(torrent)
     const at = random.below(MAX_SWARM_SIZE)
     if (at >= peers.length) {
-      const peer = history.newPeer(torrent, random.pick(this.client.addresses), random.chance(SEEDERS))
+      const peer = history.newPeer(
+        torrent,
+        random.pick(this.client.addresses),
+        random.chance(SEEDER_FRACTION),
+      )
       return peer && { peer, event: EVENT_STARTED }
     }
     const peer = peers[at]!
-    if (peer.waiting > 0 || now - peer.ackMs < this.boundMs || peer.mayLeave) return undefined
+    if (peer.waiting > 0 || now - peer.ackMs < this.stalenessBoundMs || peer.mayLeave) return undefined
     if (history.isGone(peer, now)) return { peer, event: EVENT_STARTED }
     if (!history.isPresent(peer, now)) return { peer, event: EVENT_STARTED }
-    const drawn = random.unit()
+    const drawn = random.nextFraction()
     if (drawn < 0.2) return { peer, event: EVENT_STOPPED }
     if (drawn < 0.35 && !peer.seeder) return { peer, event: EVENT_COMPLETED }
     return { peer, event: EVENT_NONE }
   }
 }
 
-export const announce = (
+export const makeAnnounceRequest = (
   replica: string,
   peer: Peer,
   event: number,

@@ -10,14 +10,14 @@ import {
   startTracker,
   type Tracker,
   type TrackerOptions,
-  trackerReady,
   trackerStats,
+  waitForTrackerReady,
   writeNetworkKey,
 } from '../tracker.ts'
 import { until } from '../wait.ts'
 
 const HOST = '127.0.0.1'
-const ELECTION_MS = 60_000
+const ELECTION_WAIT_MS = 60_000
 
 export type LocalReplica = { -readonly [K in keyof Tracker]: Tracker[K] } & {
   readonly name: string
@@ -76,20 +76,20 @@ export class LocalCluster {
       return replica
     })
     const cluster = new LocalCluster(replicas)
-    await cluster.ready().catch(async (error: Error) => {
+    await cluster.waitUntilReady().catch(async (error: Error) => {
       await cluster.stop()
       throw error
     })
     return cluster
   }
 
-  async ready(): Promise<void> {
-    await Promise.all(this.replicas.map((replica) => trackerReady(replica)))
+  async waitUntilReady(): Promise<void> {
+    await Promise.all(this.replicas.map((replica) => waitForTrackerReady(replica)))
   }
 
   /** Waits until a replica serves as the leader, and returns it. */
-  leader(): Promise<LocalReplica> {
-    return until('a leader is elected', ELECTION_MS, async () => {
+  waitForLeader(): Promise<LocalReplica> {
+    return until('a leader is elected', ELECTION_WAIT_MS, async () => {
       const all = await Promise.all(this.replicas.map((replica) => trackerStats(replica)))
       return this.replicas[all.findIndex((stats) => stats?.role === 'leader' && stats.serving)]
     })

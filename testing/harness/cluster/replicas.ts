@@ -20,7 +20,7 @@ const REPLICA_PORT = 5560
 /** Size of each replica's tmpfs. It holds several snapshots at a log size of 1 MiB. */
 const DISK_BYTES = 96 << 20
 /** Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout. */
-const STABLE_MS = 180_000
+const STABILIZE_TIMEOUT_MS = 180_000
 
 /**
  * A slot for one replica: host, address and data folder. `small` is true if the folder is a tmpfs that tests
@@ -78,7 +78,7 @@ export type Status = {
 export class Replicas {
   readonly all: Replica[] = []
   /** True if each replica has its own network namespace. Otherwise partitions use the `InjectFault` call. */
-  readonly hosts: boolean
+  readonly hasNamespaces: boolean
   readonly folder: string
   /** Number of replicas that joined after bootstrap. Used to name them. */
   joinedCount = 0
@@ -88,17 +88,17 @@ export class Replicas {
   extraFlags: readonly string[]
   /** Adapts the flags of a replica that is about to start on the version in `tree`. */
   flagsOf: (tree: Tree, flags: readonly string[]) => readonly string[] = (_, flags) => flags
-  private readonly free: ReplicaSlot[]
+  private readonly freeSlots: ReplicaSlot[]
   readonly keyFile: string
   private readonly token: string
 
   constructor(folder: string, hosts: readonly Host[], alone: boolean, more: readonly string[]) {
     this.folder = folder
-    this.hosts = !alone
+    this.hasNamespaces = !alone
     this.extraFlags = more
     this.keyFile = join(folder, 'network.key')
     this.token = writeNetworkKey(this.keyFile)
-    this.free = hosts.map((host, i) => {
+    this.freeSlots = hosts.map((host, i) => {
       const slot = { host, address: host.address4, folder: join(folder, `disk-${i}`), small: false }
       mkdirSync(slot.folder)
       slot.small = !alone && mountTmpfs(slot.folder)
@@ -107,15 +107,15 @@ export class Replicas {
   }
 
   /** Bootstraps a cluster of `count` replicas, named r0, r1 and so on. */
-  begin(count: number): void {
-    const slots = this.free.splice(0, count)
+  bootstrap(count: number): void {
+    const slots = this.freeSlots.splice(0, count)
     const members = slots.map(({ address }, i) => `r${i}=${address}:${REPLICA_PORT}`).join(',')
     for (const [i, slot] of slots.entries()) this.add(`r${i}`, slot, ['--initial-members', members])
   }
 
   /** Starts a replica that joins the cluster. Returns undefined if no slot is free. */
   join(name: string): Replica | undefined {
-    const slot = this.free.shift()
+    const slot = this.freeSlots.shift()
     return slot && this.add(name, slot, this.joinArgs())
   }
 
@@ -169,7 +169,7 @@ export class Replicas {
     return this.all.filter(({ fault }) => fault === undefined || fault === 'starting')
   }
 
-  named(name: string): Replica {
+  getByName(name: string): Replica {
     return this.all.find((replica) => replica.name === name)!
   }
 
@@ -213,21 +213,21 @@ export class Replicas {
     await this.kill(replica)
     this.all.splice(this.all.indexOf(replica), 1)
     rmSync(join(replica.slot.folder, replica.name), { recursive: true, force: true })
-    this.free.push(replica.slot)
+    this.freeSlots.push(replica.slot)
   }
 
   /**
    * Partitions `group` from the other replicas. `direction` drops its outgoing traffic, its incoming traffic
    * or both. Passing undefined heals the partition.
    */
-  async cut(group: readonly Replica[], direction: 'out' | 'in' | 'both' | undefined): Promise<void> {
+  async partition(group: readonly Replica[], direction: 'out' | 'in' | 'both' | undefined): Promise<void> {
     const others = this.all.filter((replica) => !group.includes(replica))
     const hostsOf = (list: readonly Replica[]): Host[] => list.map(({ slot }) => slot.host)
     const [out, into] = [
       direction === 'out' || direction === 'both',
       direction === 'in' || direction === 'both',
     ]
-    if (this.hosts) {
+    if (this.hasNamespaces) {
       const healing = direction === undefined
       const inner =
         out || healing ? group.map(({ slot }) => dropTrafficTo(slot.host, hostsOf(others), !healing)) : []
@@ -239,13 +239,19 @@ export class Replicas {
     const fault = (from: Replica, to: Replica): Promise<unknown> => {
       const cut = { out: 'CUT_OUT', in: 'CUT_IN', both: 'CUT_BOTH' }[direction ?? 'both']
       const durationMs = direction === undefined ? 0 : 60_000
-      return this.control(from, 'InjectFault', { member: to.name, cut, delayMs: 0, loss: 0, durationMs })
+      return this.callControlApi(from, 'InjectFault', {
+        member: to.name,
+        cut,
+        delayMs: 0,
+        loss: 0,
+        durationMs,
+      })
     }
     await Promise.all(group.flatMap((one) => others.map((other) => fault(one, other))))
   }
 
   /** Fills the replica's disk with a ballast file, or deletes that file if `full` is false. */
-  fill(replica: Replica, full: boolean): void {
+  setDiskFull(replica: Replica, full: boolean): void {
     const filler = join(replica.slot.folder, 'ballast')
     if (!full) {
       rmSync(filler, { force: true })
@@ -264,12 +270,12 @@ export class Replicas {
   }
 
   /** Calls a control API method. Throws with the response body if the call fails. */
-  control<T>(replica: Replica, call: string, request: object = {}): Promise<T> {
+  callControlApi<T>(replica: Replica, call: string, request: object = {}): Promise<T> {
     return callControl(`${replica.slot.address}:${CONTROL_PORT}`, this.token, call, request)
   }
 
   async status(replica: Replica): Promise<Status | undefined> {
-    const status = await this.control<Status>(replica, 'Status').catch(() => undefined)
+    const status = await this.callControlApi<Status>(replica, 'Status').catch(() => undefined)
     if (replica.fault === 'starting' && status?.state === 'STATE_SERVING') replica.fault = undefined
     return status
   }
@@ -283,20 +289,20 @@ export class Replicas {
   }
 
   /** Waits until all replicas serve under one leader. Rejects if a replica exits by itself. */
-  async waitUntilServing(timeoutMs = STABLE_MS): Promise<void> {
+  async waitUntilServing(timeoutMs = STABILIZE_TIMEOUT_MS): Promise<void> {
     await until('all replicas serve under one leader', timeoutMs, () => {
       assertNoneExited(this)
-      return serving(this)
+      return areAllServing(this)
     })
   }
 
   /** Transfers leadership to `to`. Under load the target may need several attempts to catch up. */
-  async transferTo(to: Replica): Promise<void> {
+  async transferLeadershipTo(to: Replica): Promise<void> {
     let lastError = ''
-    await until(`leadership moves to ${to.name}`, STABLE_MS, async () => {
+    await until(`leadership moves to ${to.name}`, STABILIZE_TIMEOUT_MS, async () => {
       const leader = await this.leader()
       if (leader === undefined || leader === to) return leader === to
-      await this.control(leader, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
+      await this.callControlApi(leader, 'TransferLeadership', { member: to.name }).catch((error: Error) => {
         lastError = error.message
       })
       return false
@@ -306,13 +312,13 @@ export class Replicas {
   }
 
   /** Returns the replicas that exited without being killed by the test. */
-  lost(): Replica[] {
+  exitedUnexpectedly(): Replica[] {
     return this.all.filter(({ program, fault }) => fault !== 'killed' && program.ended() !== undefined)
   }
 
-  async end(): Promise<void> {
+  async killAll(): Promise<void> {
     await Promise.all(this.all.map((replica) => this.kill(replica)))
-    for (const { folder, small } of [...this.free, ...this.all.map(({ slot }) => slot)])
+    for (const { folder, small } of [...this.freeSlots, ...this.all.map(({ slot }) => slot)])
       if (small) spawnSync('umount', ['-l', folder])
   }
 }
@@ -324,20 +330,21 @@ const mountTmpfs = (folder: string): boolean =>
  * Election timeout in heartbeats. `TICKS` is the number of ticks per heartbeat. See
  * docs/reference/configuration.md.
  */
-export const MISSED = 2
-const TICKS = 10
+export const MISSED_KEEPALIVES = 2
+const TICKS_PER_KEEPALIVE = 10
 /**
  * Returns the lease in milliseconds: 0.9 * (election ticks - 1) ticks. This is how long a replica may serve
  * after its last confirmation by a majority.
  */
-export const leaseOf = (keepaliveMs: number): number => 0.9 * (TICKS * MISSED - 1) * (keepaliveMs / TICKS)
+export const leaseDurationMs = (keepaliveMs: number): number =>
+  0.9 * (TICKS_PER_KEEPALIVE * MISSED_KEEPALIVES - 1) * (keepaliveMs / TICKS_PER_KEEPALIVE)
 
 export function assertNoneExited(replicas: Replicas): void {
-  const lost = replicas.lost()[0]
+  const lost = replicas.exitedUnexpectedly()[0]
   if (lost !== undefined) throw new Error(`${lost.name} exited unexpectedly: ${lost.program.ended()}`)
 }
 
-export const serving = async (replicas: Replicas): Promise<boolean> => {
+export const areAllServing = async (replicas: Replicas): Promise<boolean> => {
   const all = await Promise.all(replicas.all.map((replica) => replicas.status(replica)))
   const leaders = new Set(all.map((status) => status?.raft?.leaderId))
   return leaders.size === 1 && all.every((status) => status?.state === 'STATE_SERVING')

@@ -7,6 +7,7 @@ import {
   BITFIELD,
   CHOKE,
   EXTENDED,
+  encodeUint32s,
   HAVE,
   INTERESTED,
   type PeerConnection,
@@ -15,7 +16,6 @@ import {
   REJECT,
   REQUEST,
   UNCHOKE,
-  words,
 } from './connection.ts'
 import { startLyingNode } from './dht.ts'
 import { BlockServer } from './seeder.ts'
@@ -44,7 +44,7 @@ export type PeerBehavior = {
 
 const BLOCK_BYTES = 16 * 1024
 const TWO_GIGABYTES = 2_000_000_000
-const FLOOD = 2000
+const FLOOD_MESSAGE_COUNT = 2000
 
 const fullBitfield = (connection: PeerConnection, more = 0): Buffer => {
   const { piecesCount } = connection.target
@@ -57,7 +57,7 @@ const actAsSeeder = (connection: PeerConnection): void => {
   connection.send(UNCHOKE)
 }
 /** Calls `send` periodically while the connection is open and its write buffer has room. */
-const repeat = (connection: PeerConnection, everyMs: number, send: () => void): void => {
+const sendPeriodically = (connection: PeerConnection, everyMs: number, send: () => void): void => {
   const timer = setInterval(() => {
     if (connection.idle && connection.alive) send()
   }, everyMs)
@@ -77,11 +77,15 @@ const corruptingSeeder = (description: string, wrong: (number: number) => boolea
     message: (connection, id, body) => void (id === REQUEST && serving.request(connection, body)),
   }
 }
-const IDS = { ut_metadata: 1, ut_pex: 2 }
+const EXTENSION_IDS = { ut_metadata: 1, ut_pex: 2 }
 /**
  * Sends an extension message. A name is mapped to the remote peer's ID for it, and a number is used as is.
  */
-const extended = (connection: PeerConnection, name: keyof typeof IDS | number, payload: Uint8Array): void =>
+const sendExtendedMessage = (
+  connection: PeerConnection,
+  name: keyof typeof EXTENSION_IDS | number,
+  payload: Uint8Array,
+): void =>
   connection.send(
     EXTENDED,
     Buffer.from([typeof name === 'number' ? name : (connection.state.get(name) ?? 1)]),
@@ -96,11 +100,15 @@ function serveMetadata(
   part: (from: number, to: number) => Uint8Array,
 ): void {
   const piece = Number(/5:piecei(\d+)e/.exec(body.toString('latin1'))?.[1] ?? -1)
-  if (id !== EXTENDED || body[0] !== IDS.ut_metadata || piece < 0) return
+  if (id !== EXTENDED || body[0] !== EXTENSION_IDS.ut_metadata || piece < 0) return
   const { length } = connection.target.info
   const from = piece * BLOCK_BYTES
   const head = encode({ msg_type: 1, piece, total_size: length })
-  extended(connection, 'ut_metadata', Buffer.concat([head, part(from, Math.min(from + BLOCK_BYTES, length))]))
+  sendExtendedMessage(
+    connection,
+    'ut_metadata',
+    Buffer.concat([head, part(from, Math.min(from + BLOCK_BYTES, length))]),
+  )
 }
 
 type BehaviorFactories = Record<string, (bytesPerSecond: number) => PeerBehavior>
@@ -112,7 +120,11 @@ export const BEHAVIORS: BehaviorFactories = {
     return {
       description: 'seeds honestly at the configured rate',
       onHandshake: (connection) => {
-        extended(connection, 0, encode({ m: IDS, metadata_size: connection.target.info.length }))
+        sendExtendedMessage(
+          connection,
+          0,
+          encode({ m: EXTENSION_IDS, metadata_size: connection.target.info.length }),
+        )
         actAsSeeder(connection)
       },
       message: (connection, id, body) => {
@@ -131,9 +143,9 @@ export const BEHAVIORS: BehaviorFactories = {
     onHandshake: (connection) => {
       actAsSeeder(connection)
       const block = randomBytes(BLOCK_BYTES)
-      repeat(connection, 5, () => {
+      sendPeriodically(connection, 5, () => {
         for (let i = 0; i < 32; i++)
-          connection.send(PIECE, words(i % connection.target.piecesCount, 0), block)
+          connection.send(PIECE, encodeUint32s(i % connection.target.piecesCount, 0), block)
       })
     },
   }),
@@ -142,9 +154,9 @@ export const BEHAVIORS: BehaviorFactories = {
     mustDisconnect: true,
     onHandshake: (connection) => {
       actAsSeeder(connection)
-      connection.raw(Buffer.concat([words(TWO_GIGABYTES), Buffer.from([PIECE])]))
+      connection.sendRaw(Buffer.concat([encodeUint32s(TWO_GIGABYTES), Buffer.from([PIECE])]))
       const some = Buffer.alloc(64 * 1024)
-      repeat(connection, 5, () => connection.raw(some))
+      sendPeriodically(connection, 5, () => connection.sendRaw(some))
     },
   }),
   loris: () => ({
@@ -153,8 +165,10 @@ export const BEHAVIORS: BehaviorFactories = {
     message: (connection, id, body) => {
       if (id !== REQUEST || connection.state.has('asked')) return
       connection.state.set('asked', 1)
-      connection.raw(Buffer.concat([words(9 + BLOCK_BYTES), Buffer.from([PIECE]), body.subarray(0, 8)]))
-      repeat(connection, 1000, () => connection.raw(Buffer.alloc(1)))
+      connection.sendRaw(
+        Buffer.concat([encodeUint32s(9 + BLOCK_BYTES), Buffer.from([PIECE]), body.subarray(0, 8)]),
+      )
+      sendPeriodically(connection, 1000, () => connection.sendRaw(Buffer.alloc(1)))
     },
   }),
   choke: () => ({
@@ -175,14 +189,14 @@ export const BEHAVIORS: BehaviorFactories = {
     message: (connection, id, body) => void (id === REQUEST && connection.send(REJECT, body)),
   }),
   flood: () => ({
-    description: `requests ${FLOOD} blocks every 5 ms and reads none`,
+    description: `requests ${FLOOD_MESSAGE_COUNT} blocks every 5 ms and reads none`,
     dials: 4,
     onHandshake: (connection) => {
       connection.send(INTERESTED)
       connection.socket.pause()
-      const one = Buffer.concat([words(13), Buffer.from([REQUEST]), words(0, 0, BLOCK_BYTES)])
-      const many = Buffer.concat(Array.from({ length: FLOOD }, () => one))
-      repeat(connection, 5, () => connection.raw(many))
+      const one = Buffer.concat([encodeUint32s(13), Buffer.from([REQUEST]), encodeUint32s(0, 0, BLOCK_BYTES)])
+      const many = Buffer.concat(Array.from({ length: FLOOD_MESSAGE_COUNT }, () => one))
+      sendPeriodically(connection, 5, () => connection.sendRaw(many))
     },
   }),
   bitfield: () => ({
@@ -200,13 +214,13 @@ export const BEHAVIORS: BehaviorFactories = {
     onHandshake: (connection) => {
       actAsSeeder(connection)
       const beyond = connection.target.piecesCount
-      repeat(connection, 20, () => {
+      sendPeriodically(connection, 20, () => {
         connection.sendNumbers(HAVE, beyond)
         connection.sendNumbers(HAVE, 0xffffffff)
         connection.sendNumbers(REQUEST, beyond, 0, BLOCK_BYTES)
         connection.sendNumbers(REQUEST, 0, 0xfffffff0, BLOCK_BYTES)
         connection.sendNumbers(REQUEST, 0, 0, 0xffffffff)
-        connection.send(PIECE, words(0xffffffff, 0xffffffff), Buffer.alloc(BLOCK_BYTES))
+        connection.send(PIECE, encodeUint32s(0xffffffff, 0xffffffff), Buffer.alloc(BLOCK_BYTES))
       })
     },
   }),
@@ -216,7 +230,7 @@ export const BEHAVIORS: BehaviorFactories = {
     sameId: true,
     onHandshake: (connection) => {
       actAsSeeder(connection)
-      connection.raw(Buffer.concat([Buffer.from('\x13BitTorrent protocol'), Buffer.alloc(48, 7)]))
+      connection.sendRaw(Buffer.concat([Buffer.from('\x13BitTorrent protocol'), Buffer.alloc(48, 7)]))
     },
   }),
   mirror: () => ({
@@ -235,10 +249,18 @@ export const BEHAVIORS: BehaviorFactories = {
     mustDisconnect: true,
     onHandshake: (connection) => {
       actAsSeeder(connection)
-      extended(connection, 0, Buffer.concat([Buffer.alloc(500_000, 'l'), Buffer.alloc(500_000, 'e')]))
-      repeat(connection, 50, () => {
-        extended(connection, 0, encode({ m: IDS, v: 'v'.repeat(900_000), reqq: -1, metadata_size: 2 ** 52 }))
-        extended(connection, 200, Buffer.alloc(1_000_000))
+      sendExtendedMessage(
+        connection,
+        0,
+        Buffer.concat([Buffer.alloc(500_000, 'l'), Buffer.alloc(500_000, 'e')]),
+      )
+      sendPeriodically(connection, 50, () => {
+        sendExtendedMessage(
+          connection,
+          0,
+          encode({ m: EXTENSION_IDS, v: 'v'.repeat(900_000), reqq: -1, metadata_size: 2 ** 52 }),
+        )
+        sendExtendedMessage(connection, 200, Buffer.alloc(1_000_000))
       })
     },
   }),
@@ -246,12 +268,12 @@ export const BEHAVIORS: BehaviorFactories = {
     description: 'advertises thousands of nonexistent peers by PEX',
     onHandshake: (connection) => {
       actAsSeeder(connection)
-      extended(connection, 0, encode({ m: IDS }))
-      repeat(connection, 100, () => {
+      sendExtendedMessage(connection, 0, encode({ m: EXTENSION_IDS }))
+      sendPeriodically(connection, 100, () => {
         // Use only addresses in the test network, where nothing listens.
         const added = randomBytes(6 * 2000)
         for (let at = 0; at < added.length; at += 6) added.set([10, 99], at)
-        extended(connection, 'ut_pex', encode({ added, 'added.f': new Uint8Array(2000) }))
+        sendExtendedMessage(connection, 'ut_pex', encode({ added, 'added.f': new Uint8Array(2000) }))
       })
     },
   }),
@@ -274,7 +296,11 @@ export const BEHAVIORS: BehaviorFactories = {
     magnet: true,
     onHandshake: (connection) => {
       actAsSeeder(connection)
-      extended(connection, 0, encode({ m: IDS, metadata_size: connection.target.info.length }))
+      sendExtendedMessage(
+        connection,
+        0,
+        encode({ m: EXTENSION_IDS, metadata_size: connection.target.info.length }),
+      )
     },
     message: (connection, id, body) =>
       serveMetadata(connection, id, body, (from, to) => Buffer.alloc(to - from, 'd')),
@@ -284,7 +310,7 @@ export const BEHAVIORS: BehaviorFactories = {
     magnet: true,
     onHandshake: (connection) => {
       actAsSeeder(connection)
-      extended(connection, 0, encode({ m: IDS, metadata_size: TWO_GIGABYTES }))
+      sendExtendedMessage(connection, 0, encode({ m: EXTENSION_IDS, metadata_size: TWO_GIGABYTES }))
     },
   }),
 }

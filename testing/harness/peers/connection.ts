@@ -3,7 +3,7 @@
 // messages.
 
 import type { Socket } from 'node:net'
-import type { Target } from './torrent.ts'
+import type { TargetTorrent } from './torrent.ts'
 
 export const CHOKE = 0
 export const UNCHOKE = 1
@@ -32,7 +32,7 @@ export type PeerHandlers = {
 
 export class PeerConnection {
   readonly socket: Socket
-  readonly target: Target
+  readonly target: TargetTorrent
   /** Per-connection state for a behavior, including the remote peer's extension IDs. */
   readonly state = new Map<string, number>()
   /** The remote peer's 20-byte ID. Empty until its handshake arrives. */
@@ -41,7 +41,7 @@ export class PeerConnection {
   #buffered: Buffer = Buffer.alloc(0)
 
   /** If `peerId` is null, waits for the remote handshake and replies with the same peer ID. */
-  constructor(socket: Socket, target: Target, peerId: Buffer | null, handlers: PeerHandlers) {
+  constructor(socket: Socket, target: TargetTorrent, peerId: Buffer | null, handlers: PeerHandlers) {
     this.socket = socket
     this.target = target
     this.#handlers = handlers
@@ -72,18 +72,20 @@ export class PeerConnection {
   }
 
   sendNumbers(id: number, ...numbers: readonly number[]): void {
-    this.send(id, words(...numbers))
+    this.send(id, encodeUint32s(...numbers))
   }
 
   /** Writes bytes without framing. */
-  raw(bytes: Uint8Array): void {
+  sendRaw(bytes: Uint8Array): void {
     if (this.alive) this.socket.write(bytes)
   }
 
   #sendHandshake(peerId: Buffer): void {
     // Always advertise the extension protocol (BEP 10), and the Fast Extension only on request.
     const reserved = Buffer.from([0, 0, 0, 0, 0, 0x10, 0, this.#handlers.fast ? 4 : 0])
-    this.raw(Buffer.concat([Buffer.from('\x13BitTorrent protocol'), reserved, this.target.infoHash, peerId]))
+    this.sendRaw(
+      Buffer.concat([Buffer.from('\x13BitTorrent protocol'), reserved, this.target.infoHash, peerId]),
+    )
   }
 
   #onData(bytes: Buffer): void {
@@ -118,7 +120,7 @@ export class PeerConnection {
 }
 
 /** Encodes numbers as big-endian 32-bit integers. */
-export function words(...numbers: readonly number[]): Buffer {
+export function encodeUint32s(...numbers: readonly number[]): Buffer {
   const bytes = Buffer.allocUnsafe(4 * numbers.length)
   for (const [i, number] of numbers.entries()) bytes.writeUInt32BE(number >>> 0, 4 * i)
   return bytes

@@ -7,10 +7,10 @@ import { createSocket } from 'node:dgram'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodeDht, encodeQuery } from '@skep/wire/bittorrent/dht.ts'
 
-const NODES = 24
-const PEERS = 80
+const FAKE_NODE_COUNT = 24
+const FAKE_PEER_COUNT = 80
 /** Number of queries sent back to the requester for each query received. */
-const QUERIES = 8
+const QUERIES_PER_REQUEST = 8
 
 /** Returns a random 6-byte compact endpoint in the test network 10.99.0.0/16. */
 const fakeEndpoint = (): Buffer => Buffer.concat([Buffer.from([10, 99]), randomBytes(4)])
@@ -27,16 +27,16 @@ export function startLyingNode(address: string, port: number): void {
     const { query: question, transaction } = message
     const target = 'target' in question ? question.target : randomBytes(20)
     const nodes = Buffer.concat(
-      Array.from({ length: NODES }, () => Buffer.concat([idNear(target), fakeEndpoint()])),
+      Array.from({ length: FAKE_NODE_COUNT }, () => Buffer.concat([idNear(target), fakeEndpoint()])),
     )
     const r = {
       id: idNear(target),
       nodes,
       token: randomBytes(8),
-      values: Array.from({ length: PEERS }, fakeEndpoint),
+      values: Array.from({ length: FAKE_PEER_COUNT }, fakeEndpoint),
     }
     socket.send(encode({ r, t: transaction, y: 'r' }), from.port, from.address)
-    for (let i = 0; i < QUERIES; i++) {
+    for (let i = 0; i < QUERIES_PER_REQUEST; i++) {
       const query = { method: 'announce_peer', target, port: 1 + i, token: randomBytes(8) } as const
       socket.send(encodeQuery(randomBytes(2), idNear(target), query, false), from.port, from.address)
     }

@@ -5,13 +5,13 @@ import { randomBytes } from 'node:crypto'
 import { connect, createServer, type Socket } from 'node:net'
 import { BEHAVIORS } from './behaviors.ts'
 import { PeerConnection, type PeerHandlers } from './connection.ts'
-import { assertLocalAddress, readTarget } from './torrent.ts'
+import { assertLocalAddress, readTargetTorrent } from './torrent.ts'
 
 /** Number of connections opened per batch. */
-const DIALS_AT_ONCE = 100
-const REDIAL_MS = 1000
+const MAX_CONCURRENT_DIALS = 100
+const REDIAL_DELAY_MS = 1000
 
-export type Peers = {
+export type SimulatedPeersOptions = {
   readonly behavior: string
   /** Path of the .torrent file. */
   readonly torrent: string
@@ -25,18 +25,18 @@ export type Peers = {
   readonly rate?: number | undefined
 }
 
-const split = (endpoint: string): { host: string; port: number } => {
+const parseEndpoint = (endpoint: string): { host: string; port: number } => {
   const colon = endpoint.lastIndexOf(':')
   const host = endpoint.slice(0, colon)
   assertLocalAddress(host)
   return { host, port: Number(endpoint.slice(colon + 1)) }
 }
 
-export async function runSimulatedPeers(peers: Peers): Promise<void> {
+export async function runSimulatedPeers(peers: SimulatedPeersOptions): Promise<void> {
   const behavior = BEHAVIORS[peers.behavior]?.(peers.rate ?? Number.POSITIVE_INFINITY)
   if (behavior === undefined)
     throw new Error(`unknown behavior ${peers.behavior}; available: ${Object.keys(BEHAVIORS).join(', ')}`)
-  const target = readTarget(peers.torrent, peers.file)
+  const target = readTargetTorrent(peers.torrent, peers.file)
   const handlers: PeerHandlers = { message: () => {}, ...behavior }
   const newId = (): Buffer => Buffer.concat([Buffer.from('-BAD000-'), randomBytes(12)])
   const one = newId()
@@ -45,21 +45,21 @@ export async function runSimulatedPeers(peers: Peers): Promise<void> {
     return new PeerConnection(socket, target, id, handlers)
   }
   for (const endpoint of peers.listen) {
-    const { host, port } = split(endpoint)
+    const { host, port } = parseEndpoint(endpoint)
     await new Promise<void>((done) => createServer(attach).listen(port, host, done))
   }
   if (peers.dial === undefined || behavior.dials === undefined) return
-  const victim = split(peers.dial)
+  const victim = parseEndpoint(peers.dial)
   let open = 0
   const dialMore = (): void => {
-    for (let i = 0; i < DIALS_AT_ONCE && open < behavior.dials!; i++) {
+    for (let i = 0; i < MAX_CONCURRENT_DIALS && open < behavior.dials!; i++) {
       open++
       const socket = connect(victim.port, victim.host)
       socket.on('close', () => void open--)
       socket.on('connect', () => attach(socket))
       socket.on('error', () => {})
     }
-    setTimeout(dialMore, open < behavior.dials! ? 20 : REDIAL_MS)
+    setTimeout(dialMore, open < behavior.dials! ? 20 : REDIAL_DELAY_MS)
   }
   dialMore()
 }

@@ -1,22 +1,22 @@
 // Serves blocks from memory for a simulated seeder, with an optional rate limit and optional corruption.
 
-import { type PeerConnection, PIECE, words } from './connection.ts'
+import { encodeUint32s, type PeerConnection, PIECE } from './connection.ts'
 
 const TICK_MS = 50
 /** Number of blocks per corked write. */
-const BATCH = 64
+const BLOCKS_PER_WRITE = 64
 
 type Request = { readonly piece: number; readonly begin: number; readonly length: number }
-type Queue = { readonly connection: PeerConnection; readonly requests: Request[]; allowance: number }
+type RequestQueue = { readonly connection: PeerConnection; readonly requests: Request[]; allowance: number }
 
 /** Returns the bytes to send for a block. `number` counts the blocks served so far. */
 export type BlockTransform = (block: Uint8Array, number: number) => Uint8Array
 
 export class BlockServer {
-  readonly #queues = new Map<PeerConnection, Queue>()
+  readonly #queues = new Map<PeerConnection, RequestQueue>()
   readonly #bytesPerSecond: number
   readonly #transform: BlockTransform
-  #served = 0
+  #servedBlockCount = 0
 
   /** `bytesPerSecond` is the limit per connection. Infinity means unlimited. */
   constructor(bytesPerSecond: number, transform: BlockTransform = (block) => block) {
@@ -30,7 +30,7 @@ export class BlockServer {
     if (!this.#queues.has(connection)) {
       this.#queues.set(connection, queue)
       connection.socket.on('close', () => this.#queues.delete(connection))
-      connection.socket.on('drain', () => this.#pump(queue))
+      connection.socket.on('drain', () => this.#sendQueuedBlocks(queue))
     }
     queue.requests.push({
       piece: body.readUInt32BE(0),
@@ -39,7 +39,7 @@ export class BlockServer {
     })
     // Schedule one flush for all requests that arrived together.
     if (queue.requests.length === 1 && !Number.isFinite(this.#bytesPerSecond))
-      setImmediate(() => this.#pump(queue))
+      setImmediate(() => this.#sendQueuedBlocks(queue))
   }
 
   #tick(): void {
@@ -53,18 +53,18 @@ export class BlockServer {
     }
   }
 
-  #pump(queue: Queue): void {
+  #sendQueuedBlocks(queue: RequestQueue): void {
     if (Number.isFinite(this.#bytesPerSecond)) return
     while (queue.requests.length > 0 && queue.connection.idle && queue.connection.alive) {
       queue.connection.socket.cork()
-      for (const request of queue.requests.splice(0, BATCH)) this.#send(queue.connection, request)
+      for (const request of queue.requests.splice(0, BLOCKS_PER_WRITE)) this.#send(queue.connection, request)
       queue.connection.socket.uncork()
     }
   }
 
   #send(line: PeerConnection, { piece, begin, length }: Request): void {
     const from = piece * line.target.pieceBytes + begin
-    const block = this.#transform(line.target.content.subarray(from, from + length), this.#served++)
-    line.send(PIECE, words(piece, begin), block)
+    const block = this.#transform(line.target.content.subarray(from, from + length), this.#servedBlockCount++)
+    line.send(PIECE, encodeUint32s(piece, begin), block)
   }
 }

@@ -6,7 +6,7 @@ import { BlockList, isIP } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'
 
-export type Target = {
+export type TargetTorrent = {
   /** 20 bytes. */
   readonly infoHash: Buffer
   readonly piecesCount: number
@@ -19,7 +19,7 @@ export type Target = {
 }
 
 /** Reads a v1 torrent. `file` holds its content. If it is undefined, the content is all zeros. */
-export function readTarget(torrent: string, file: string | undefined): Target {
+export function readTargetTorrent(torrent: string, file: string | undefined): TargetTorrent {
   const bytes = readFileSync(torrent)
   const hash = (name: string, input: Uint8Array): Uint8Array => createHash(name).update(input).digest()
   const read = readMetainfo(bytes, hash)

@@ -8,7 +8,7 @@ import { dirname, resolve } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import type { Logger } from '@skep/cli/log.ts'
-import { counted } from '@skep/wire/format.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import {
   type InfoHashes,
   type ListEntryType,
@@ -70,7 +70,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
   const watchTarget = async (): Promise<void> =>
     folders.watchTarget(await file.targetDirectory(stopping.signal))
   const checkOnce = async (): Promise<void> => {
-    const found = await file.text(stopping.signal)
+    const found = await file.readWhenSettled(stopping.signal)
     if (found.kind === 'stopped' || found.kind === 'unchanged') return
     if (found.kind === 'error') {
       if (!found.isTransient) await watchTarget()
@@ -180,6 +180,6 @@ type DigestLocation = Pick<AccessFileOptions, 'digestPath' | 'clusterId'>
 export function parseListFile(text: string, entries: number, entryType: ListEntryType): ListParseResult {
   if (text !== '' || entries === 0) return readInfoHashes(text, entryType)
   // A zero-byte file is most likely about to be rewritten, or the disk is full.
-  const reason = `the file is empty, but the active list has ${counted(entries, 'entry', 'entries')}; to clear the list, write a single # to the file`
+  const reason = `the file is empty, but the active list has ${formatCount(entries, 'entry', 'entries')}; to clear the list, write a single # to the file`
   return { ok: false, errors: [reason] }
 }

@@ -130,7 +130,7 @@ async function readInitialList(
 ): Promise<InitialList> {
   const [option, entryType] =
     name === 'networks' ? ['--deny-networks', NETWORK] : [`--${name}-list`, INFO_HASH]
-  const found = await new SettledFile(path).text(signal)
+  const found = await new SettledFile(path).readWhenSettled(signal)
   if (found.kind === 'stopped' || found.kind === 'unchanged')
     return { path, name, list, entryType, option, text: '', hashes: NO_HASHES }
   if (found.kind === 'error')

@@ -4,8 +4,8 @@
 import { readFileSync } from 'node:fs'
 import { UsageError } from '@skep/cli/command.ts'
 import { describeFileError } from '@skep/cli/errors.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
-import { counted } from '@skep/wire/format.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import { formatNetwork } from '@skep/wire/net/network.ts'
 import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
@@ -56,7 +56,7 @@ async function access(
   const list = LISTS[listName]
   if (list === undefined)
     throw new UsageError(
-      `access ${listName}: expected allow, deny or networks${suggestion(listName, Object.keys(LISTS))}`,
+      `access ${listName}: expected allow, deny or networks${formatSuggestion(listName, Object.keys(LISTS))}`,
     )
   if (action === 'list') {
     const response = await client.getAccess({ list })
@@ -78,7 +78,7 @@ async function access(
         ),
       ) as undefined
     print(
-      `# ${listName} list ${response.active ? 'active' : 'off'}, ${counted(hashes.length, 'entry', 'entries')}, revision ${response.revision}`,
+      `# ${listName} list ${response.active ? 'active' : 'off'}, ${formatCount(hashes.length, 'entry', 'entries')}, revision ${response.revision}`,
     )
     for (const hash of hashes) print(hash)
     return
@@ -86,7 +86,7 @@ async function access(
   const operation = OPERATIONS[action]
   if (operation === undefined)
     throw new UsageError(
-      `access ${listName} ${action}: expected list, add, remove, replace or off${suggestion(action, ['list', ...Object.keys(OPERATIONS)])}`,
+      `access ${listName} ${action}: expected list, add, remove, replace or off${formatSuggestion(action, ['list', ...Object.keys(OPERATIONS)])}`,
     )
   const entryType = list === AccessList.NETWORKS ? NETWORK : INFO_HASH
   const hashes =
@@ -103,7 +103,7 @@ async function access(
   if (json) print(toJson('access', response))
   else
     print(
-      `${listName} list ${response.active ? 'active' : 'off'}: ${counted(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
+      `${listName} list ${response.active ? 'active' : 'off'}: ${formatCount(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
     )
 }
 

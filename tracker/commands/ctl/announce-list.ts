@@ -3,17 +3,12 @@
 // a host name's second address, so failover needs a separate URL for each replica. Without host arguments,
 // the replicas' internal addresses are used.
 
-import { tiersOf } from './common/endpoints.ts'
-import type { Protocol } from './common/endpoints.ts'
-import { PROTOCOLS } from './common/endpoints.ts'
-import { memberEndpoints } from './common/endpoints.ts'
-import { portsOf } from './common/endpoints.ts'
-import type { AnnounceEndpoint } from './common/endpoints.ts'
-import type { Ports } from './common/endpoints.ts'
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
-import { type TrackerPort, trackerRecord } from '@skep/wire/tracker/tracker-records.ts'
-import { type CtlContext, type CtlSubcommand, CONNECTION_KEYS } from './common/subcommand.ts'
+import { formatTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
+import type { AnnounceEndpoint, Ports, Protocol } from './common/endpoints.ts'
+import { memberEndpoints, PROTOCOLS, portsOf, tiersOf } from './common/endpoints.ts'
+import { CONNECTION_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
 
 export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -112,7 +107,7 @@ export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protoco
   return new Map(
     [...Map.groupBy(named, ({ host }) => host)].map(([host, local]) => [
       host,
-      trackerRecord([
+      formatTrackerRecord([
         ...(only === undefined || only === 'udp'
           ? ports(
               'UDP',

@@ -2,14 +2,14 @@
 // tracker. A key is shown only once; a lost key must be replaced.
 
 import { UsageError } from '@skep/cli/command.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { EXPIRES, formatExpiry, isoTime, lifetimeOf, formatLastSeen } from './common/lifetime.ts'
-import { withNameSuggestion } from './common/suggestions.ts'
-import { allKeys } from './common/pagination.ts'
 import { columns } from './common/format.ts'
+import { EXPIRES, formatExpiry, formatLastSeen, isoTime, lifetimeOf } from './common/lifetime.ts'
+import { allKeys } from './common/pagination.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { withNameSuggestion } from './common/suggestions.ts'
 
 const ACTIONS = ['list', 'add', 'revoke'] as const
 
@@ -33,7 +33,7 @@ export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
 async function keys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
   const { client, json, options, print, note } = context
   if (!(ACTIONS as readonly string[]).includes(action))
-    throw new UsageError(`keys ${action}: expected list, add or revoke${suggestion(action, ACTIONS)}`)
+    throw new UsageError(`keys ${action}: expected list, add or revoke${formatSuggestion(action, ACTIONS)}`)
   if ((action === 'list') !== (name === undefined))
     throw new UsageError(action === 'list' ? 'keys list takes no name' : `keys ${action} needs a name`)
   if (action === 'list') {

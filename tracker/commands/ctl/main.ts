@@ -2,30 +2,30 @@
 // is a table, or JSON with `--json`. By default the token is derived from the network key in the data
 // directory.
 
-import { ALIASES, addFlagAliases, flagWarnings, withCurrentCommand } from '@skep/cli/options/aliases.ts'
 import { type Command, newCommand } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
+import { ALIASES, addFlagAliases, flagWarnings, replaceDeprecatedCommand } from '@skep/cli/options/aliases.ts'
+import { TOKEN_FILE } from '../../admin/keys/token-file.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
+import { exitIfReadsHang } from '../../server/startup/exit.ts'
 import { ACCESS_COMMANDS } from './access.ts'
 import { ANNOUNCE_LIST_COMMANDS } from './announce-list.ts'
-import { type CtlIo, type CtlSubcommand, CONNECTION_KEYS, runSubcommand } from './common/subcommand.ts'
 import { CERTS_COMMANDS } from './certs.ts'
+import { CONNECTION_KEYS, type CtlIo, type CtlSubcommand, runSubcommand } from './common/subcommand.ts'
+import { CA_OPTION } from './common/tls-options.ts'
 import { DOCTOR_COMMANDS } from './doctor/doctor.ts'
 import { KEYS_COMMANDS } from './keys.ts'
 import { MEMBERS_COMMANDS } from './members.ts'
 import { PASSKEY_COMMANDS } from './passkeys.ts'
 import { RECOVER_COMMANDS } from './recover.ts'
-import { CA_OPTION } from './common/tls-options.ts'
 import { SETTINGS_COMMANDS } from './settings.ts'
 import { SNAPSHOT_COMMANDS } from './snapshot.ts'
 import { STATUS_COMMANDS } from './status.ts'
 import { STOP_COMMANDS } from './stop.ts'
 import { TOKEN_COMMANDS } from './token.ts'
 import { TOP_COMMANDS } from './top.ts'
-import { TOKEN_FILE } from '../../admin/keys/token-file.ts'
-import { exitIfReadsHang } from '../../server/startup/exit.ts'
 
 const SUBCOMMANDS: readonly CtlSubcommand[] = [
   ...STATUS_COMMANDS,
@@ -69,14 +69,18 @@ export async function ctlCommand(args: string[], io: CtlIo = PROCESS): Promise<n
       code = (await runSubcommand(subcommand, command, args, io)) ?? OK
     })
   }
-  const current = withCurrentCommand(args, ALIASES.ctl, warn)
+  const current = replaceDeprecatedCommand(args, ALIASES.ctl, warn)
   await program.parseAsync(args.length === 0 ? ['--help'] : current, { from: 'user' })
   return await exitIfReadsHang(code)
 }
 
 function commandOf(program: Command, subcommand: CtlSubcommand): Command {
-  const command = addConfigFlags(program.command(subcommand.name).description(subcommand.summary), subcommand.keys ?? CONNECTION_KEYS)
-  for (const [syntax, text, defaultValue] of subcommand.positionals ?? []) command.argument(syntax, text, defaultValue)
+  const command = addConfigFlags(
+    program.command(subcommand.name).description(subcommand.summary),
+    subcommand.keys ?? CONNECTION_KEYS,
+  )
+  for (const [syntax, text, defaultValue] of subcommand.positionals ?? [])
+    command.argument(syntax, text, defaultValue)
   for (const [flags, text] of subcommand.options ?? []) command.option(flags, text)
   if (subcommand.keys === undefined) command.option(...CA_OPTION)
   return addFlagAliases(command, ALIASES.ctl)

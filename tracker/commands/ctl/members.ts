@@ -3,13 +3,13 @@
 
 import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
-import { shellWords } from '@skep/cli/terminal/shell-quote.ts'
 import { parseMilliseconds } from '@skep/cli/options/values.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
+import { quoteShellWords } from '@skep/cli/terminal/shell-quote.ts'
 import { Cut, type EventsResponse, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { membersTable, toJson } from './common/format.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
   { name: 'members', summary: 'List the members with their roles and replication lag.', run: members },
@@ -100,17 +100,15 @@ async function add({ client, configured, json, print }: CtlContext, name = ''): 
   const port = /:(\d+)$/.exec(join[0]!)![1]!
   const args = ['skep', 'tracker', '--name', label, '--join', join.join(',')]
   args.push('--replica-address', `HOST:${port}`, '--network-key-file', KEY_FILE)
-  if (json) print(JSON.stringify({ name: label, join, command: shellWords(args) }, null, 2))
+  if (json) print(JSON.stringify({ name: label, join, command: quoteShellWords(args) }, null, 2))
   else {
     const key = networkKeyPath(configured.config.dataDir, configured.config.networkKeyFile)
     print(`Copy ${key} to ${KEY_FILE} on the new machine (mode 0600), then run there:`)
-    print(`  ${shellWords(args)}`)
+    print(`  ${quoteShellWords(args)}`)
     print(
       'Replace HOST with the name or address at which the other replicas reach the new one. It joins as a learner',
     )
-    print(
-      'and is promoted once it has caught up, if the number of voters stays odd (see skep ctl members).',
-    )
+    print('and is promoted once it has caught up, if the number of voters stays odd (see skep ctl members).')
     if (existing !== undefined)
       print(
         `A member named ${name} already exists. If that member is lost, the new replica replaces it; otherwise it is rejected.`,
@@ -180,12 +178,13 @@ async function fault(context: CtlContext, member?: string): Promise<undefined> {
   const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUTS[String(options.cut)]
   if (cut === undefined)
     throw new UsageError(
-      `--cut ${options.cut}: expected out, in or both${suggestion(String(options.cut), Object.keys(CUTS))}`,
+      `--cut ${options.cut}: expected out, in or both${formatSuggestion(String(options.cut), Object.keys(CUTS))}`,
     )
   const durationMs = options.heal === true ? 0 : parseDurationMs('--for', options.for ?? '10s')
   const delayMs = options.delay === undefined ? 0 : parseDurationMs('--delay', options.delay)
   const loss = Number(options.loss ?? 0)
-  if (!(loss >= 0 && loss <= 1)) throw new UsageError(`--loss ${options.loss}: expected a fraction from 0 to 1`)
+  if (!(loss >= 0 && loss <= 1))
+    throw new UsageError(`--loss ${options.loss}: expected a fraction from 0 to 1`)
   await client.injectFault({ member, cut, delayMs, loss, durationMs })
   if (json) print('{}')
   else
@@ -199,13 +198,10 @@ async function fault(context: CtlContext, member?: string): Promise<undefined> {
 async function injectLocalFault({ client, json, options, print }: CtlContext): Promise<undefined> {
   const durationMs = options.heal === true ? 0 : parseDurationMs('--for', options.for ?? '10s')
   const slow = options.slowDisk !== undefined
-  if (slow && options.pause === true)
-    throw new UsageError('--pause and --slow-disk cannot be combined')
+  if (slow && options.pause === true) throw new UsageError('--pause and --slow-disk cannot be combined')
   const delayMs = slow ? parseDurationMs('--slow-disk', options.slowDisk) : 0
   await client.injectFault({ own: slow ? OwnFault.SLOW_DISK : OwnFault.PAUSE, delayMs, durationMs })
-  print(
-    json ? '{}' : durationMs === 0 ? 'fault removed' : `fault injected for ${durationMs / 1000} s`,
-  )
+  print(json ? '{}' : durationMs === 0 ? 'fault removed' : `fault injected for ${durationMs / 1000} s`)
 }
 
 function parseDurationMs(flag: string, provided: unknown): number {

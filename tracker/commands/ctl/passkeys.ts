@@ -3,17 +3,17 @@
 // the passkeys.
 
 import { UsageError } from '@skep/cli/command.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
+import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { rounded, size } from '@skep/wire/format.ts'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
 import { memberEndpoints, portsOf, tiersOf } from './common/endpoints.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { EXPIRES, formatExpiry, isoTime, lifetimeOf, formatLastSeen } from './common/lifetime.ts'
-import { withNameSuggestion } from './common/suggestions.ts'
-import { allPasskeys } from './common/pagination.ts'
 import { columns } from './common/format.ts'
+import { EXPIRES, formatExpiry, formatLastSeen, isoTime, lifetimeOf } from './common/lifetime.ts'
+import { allPasskeys } from './common/pagination.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { withNameSuggestion } from './common/suggestions.ts'
 
 const ACTIONS = ['list', 'add', 'show', 'revoke', 'rotate'] as const
 const SORTS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
@@ -45,7 +45,7 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
 async function passkeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
   if (!(ACTIONS as readonly string[]).includes(action))
     throw new UsageError(
-      `passkeys ${action}: expected list, add, show, revoke or rotate${suggestion(action, ACTIONS)}`,
+      `passkeys ${action}: expected list, add, show, revoke or rotate${formatSuggestion(action, ACTIONS)}`,
     )
   const takesNoName = action === 'list' || action === 'rotate'
   if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
@@ -59,7 +59,9 @@ async function passkeys(context: CtlContext, action = 'list', name?: string): Pr
 async function list({ client, json, options, print, note }: CtlContext): Promise<void> {
   const sort = String(options.sort ?? 'name')
   if (!(SORTS as readonly string[]).includes(sort))
-    throw new UsageError(`--sort ${sort}: expected one of ${SORTS.join(', ')}${suggestion(sort, SORTS)}`)
+    throw new UsageError(
+      `--sort ${sort}: expected one of ${SORTS.join(', ')}${formatSuggestion(sort, SORTS)}`,
+    )
   const all = await allPasskeys(client)
   const sorted = all.toSorted(ORDERS[sort as keyof typeof ORDERS])
   if (json) print(JSON.stringify(sorted.map(jsonOf), null, 2))
@@ -71,7 +73,8 @@ async function list({ client, json, options, print, note }: CtlContext): Promise
 const ratioOf = ({ uploadedBytes, downloadedBytes }: Passkey): number =>
   downloadedBytes === 0n ? Number.POSITIVE_INFINITY : Number(uploadedBytes) / Number(downloadedBytes)
 
-const secondsSinceSeen = ({ seenSecondsAgo }: Passkey): number => Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
+const secondsSinceSeen = ({ seenSecondsAgo }: Passkey): number =>
+  Number(seenSecondsAgo ?? Number.MAX_SAFE_INTEGER)
 const byName = (a: Passkey, b: Passkey): number => a.name.localeCompare(b.name, 'en', { numeric: true })
 
 /** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
@@ -91,9 +94,9 @@ const rowOf = (passkey: Passkey): string[] => [
   passkey.infoHash.length === 0 ? 'all' : hex(passkey.infoHash),
   formatExpiry(passkey.expiresAt),
   passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
-  size(passkey.downloadedBytes),
-  size(passkey.uploadedBytes),
-  passkey.downloadedBytes === 0n ? '-' : rounded(ratioOf(passkey)),
+  formatSize(passkey.downloadedBytes),
+  formatSize(passkey.uploadedBytes),
+  passkey.downloadedBytes === 0n ? '-' : formatRounded(ratioOf(passkey)),
   formatLastSeen(passkey),
 ]
 
@@ -136,7 +139,9 @@ async function printUrls(context: CtlContext, name: string, isNew: boolean): Pro
   else print(tiers.join('\n\n'))
   note(`keep these URLs private: anyone who has one can announce as ${sanitizeForTerminal(name)}`)
   if (endpoints.length === 0) note('replace 127.0.0.1 with the public host name of this replica')
-  note('only libtorrent-based clients, such as qBittorrent, send a passkey over udp://; other clients need http://')
+  note(
+    'only libtorrent-based clients, such as qBittorrent, send a passkey over udp://; other clients need http://',
+  )
   if (status.passkeys === PasskeyMode.OFF)
     note('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
 }
@@ -158,9 +163,7 @@ function addRequestOf(name: string, options: CtlContext['options']) {
   const { infoHash, peers } = options as { readonly infoHash?: string; readonly peers?: string }
   const hash = infoHash === undefined ? '' : readInfoHash(infoHash)
   if (hash === null)
-    throw new UsageError(
-      `--info-hash ${infoHash}: expected 40 hex digits, 32 base32 digits or a magnet link`,
-    )
+    throw new UsageError(`--info-hash ${infoHash}: expected 40 hex digits, 32 base32 digits or a magnet link`)
   const maxPeers = peers === undefined ? 0 : Number(peers)
   if (!Number.isInteger(maxPeers) || maxPeers < 0 || maxPeers > 0x7fffffff || peers === '')
     throw new UsageError(`--peers ${peers}: expected a whole number`)

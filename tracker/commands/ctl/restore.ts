@@ -7,7 +7,7 @@ import { existsSync, mkdirSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
 import { describeFileError } from '@skep/cli/errors.ts'
 import { FAILURE, IO, TEMPORARY, USAGE } from '@skep/cli/exit-codes.ts'
-import { counted, size } from '@skep/wire/format.ts'
+import { formatCount, formatSize } from '@skep/wire/format.ts'
 import {
   Role,
   type SaveSnapshotResponse,
@@ -111,7 +111,7 @@ async function replace(
   const free = status.disk?.freeBytes ?? requiredBytes
   if (free < requiredBytes) {
     note(
-      `nothing was changed: the leader's disk has ${size(free)} free, but the restore temporarily needs ${size(requiredBytes)}`,
+      `nothing was changed: the leader's disk has ${formatSize(free)} free, but the restore temporarily needs ${formatSize(requiredBytes)}`,
     )
     return TEMPORARY
   }
@@ -120,7 +120,7 @@ async function replace(
   if (json) print(JSON.stringify({ file, clusterId: raft.clusterId, replaced: true, ...difference, ...now }))
   else
     print(
-      `restore complete: the cluster now has ${counted(torrents, 'torrent')} and ${counted(peers, 'peer')}`,
+      `restore complete: the cluster now has ${formatCount(torrents, 'torrent')} and ${formatCount(peers, 'peer')}`,
     )
   return
 }
@@ -136,13 +136,15 @@ async function* requestsOf(store: Store, replaceClusterId: string) {
 
 function describe({ removed, added, kept, torrents, examples }: RestoreDifference): string {
   const lines = [
-    `restoring this file removes ${counted(removed, 'peer')} until the next announce, keeps ${kept} and adds ${added}`,
+    `restoring this file removes ${formatCount(removed, 'peer')} until the next announce, keeps ${kept} and adds ${added}`,
     ...examples.map(({ infoHash, peers, addresses }) => {
-      const more = peers > addresses.length ? ` and ${counted(peers - addresses.length, 'more peer')}` : ''
-      return `  ${infoHash}  loses ${counted(peers, 'peer')}: ${addresses.join(', ')}${more}`
+      const more =
+        peers > addresses.length ? ` and ${formatCount(peers - addresses.length, 'more peer')}` : ''
+      return `  ${infoHash}  loses ${formatCount(peers, 'peer')}: ${addresses.join(', ')}${more}`
     }),
   ]
-  if (torrents > examples.length) lines.push(`  and ${counted(torrents - examples.length, 'more torrent')}`)
+  if (torrents > examples.length)
+    lines.push(`  and ${formatCount(torrents - examples.length, 'more torrent')}`)
   return lines.join('\n')
 }
 

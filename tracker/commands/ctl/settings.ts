@@ -2,21 +2,21 @@
 // arguments use the names and limits of the options that set the initial values.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { ALIASES, currentName, deprecation } from '@skep/cli/options/aliases.ts'
 import { UsageError } from '@skep/cli/command.ts'
-import { optionValue } from '@skep/cli/options/layers.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
+import { ALIASES, currentName, deprecationWarning } from '@skep/cli/options/aliases.ts'
+import { parseOptionValue } from '@skep/cli/options/layers.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import {
   type ChangeSettingsRequestSchema,
   PasskeyMode,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { counted } from '@skep/wire/format.ts'
+import { settingApiValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { TABLE } from '../../config/table.ts'
-import { settingApiValue } from '../../admin/control/settings.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { allKeys, allPasskeys } from './common/pagination.ts'
 import { settingsTable, toJson } from './common/format.ts'
+import { allKeys, allPasskeys } from './common/pagination.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -50,7 +50,7 @@ async function settings(
   ...args: string[]
 ): Promise<undefined> {
   if (action !== 'get' && action !== 'set')
-    throw new UsageError(`settings ${action}: expected get or set${suggestion(action, ['get', 'set'])}`)
+    throw new UsageError(`settings ${action}: expected get or set${formatSuggestion(action, ['get', 'set'])}`)
   if (action === 'set' && args.length === 0)
     throw new UsageError('settings set needs name=value, such as interval=20m')
   if (action === 'get' && args.length > 0) throw new UsageError('settings get takes no arguments')
@@ -62,9 +62,9 @@ async function settings(
   const keys = await allKeys(client)
   note(
     passkeys.length === 0
-      ? `no passkeys exist yet, so the tracker serves only ${counted(keys.length, 'agent')} with a client key; ` +
+      ? `no passkeys exist yet, so the tracker serves only ${formatCount(keys.length, 'agent')} with a client key; ` +
           'create a passkey with skep ctl passkeys add NAME'
-      : `clients without a passkey or client key are now rejected; the cluster has ${counted(passkeys.length, 'passkey')} and ${counted(keys.length, 'client key')}`,
+      : `clients without a passkey or client key are now rejected; the cluster has ${formatCount(passkeys.length, 'passkey')} and ${formatCount(keys.length, 'client key')}`,
   )
 }
 
@@ -81,11 +81,11 @@ function parseSettings(
     const key = SETTINGS[name as keyof typeof SETTINGS]
     if (key === undefined)
       throw new UsageError(
-        `unknown setting ${name}${suggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,
+        `unknown setting ${name}${formatSuggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,
       )
-    if (name !== provided) warn(deprecation(`the setting ${provided}`, name))
+    if (name !== provided) warn(deprecationWarning(`the setting ${provided}`, name))
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
-    const value = optionValue(TABLE, key, arg.slice(equals + 1))
+    const value = parseOptionValue(TABLE, key, arg.slice(equals + 1))
     if (value === undefined) throw new UsageError(`${arg}: ${name} must be ${OPTIONS[key].type.limits}`)
     change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingApiValue(key, value)
   }

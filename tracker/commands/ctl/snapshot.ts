@@ -5,8 +5,8 @@ import { randomBytes } from 'node:crypto'
 import { statSync } from 'node:fs'
 import { UsageError } from '@skep/cli/command.ts'
 import { IO } from '@skep/cli/exit-codes.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
-import { counted, size } from '@skep/wire/format.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
+import { formatCount, formatSize } from '@skep/wire/format.ts'
 import {
   type BackupHeader,
   readFilePieces,
@@ -51,7 +51,7 @@ const ACTIONS = ['take', 'save', 'check', 'restore']
 async function snapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
   if (!ACTIONS.includes(action))
     throw new UsageError(
-      `snapshot ${action}: expected take, save, check or restore${suggestion(action, ACTIONS)}`,
+      `snapshot ${action}: expected take, save, check or restore${formatSuggestion(action, ACTIONS)}`,
     )
   if (action === 'take' && file !== undefined)
     throw new UsageError(
@@ -111,8 +111,8 @@ function anonymizeBackup(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
 function describe({ clusterId, index, birth: bootstrap }: BackupHeader, fileBytes: number): string {
   const { limits } = bootstrap as BootstrapRecord
-  const capacity = `${counted(limits.torrents, 'torrent')} and ${counted(limits.pages4 * PAGE, 'IPv4 peer')}`
-  return `${size(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`
+  const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * PAGE, 'IPv4 peer')}`
+  return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`
 }
 
 /** Returns a backup's header for `--json`. The file stores the bootstrap record under the key `birth`. */

@@ -3,16 +3,16 @@
 // once.
 
 import { UsageError } from '@skep/cli/command.ts'
-import { suggestion } from '@skep/cli/suggest.ts'
+import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { TOKEN_ROLES } from '../../admin/control/credential-handlers.ts'
 import { ROLES, type Role } from '../../admin/auth/roles.ts'
+import { TOKEN_ROLES } from '../../admin/control/credential-handlers.ts'
 import { controlToken, listingToken, networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
-import { EXPIRES, formatExpiry, isoTime, lifetimeOf } from './common/lifetime.ts'
-import { withNameSuggestion } from './common/suggestions.ts'
 import { columns } from './common/format.ts'
+import { EXPIRES, formatExpiry, isoTime, lifetimeOf } from './common/lifetime.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
+import { withNameSuggestion } from './common/suggestions.ts'
 
 /** Tokens that are derived from the network key. */
 const DERIVED_TOKENS: { readonly [what: string]: (networkKey: string) => string } = {
@@ -54,7 +54,9 @@ export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
 async function token(context: CtlContext, action = 'read', name?: string): Promise<undefined> {
   const { client, json, options, print, note } = context
   if (!ACTIONS.includes(action))
-    throw new UsageError(`token ${action}: expected read, control, list, add or revoke${suggestion(action, ACTIONS)}`)
+    throw new UsageError(
+      `token ${action}: expected read, control, list, add or revoke${formatSuggestion(action, ACTIONS)}`,
+    )
   const named = action === 'add' || action === 'revoke'
   if (named !== (name !== undefined))
     throw new UsageError(named ? `token ${action} needs a name` : `token ${action} takes no name`)
@@ -90,7 +92,9 @@ async function printDerived(
 function roleOf(provided: unknown = 'reader'): TokenRole {
   const role = ROLES.find((each) => each === provided)
   if (role !== undefined) return TOKEN_ROLES[role]
-  throw new UsageError(`--role ${provided}: expected reader, operator or admin${suggestion(String(provided), ROLES)}`)
+  throw new UsageError(
+    `--role ${provided}: expected reader, operator or admin${formatSuggestion(String(provided), ROLES)}`,
+  )
 }
 
 const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'

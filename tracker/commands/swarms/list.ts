@@ -4,13 +4,13 @@
 import { once } from 'node:events'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
+import { formatCount } from '@skep/wire/format.ts'
 import { ListSwarmsRequest_Order as ByOrder } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { counted } from '@skep/wire/format.ts'
+import type { FailoverClient } from './api-client.ts'
 import { printChanges } from './changes.ts'
+import { swarmJson } from './json.ts'
 import { tableOf } from './rows.ts'
 import { drawSwarms } from './screen.ts'
-import type { FailoverClient } from './api-client.ts'
-import { swarmJson } from './json.ts'
 import { watch } from './watch.ts'
 
 export const ORDERS = ['seeders', 'leechers', 'name', 'age'] as const
@@ -53,7 +53,7 @@ export async function listSwarms(service: FailoverClient, options: Listing): Pro
 }
 
 const countsOf = (printedCount: number, total: number, filter: string): string =>
-  `${printedCount < total ? `${printedCount.toLocaleString('en')} of ` : ''}${counted(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
+  `${printedCount < total ? `${printedCount.toLocaleString('en')} of ` : ''}${formatCount(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
 
 /** Writes to standard output, respecting backpressure. */
 async function print(text: string): Promise<void> {
@@ -61,7 +61,11 @@ async function print(text: string): Promise<void> {
 }
 
 /** Watches the swarm list until `signal` aborts. Rejects with `CallError`. */
-export async function watchList(service: FailoverClient, options: Listing, signal: AbortSignal): Promise<number> {
+export async function watchList(
+  service: FailoverClient,
+  options: Listing,
+  signal: AbortSignal,
+): Promise<number> {
   const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
   const events = watch(service, { filter }, signal)
   if (json || !process.stdout.isTTY) return await printChanges(events)

@@ -2,13 +2,13 @@
 // read-only token. Output is a table, or JSON with `--json`.
 
 import { Code } from '@connectrpc/connect'
-import { type Command, newCommand, UsageError, wholeNumber } from '@skep/cli/command.ts'
+import { type Command, integerArgumentParser, newCommand, UsageError } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
+import { CallError } from './api-client.ts'
 import { addConnectionFlags, authenticatedClient, connectionOptionsOf } from './connection-options.ts'
 import { type Listing, listSwarms, ORDERS, watchList } from './list.ts'
-import { CallError } from './api-client.ts'
 import { showSwarm } from './show.ts'
 
 /** Subcommands and flags for shell completion. */
@@ -24,25 +24,29 @@ export async function swarmsCommand(args: string[]): Promise<number> {
     'List, inspect and watch swarms. Requires a token or the network key.',
   )
   program.usage('[options] <command>').enablePositionalOptions(false)
-  const list = commandOf(program, 'list', 'List swarms with their names, sizes and peer counts, largest first.')
-    .option('--filter <text>', 'List only swarms whose name contains this text or whose info-hash starts with it.')
+  const list = commandOf(
+    program,
+    'list',
+    'List swarms with their names, sizes and peer counts, largest first.',
+  )
     .option(
-      '--sort <order>',
-      `Sort by ${ORDERS.join(', ')}. Default: the total number of peers.`,
-      orderOf,
+      '--filter <text>',
+      'List only swarms whose name contains this text or whose info-hash starts with it.',
     )
+    .option('--sort <order>', `Sort by ${ORDERS.join(', ')}. Default: the total number of peers.`, orderOf)
     .option('--reverse', 'Reverse the sort order.')
-    .option('--limit <count>', 'Maximum number of swarms to list.', wholeNumber(1))
+    .option('--limit <count>', 'Maximum number of swarms to list.', integerArgumentParser(1))
   list.action(async () => {
     code = await run(list, (service, signal) => {
       const options = list.opts<Listing & { watch?: true }>()
       return options.watch === true ? watchList(service, options, signal) : listSwarms(service, options)
     })
   })
-  const show = commandOf(program, 'show', 'Show one swarm with its published metadata and its peers.').argument(
-    '<info-hash>',
-    'hex, base32, a magnet link or a unique hex prefix',
-  )
+  const show = commandOf(
+    program,
+    'show',
+    'Show one swarm with its published metadata and its peers.',
+  ).argument('<info-hash>', 'hex, base32, a magnet link or a unique hex prefix')
   show.action(async (infoHash: string) => {
     code = await run(show, (service, signal) => showSwarm(service, infoHash, show.opts(), signal))
   })
@@ -73,7 +77,9 @@ async function run(command: Command, call: Run): Promise<number> {
   } catch (error) {
     if (!(error instanceof CallError)) throw error
     const tokenRejected = error.code === Code.Unauthenticated && !error.message.startsWith('no token')
-    printErrorLines(tokenRejected ? `${error.message}. The token is from ${connection.source}` : error.message)
+    printErrorLines(
+      tokenRejected ? `${error.message}. The token is from ${connection.source}` : error.message,
+    )
     return error.exitCode
   }
 }

@@ -10,7 +10,7 @@ import {
   PublishRequestSchema,
   PublishResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { publishedName } from '@skep/wire/tracker/published-name.ts'
+import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import fc from 'fast-check'
 import { publishedText, publishRequest } from './publication.ts'
 import { tableOf } from './rows.ts'
@@ -38,8 +38,8 @@ test('any torrent name is sanitized into a valid Publish request', () => {
       assert.equal(result.kind, 'valid', JSON.stringify(result.violations?.map(String)))
     }),
   )
-  assert.equal(publishedName('日'.repeat(200)), '日'.repeat(85))
-  assert.equal(publishedName('\n\ud800 '), '?')
+  assert.equal(sanitizePublishedName('日'.repeat(200)), '日'.repeat(85))
+  assert.equal(sanitizePublishedName('\n\ud800 '), '?')
 })
 
 test('the publish result distinguishes new, repeated and conflicting publications', () => {

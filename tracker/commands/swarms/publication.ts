@@ -6,13 +6,13 @@ import type { MessageInitShape } from '@bufbuild/protobuf'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { peerIdPrefix } from '@skep/wire/bittorrent/peer-id.ts'
+import { formatCount, formatSize } from '@skep/wire/format.ts'
 import type {
   Publication,
   PublishRequestSchema,
   PublishResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { publishedName } from '@skep/wire/tracker/published-name.ts'
-import { counted, size } from '@skep/wire/format.ts'
+import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import { hex } from './json.ts'
 
 const VERSION: string = JSON.parse(
@@ -29,7 +29,7 @@ export const publishRequest = (
 ) =>
   ({
     infoHash: Uint8Array.from(infoHash),
-    name: publishedName(metainfo.name),
+    name: sanitizePublishedName(metainfo.name),
     sizeBytes: BigInt(metainfo.sizeBytes),
     // A random ID suffices: when the seeding client announces, it is matched by address and port.
     peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(VERSION)), randomBytes(12)])),
@@ -55,9 +55,11 @@ export const formatMetadata = (
 ) =>
   [
     metadata.filesCount === 0
-      ? size(metadata.sizeBytes)
-      : `${size(metadata.sizeBytes)} in ${counted(metadata.filesCount, 'file')}`,
-    ...(metadata.pieceLengthBytes === 0 ? [] : [`pieces of ${size(BigInt(metadata.pieceLengthBytes))}`]),
+      ? formatSize(metadata.sizeBytes)
+      : `${formatSize(metadata.sizeBytes)} in ${formatCount(metadata.filesCount, 'file')}`,
+    ...(metadata.pieceLengthBytes === 0
+      ? []
+      : [`pieces of ${formatSize(BigInt(metadata.pieceLengthBytes))}`]),
     ...(metadata.private ? ['private'] : []),
   ].join(', ')
 
@@ -80,7 +82,7 @@ export function publishedText(
       ]
   return {
     summary: summary.join('\n'),
-    swarm: `  info-hash ${hex(request.infoHash)}: ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, completed ${counted(completed, 'time')}`,
+    swarm: `  info-hash ${hex(request.infoHash)}: ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
     seeder: `  Registered as a seeder at ${externalAddress} port ${request.port}`,
   }
 }

@@ -1,11 +1,11 @@
 // Formats swarms and peers as aligned text, truncated to the terminal width and with names sanitized.
 
+import { formatMilliseconds } from '@skep/cli/options/values.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
-import { showMilliseconds } from '@skep/cli/options/values.ts'
+import { formatCount, formatSize } from '@skep/wire/format.ts'
 import type { ListedSwarm, SwarmPeers } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { counted, size } from '@skep/wire/format.ts'
-import { formatMetadata } from './publication.ts'
 import { hex } from './json.ts'
+import { formatMetadata } from './publication.ts'
 
 /** In narrower terminals an info hash is abbreviated to a prefix, which `skep swarms show` also accepts. */
 const WIDE_COLUMNS = 100
@@ -27,7 +27,7 @@ const columnsOf = (digits: number): readonly Column[] => [
   {
     title: 'size',
     width: 11,
-    text: ({ publication }) => (publication === undefined ? '-' : size(publication.sizeBytes)),
+    text: ({ publication }) => (publication === undefined ? '-' : formatSize(publication.sizeBytes)),
   },
   { title: 'info-hash', width: digits + 2, text: ({ infoHash }) => hex(infoHash).slice(0, digits) },
 ]
@@ -42,7 +42,10 @@ export function tableOf(columns: number): {
 } {
   const visibleColumns = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40)
   const line = (cells: readonly string[], name: string): string =>
-    truncateToColumns(`${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.width)).join('')}  ${name}`, columns)
+    truncateToColumns(
+      `${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.width)).join('')}  ${name}`,
+      columns,
+    )
   return {
     head: line(
       visibleColumns.map(({ title }) => title),
@@ -69,7 +72,7 @@ export function swarmText(swarm: ListedSwarm, peers: SwarmPeers | undefined): st
   return [
     ...published,
     `  info-hash ${hex(infoHash)}`,
-    `  ${counted(seeders, 'seeder')}, ${counted(leechers, 'leecher')}, completed ${counted(completed, 'time')}`,
+    `  ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
     ...(peers === undefined ? [] : peerLines(peers)),
   ].join('\n')
 }
@@ -79,10 +82,10 @@ function peerLines({ peers, moreCount }: SwarmPeers): string[] {
     address === '' ? 'a browser' : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
   const rows = peers.map((peer) => {
     const { peerId, address, port, seeder, downloadedBytes, leftBytes } = peer
-    const details = `downloaded ${size(downloadedBytes)}, ${size(leftBytes)} left, ${clientOf(peerId)}`
+    const details = `downloaded ${formatSize(downloadedBytes)}, ${formatSize(leftBytes)} left, ${clientOf(peerId)}`
     return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${peerId.length === 0 ? '' : details}`.trimEnd()
   })
-  return moreCount === 0 ? rows : [...rows, `  and ${counted(moreCount, 'more peer')}`]
+  return moreCount === 0 ? rows : [...rows, `  and ${formatCount(moreCount, 'more peer')}`]
 }
 
 /** Returns the client prefix of a peer ID, such as `-TR4000-` (BEP 20). The remaining bytes are random. */
@@ -91,5 +94,5 @@ const clientOf = (peerId: Uint8Array): string =>
 
 const age = (seconds: bigint): string => {
   const s = Number(seconds)
-  return showMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
+  return formatMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
 }

@@ -1,7 +1,7 @@
 // Parses the credential that a request presents: a passkey, a client key signature, or none. Each front end
 // reuses one object, so parsing a passkey allocates nothing. authenticator.ts verifies the result.
 
-import { callData, NONCE_LENGTH, SIGNATURE_BYTES, SIGNATURE_LENGTH } from '@skep/wire/crypto/signing.ts'
+import { NONCE_LENGTH, SIGNATURE_BYTES, SIGNATURE_LENGTH, signedCallData } from '@skep/wire/crypto/signing.ts'
 import { MAC_BYTES, PASSKEY_LENGTH } from './passkey.ts'
 
 export const NO_CREDENTIAL = 0
@@ -129,7 +129,7 @@ export class PresentedCredential {
     if (!/^\d{1,10}$/.test(number) || !/^\d{1,11}$/.test(at) || !NONCE.test(nonce) || !this.readMac(mac))
       return
     this.setSignature(Number(number), Number(at), nonce)
-    this.data = callData(path, Number(at), nonce, body)
+    this.data = signedCallData(path, Number(at), nonce, body)
   }
 
   private readMac(text: string): boolean {

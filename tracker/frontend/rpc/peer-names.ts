@@ -1,7 +1,7 @@
 // Remembers the names that peers send in RPC announces, for `skep ctl top`. The names are untrusted and
 // informational only. They stay local to this replica, because replicating them would cost 63 bytes per peer.
 
-import { publishedName } from '@skep/wire/tracker/published-name.ts'
+import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 
 /** Maximum number of names. The least recently seen one is evicted first. */
 const MAX_NAMES = 256
@@ -16,7 +16,7 @@ export class NamedPeers {
 
   /** Records a peer's name. `rawName` is untrusted and is sanitized here. */
   record(rawName: string, address: string, nowMs: number): void {
-    const name = publishedName(rawName)
+    const name = sanitizePublishedName(rawName)
     const key = `${address} ${name}`
     this.entries.delete(key)
     this.entries.set(key, { name, address, lastSeenMs: nowMs })

@@ -1,7 +1,7 @@
 // Test fixture: a UDP worker loop behind the proxy port, with an in-memory socket, a manual clock and a
 // replica that commits on demand.
 
-import { hash20 } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import {
   isMapped,
   mappedAddress,
@@ -147,7 +147,7 @@ export const join = (connectionId: bigint, transactionId: number): Uint8Array =>
     kind: 'announce',
     connectionId,
     transactionId,
-    infoHash: hash20(1),
+    infoHash: hashFromNumber(1),
     downloaded: 0n,
     left: 1n,
     uploaded: 0n,
@@ -155,12 +155,12 @@ export const join = (connectionId: bigint, transactionId: number): Uint8Array =>
     ip: 0,
     key: transactionId,
     numWant: 10,
-    peerId: hash20(transactionId),
+    peerId: hashFromNumber(transactionId),
     port: 1000 + transactionId,
     urlData: new Uint8Array(0),
   })
 export const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
-  encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })
+  encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
 
 export const describeResponses = (sent: readonly Sent[]): string[] =>
   sent.map(({ bytes }) => {

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hash20 } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import {
   decodeUdpResponse,
   EVENT_NONE,
@@ -107,7 +107,7 @@ const join = (connectionId: bigint, transactionId: number, event = EVENT_STARTED
     kind: 'announce',
     connectionId,
     transactionId,
-    infoHash: hash20(1),
+    infoHash: hashFromNumber(1),
     downloaded: 0n,
     left: 1n,
     uploaded: 0n,
@@ -115,14 +115,14 @@ const join = (connectionId: bigint, transactionId: number, event = EVENT_STARTED
     ip: 0,
     key: transactionId,
     numWant: 0,
-    peerId: hash20(transactionId),
+    peerId: hashFromNumber(transactionId),
     port: 1000 + transactionId,
     urlData: new Uint8Array(0),
   })
 const refresh = (connectionId: bigint, transactionId: number): Uint8Array =>
   join(connectionId, transactionId, EVENT_NONE)
 const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
-  encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hash20(1)] })
+  encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
 
 const summarize = (responses: readonly (UdpResponse | InvalidResponse)[]): string[] =>
   responses.flatMap((response) =>

@@ -5,8 +5,8 @@
 
 import {
   announceReply,
+  encodeForwardedSignal,
   failureReply,
-  forwardedSignal,
   type Offer,
   readWebRequest,
   scrapeReply,
@@ -164,7 +164,7 @@ export class WebTracker {
     else if (request.kind === 'scrape') this.scrape(client, request.infoHashes)
     else {
       const { infoHash, peerId, to, offer } = request
-      this.deliverToAll(infoHash + to, peerId, forwardedSignal('answer', infoHash, peerId, offer))
+      this.deliverToAll(infoHash + to, peerId, encodeForwardedSignal('answer', infoHash, peerId, offer))
     }
   }
 
@@ -299,7 +299,7 @@ export class WebTracker {
     for (let i = 0; i < peerCount && next < offers.length; i++) {
       const to = ids.slice(i * 20, i * 20 + 20)
       if (peer !== undefined && hasRecentSignalFrom(peer, to, nowMs)) continue
-      const text = forwardedSignal('offer', infoHash, peerId, offers[next]!)
+      const text = encodeForwardedSignal('offer', infoHash, peerId, offers[next]!)
       if (this.deliver(infoHash + to, peerId, owners[i]!, text)) next++
     }
   }

@@ -1,8 +1,16 @@
 // The option table of `skep multicast`, from which its help, environment variables, config file and
 // `--print-config` are derived.
 
-import { keysOf, type Option, type OptionTable } from '@skep/cli/options/options.ts'
-import { ENDPOINT, type Endpoint, group, HOST, INTERFACES, LOOPBACKS, PORT } from '@skep/cli/options/values.ts'
+import { type Option, type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
+import {
+  ENDPOINT,
+  type Endpoint,
+  HOST,
+  INTERFACES,
+  LOOPBACK_LIST,
+  multicastGroupOption,
+  PORT,
+} from '@skep/cli/options/values.ts'
 import { DISCOVERY_GROUP_4, DISCOVERY_GROUP_6, DISCOVERY_PORT } from '@skep/wire/tracker/discovery.ts'
 import { OPTIONS as TRACKER } from '../../config/options.ts'
 import type { TrackerConfig } from '../../config/types.ts'
@@ -46,14 +54,14 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
   group: {
     flag: 'group',
     group: 'link',
-    type: group(4),
+    type: multicastGroupOption(4),
     default: { host: DISCOVERY_GROUP_4, port: DISCOVERY_PORT },
     description: 'IPv4 multicast group and UDP port. Two clusters on one network need different groups.',
   },
   group6: {
     flag: 'group6',
     group: 'link',
-    type: group(6),
+    type: multicastGroupOption(6),
     default: { host: DISCOVERY_GROUP_6, port: DISCOVERY_PORT },
     description: 'IPv6 multicast group and UDP port.',
   },
@@ -87,7 +95,7 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
   listen: {
     flag: 'listen',
     group: 'clients',
-    type: LOOPBACKS,
+    type: LOOPBACK_LIST,
     default: [],
     defaultText: 'none (run as a sidecar)',
     description:
@@ -148,7 +156,7 @@ const flagsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>
   keys.map((key) => `--${OPTIONS[key].flag}`)
 
 /** Flags for shell completion. */
-export const MULTICAST_COMPLETIONS = flagsOf(keysOf(TABLE))
+export const MULTICAST_COMPLETIONS = flagsOf(optionKeys(TABLE))
 export const DISCOVER_KEYS = ['interfaces', 'group', 'group6'] as const
 export const DISCOVER_COMPLETIONS = [...flagsOf(DISCOVER_KEYS), '--timeout', '--json']
 

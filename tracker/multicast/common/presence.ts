@@ -7,7 +7,7 @@ import {
   decodeNeighbor,
   encodeNeighbor,
   type Neighbor,
-  SESSION_BYTES,
+  SESSION_ID_BYTES,
   type SealingKey,
 } from '@skep/wire/tracker/neighbor.ts'
 import type { Counts } from './counters.ts'
@@ -30,7 +30,7 @@ export type PresenceOptions = {
 
 export class Presence {
   private readonly options: PresenceOptions
-  private readonly neighbors = new NeighborTable(() => randomBytes(SESSION_BYTES).toString('hex'))
+  private readonly neighbors = new NeighborTable(() => randomBytes(SESSION_ID_BYTES).toString('hex'))
   private readonly responses: {
     readonly state: ReplicaState
     readonly atMs: number

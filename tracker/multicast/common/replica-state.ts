@@ -2,10 +2,10 @@
 // key. The state is discarded if the replica rejects the key or stops responding.
 
 import { Code, ConnectError } from '@connectrpc/connect'
-import { type Endpoint, endpointText } from '@skep/cli/options/values.ts'
+import { type Endpoint, formatEndpoint } from '@skep/cli/options/values.ts'
 import { Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
 import { controlToken } from '../../admin/keys/network-key.ts'
+import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
 
 export type ReplicaState = {
   readonly name: string
@@ -53,7 +53,7 @@ export class ReplicaStatePoller {
 
   /** `onChange` is called whenever the state or the error changes. */
   constructor(control: Endpoint, keys: () => readonly string[], onChange: () => void) {
-    this.url = `http://${endpointText(control)}`
+    this.url = `http://${formatEndpoint(control)}`
     this.keys = keys
     this.onChange = onChange
   }

@@ -6,7 +6,7 @@
 import { randomInt } from 'node:crypto'
 import { setTimeout as wait } from 'node:timers/promises'
 import { decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
-import { isAnnounceUrl, isClusterId, isName } from '@skep/wire/tracker/discovery.ts'
+import { isAnnounceUrl, isClusterId, isValidName } from '@skep/wire/tracker/discovery.ts'
 import { type DiscoveredCluster, openQuerySocket } from '../common/discovery-client.ts'
 import { groupsOn, type Link } from '../common/links.ts'
 import { GROUPS, SKEP, TRACKER } from './records.ts'
@@ -81,7 +81,7 @@ export function groupByCluster(
   for (const { txt, instance, type, addresses, port } of services) {
     const cluster = txt.get('cluster') ?? ''
     const name = txt.get('name') ?? ''
-    if (isClusterId(cluster) && isName(name)) {
+    if (isClusterId(cluster) && isValidName(name)) {
       const known = clusters.get(cluster) ?? { members: new Set(), urls: new Set() }
       clusters.set(cluster, known)
       known.members.add(name)

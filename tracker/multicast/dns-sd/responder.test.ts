@@ -109,7 +109,7 @@ test('probes, announces, defends and releases names, and responds to queries', a
 
 test('output stays bounded under a flood of queries and conflicts, and the responder recovers', () => {
   const random = new Random(7)
-  const responder = new Responder(() => random.unit())
+  const responder = new Responder(() => random.nextFraction())
   responder.advertise(replica('R1'), 0)
   let now = 0
   let output = 0

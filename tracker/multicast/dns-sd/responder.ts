@@ -6,9 +6,9 @@ import {
   type DnsMessage,
   type DnsRecord,
   MDNS_PORT,
-  orderOf,
   type Question,
   sameName,
+  tieBreakBytes,
 } from '@skep/wire/net/dns.ts'
 import {
   type Advertisement,
@@ -120,7 +120,9 @@ export class Responder {
     if (advertisement === null) this.stepMs = Number.POSITIVE_INFINITY
     else if (this.isAdvertised && this.names() === names) this.begin(false, nowMs)
     else this.begin(true, nowMs + this.random() * PROBE_MS)
-    return removed.length === 0 ? [] : [toMulticast(response(removed.map((old) => ({ ...old, ttlSeconds: 0 }))))]
+    return removed.length === 0
+      ? []
+      : [toMulticast(response(removed.map((old) => ({ ...old, ttlSeconds: 0 }))))]
   }
 
   /** Returns the messages that are due. */
@@ -231,7 +233,7 @@ export class Responder {
       const of = (records: readonly DnsRecord[]): Uint8Array[] =>
         records
           .filter((record) => sameName(record.name, name))
-          .map(orderOf)
+          .map(tieBreakBytes)
           .sort(compareBytes)
       const theirs = of(authorities)
       if (theirs.length > 0 && compareLists(of(this.records), theirs) < 0) {

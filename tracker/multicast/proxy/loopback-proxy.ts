@@ -11,7 +11,7 @@ import {
   ERROR,
   encodeRequest,
   encodeUdpResponse,
-  MAGIC,
+  PROTOCOL_ID,
   SCRAPE,
 } from '@skep/wire/tracker/udp-tracker.ts'
 
@@ -81,7 +81,7 @@ export class LoopbackProxy {
     const action = view.getUint32(8)
     const transaction = view.getUint32(12)
     if (action === CONNECT) {
-      if (view.getBigUint64(0) !== MAGIC) return []
+      if (view.getBigUint64(0) !== PROTOCOL_ID) return []
       return [
         {
           to: client,

@@ -6,7 +6,7 @@
 import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import type { Logger } from '@skep/cli/log.ts'
-import { type Endpoint, endpointOf, endpointText } from '@skep/cli/options/values.ts'
+import { type Endpoint, formatEndpoint, parseEndpoint } from '@skep/cli/options/values.ts'
 import { openQuerySocket } from '../common/discovery-client.ts'
 import { groupsOn, type Link, watchLinks } from '../common/links.ts'
 import type { MulticastConfig } from '../common/options.ts'
@@ -48,7 +48,7 @@ class LocalTracker {
   /** Binds the client socket. Rejects if the port is in use. */
   async open(): Promise<void> {
     this.clientSocket.on('message', (bytes, { address, port }) => {
-      this.send(this.proxy.handleRequest(endpointText({ host: address, port }), bytes, performance.now()))
+      this.send(this.proxy.handleRequest(formatEndpoint({ host: address, port }), bytes, performance.now()))
     })
     this.clientSocket.bind(this.at.port, this.at.host)
     await once(this.clientSocket, 'listening')
@@ -86,7 +86,7 @@ class LocalTracker {
   private send(sent: readonly Datagram[]): void {
     const upstream = this.unicastTarget ?? this.group
     for (const { to, bytes } of sent) {
-      const client = to === null ? null : endpointOf(to)
+      const client = to === null ? null : parseEndpoint(to)
       if (client !== null) this.clientSocket.send(bytes, client.port, client.host, () => {})
       else if (upstream !== null) this.upstreamSocket?.send(bytes, upstream.port, upstream.host, () => {})
     }
@@ -114,7 +114,7 @@ class LocalTracker {
     const endpoints = found
       .flatMap(({ announceList }) => announceList.flat())
       .filter((url) => url.startsWith('udp://'))
-      .flatMap((url) => endpointOf(new URL(url).host) ?? [])
+      .flatMap((url) => parseEndpoint(new URL(url).host) ?? [])
       .filter(({ host }) => host.includes(':') === v6)
     // The group may have responded in the meantime.
     if (!this.stopped && endpoints[0] !== undefined && this.proxy.silentSinceMs !== null)
@@ -124,7 +124,7 @@ class LocalTracker {
   private switchTo(unicastTarget: Endpoint | null): void {
     this.unicastTarget = unicastTarget
     this.log.info(
-      { target: unicastTarget === null ? 'multicast group' : endpointText(unicastTarget) },
+      { target: unicastTarget === null ? 'multicast group' : formatEndpoint(unicastTarget) },
       'no response from the upstream; switching to another one',
     )
     this.send(this.proxy.resetUpstream(performance.now()))
@@ -147,7 +147,7 @@ export class ProxyServer {
   constructor(options: ProxyConfig, log: Logger) {
     this.options = options
     this.log = log
-    this.trackers = options.listen.map((text) => new LocalTracker(endpointOf(text)!, options, log))
+    this.trackers = options.listen.map((text) => new LocalTracker(parseEndpoint(text)!, options, log))
   }
 
   /** Starts all listeners. Rejects if a port is in use. */
@@ -160,7 +160,7 @@ export class ProxyServer {
       for (const tracker of this.trackers) void tracker.useLinks(links)
     })
     for (const { at } of this.trackers)
-      this.log.info(`announce URL for local clients: udp://${endpointText(at)}/announce`)
+      this.log.info(`announce URL for local clients: udp://${formatEndpoint(at)}/announce`)
   }
 
   stop(): void {

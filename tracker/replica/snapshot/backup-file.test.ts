@@ -24,10 +24,10 @@ import { decodeIdentity, nextBootstrapStep } from '../membership/bootstrap/decid
 import { restoreSnapshot } from '../ready-loop/snapshots.ts'
 import {
   BackupDamaged,
-  verifyBackupFile,
   encodeBackup,
   readFilePieces,
   restoreBackup,
+  verifyBackupFile,
   writeBackup,
 } from './backup-file.ts'
 
@@ -66,7 +66,8 @@ const exporting = async (): Promise<{ log: LogStore; store: Store }> => {
   const words = new Int32Array(24 * 300)
   for (let i = 0; i < 300; i++) {
     words[i * 24] = 1 | (random.between(1, 60_000) << 16)
-    for (let k = 1; k < 10; k++) words[i * 24 + k] = k === 1 ? random.word() | 1 : Math.imul(i % 7, k) + k
+    for (let k = 1; k < 10; k++)
+      words[i * 24 + k] = k === 1 ? random.nextUint32() | 1 : Math.imul(i % 7, k) + k
   }
   const writer = new BatchWriter(1 << 20)
   writer.begin(MEMBER, 1, 1)
@@ -107,7 +108,11 @@ const restoring = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise
     address: 'r0.example:5560',
     clusterId: TO,
     memberId: 77,
-    convertBootstrapRecord: (bootstrapRecord) => ({ ...(bootstrapRecord as BootstrapRecord), clusterId: TO, idKey: NEW_KEY }),
+    convertBootstrapRecord: (bootstrapRecord) => ({
+      ...(bootstrapRecord as BootstrapRecord),
+      clusterId: TO,
+      idKey: NEW_KEY,
+    }),
     convertChunks: (chunks) =>
       reidentifySnapshot(rehashSnapshot(chunks, { level: 2, seed: 5, key: NEW_HASH_KEY }), TO, NEW_KEY),
     clusterVersion: 2,

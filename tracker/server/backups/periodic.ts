@@ -8,7 +8,7 @@
 import { readdir, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Logger } from '@skep/cli/log.ts'
-import { showMilliseconds } from '@skep/cli/options/values.ts'
+import { formatMilliseconds } from '@skep/cli/options/values.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { writeBackup } from '../../replica/snapshot/backup-file.ts'
 import type { ReplicaHandle } from '../../replica/thread/handle.ts'
@@ -101,7 +101,7 @@ export function startPeriodicBackups(
     error: () =>
       lastError === '' || last === null
         ? lastError
-        : `${lastError}; the latest backup is ${showMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
+        : `${lastError}; the latest backup is ${formatMilliseconds(roundMinutes(Date.now() - last.atMs))} old`,
     stop: () => {
       running = false
       stopped.resolve()

@@ -5,12 +5,12 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
-import { addressesOf } from '@skep/cli/addresses.ts'
+import { addressesForHost } from '@skep/cli/addresses.ts'
 import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
 import { NO_PERMISSION, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
-import { usersUmask } from '@skep/cli/process-setup.ts'
-import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { originalUmask } from '@skep/cli/process-setup.ts'
+import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { Configured } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
@@ -127,7 +127,7 @@ export class LocalAgent {
   private start(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string): void {
     const startedMs = performance.now()
     // Spawn with the user's umask, so that downloads get the usual permissions.
-    const previousUmask = process.umask(usersUmask)
+    const previousUmask = process.umask(originalUmask)
     this.process = spawn(process.execPath, [...process.execArgv, SKEP, ...args], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       env: { ...process.env, ...variables },
@@ -192,8 +192,11 @@ const ownKey = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS
 
 function agentBanner({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {
   const where = dataDir === OPTIONS.dataDir.default ? [] : ['--data-dir', agentFolder(dataDir)]
-  const agentCommand = (subcommand: string): string => `${skepCommand()} ${shellWords(['agent', subcommand, ...where])}`
-  const webUiText = process.stdout.isTTY ? invitation : `  Web UI       ${agentCommand('pair')}   (prints its address)`
+  const agentCommand = (subcommand: string): string =>
+    `${skepCommand()} ${quoteShellWords(['agent', subcommand, ...where])}`
+  const webUiText = process.stdout.isTTY
+    ? invitation
+    : `  Web UI       ${agentCommand('pair')}   (prints its address)`
   return `
   The built-in BitTorrent client (agent) is running: control port ${control}, peer port ${listenPort}.
 
@@ -214,7 +217,7 @@ export function announceUrls(
   udpPort: number,
   allowPrivate: Settings['allowPrivate'],
 ): string[] {
-  const all = addressesOf(host)
+  const all = addressesForHost(host)
   const [nearest, other] = all.filter((address) => addressRejectionNote(address, allowPrivate) === '')
   return [other, nearest ?? all[0]]
     .filter((address) => address !== undefined)

@@ -2,8 +2,8 @@
 
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { addressesOf } from '@skep/cli/addresses.ts'
-import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
+import { addressesForHost } from '@skep/cli/addresses.ts'
+import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import { parseAddress } from '../../frontend/http/common/address.ts'
@@ -21,7 +21,7 @@ import type { RunningReplica } from '../startup/replica.ts'
 /** Returns the banner for a single replica. */
 export function singleReplicaBanner(running: RunningReplica, id: number, config: TrackerConfig): string {
   const { ports, hosts, networkKey, settings } = running
-  const names = hosts.flatMap(addressesOf)
+  const names = hosts.flatMap(addressesForHost)
   const ctl = ctlCommandLine('status', ports.control, config)
   const { allowPrivate } = settings()
   const s = config.tls === 'required' ? 's' : ''
@@ -72,7 +72,7 @@ function sidecarCommand(
       : ['--control', `127.0.0.1:${control}`]),
     ...keyFlags(config, keyFile),
   ]
-  return `${skepCommand()} ${shellWords(args)}`
+  return `${skepCommand()} ${quoteShellWords(args)}`
 }
 
 /** Returns the message printed before startup, since the first start in a directory takes a moment. */
@@ -124,7 +124,7 @@ export function clusterBanner(rows: readonly ClusterRow[], config: TrackerConfig
   const widths = HEADER.map((title, i) => Math.max(title.length, ...cells.map((row) => row[i]!.length)) + 2)
   const line = (row: readonly string[]): string =>
     `    ${row.map((cell, i) => cell.padEnd(widths[i]!)).join('')}`.trimEnd()
-  const names = rows[0]!.hosts.flatMap(addressesOf)
+  const names = rows[0]!.hosts.flatMap(addressesForHost)
   const s = config.tls === 'required' ? 's' : ''
   const urls = (['udp', 'http'] as const).flatMap((kind) =>
     rows.map((row) => urlLine(kind === 'http' ? `http${s}` : kind, names[0]!, row[kind], row.allowPrivate)),
@@ -154,9 +154,14 @@ function otherAddressesNote(names: readonly string[], allowPrivate: Settings['al
 }
 
 /** Returns the `skep ctl` command line for the replica at this control port. */
-function ctlCommandLine(subcommand: string, control: number, config: TrackerConfig, keyFile?: string): string {
+function ctlCommandLine(
+  subcommand: string,
+  control: number,
+  config: TrackerConfig,
+  keyFile?: string,
+): string {
   const port = control === OPTIONS.controlPort.default ? [] : ['--control-port', String(control)]
-  return `${skepCommand()} ${shellWords(['ctl', subcommand, ...port, ...keyFlags(config, keyFile)])}`
+  return `${skepCommand()} ${quoteShellWords(['ctl', subcommand, ...port, ...keyFlags(config, keyFile)])}`
 }
 
 /** Returns the flags that locate the network key. */

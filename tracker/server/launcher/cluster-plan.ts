@@ -3,10 +3,10 @@
 
 import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
-import { formattedValue } from '@skep/cli/options/manual.ts'
+import { formatOptionValue } from '@skep/cli/options/manual.ts'
 import { OPTIONS } from '../../config/options.ts'
-import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { type Configured, TABLE } from '../../config/table.ts'
+import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 
 /** Port offset between consecutive replicas. */
 const PORT_STEP = 10
@@ -63,7 +63,9 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
   const address = (i: number): string =>
     `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_STEP * i}`
   const members = numbers.map((i) => `${name(i)}=${address(i)}`).join(',')
-  const passedThrough = [...sources.keys()].filter((key) => sources.get(key) === 'flag' && !PLANNED.includes(key))
+  const passedThrough = [...sources.keys()].filter(
+    (key) => sources.get(key) === 'flag' && !PLANNED.includes(key),
+  )
   const workers =
     sources.get('udpWorkers') === 'default'
       ? Math.max(1, Math.floor(config.udpWorkers / replicas))
@@ -98,7 +100,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
       args: [
         'tracker',
         ...(file === null ? [] : ['--config', file]),
-        ...passedThrough.flatMap((key) => flag(key, formattedValue(TABLE, config, key))),
+        ...passedThrough.flatMap((key) => flag(key, formatOptionValue(TABLE, config, key))),
         ...Object.entries(own).flatMap(([key, value]) => flag(key as ConfigKey, value)),
       ],
     }
@@ -143,7 +145,9 @@ function checkDistinct(
       if (port === 0) continue
       const other = usedPorts.get(port)
       if (other !== undefined)
-        throw new UsageError(`${other} and ${label} would both be ${port}, because replica N adds 10 times N to each port`)
+        throw new UsageError(
+          `${other} and ${label} would both be ${port}, because replica N adds 10 times N to each port`,
+        )
       usedPorts.set(port, label)
     }
 }

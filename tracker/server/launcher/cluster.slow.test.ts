@@ -11,7 +11,7 @@ import { type TestContext, test } from 'node:test'
 import { newCommand, UsageError } from '@skep/cli/command.ts'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
 import { addReplicasFlag, replicasOf } from './cluster.ts'
@@ -70,7 +70,7 @@ async function connectTo(t: TestContext, { udp }: Row) {
   t.after(() => client.close())
   await client.connect()
   const announce = async (port: number) => {
-    const fields = { infoHash: HASH, peerId: hash20(port), port, key: port, left: 0n }
+    const fields = { infoHash: HASH, peerId: hashFromNumber(port), port, key: port, left: 0n }
     const response = await until('a response', RESPONSE_MS, () => client.tryAnnounce(fields, RETRANSMIT_MS))
     assert.equal(response.kind, 'announce')
     return response

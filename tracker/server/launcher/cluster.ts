@@ -11,16 +11,16 @@ import { type Command, Flag, UsageError } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { STANDARD_OUTPUT } from '@skep/cli/output.ts'
-import { shellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { catchSignals, type Signals } from '@skep/cli/signals.ts'
-import type { Configured } from '../../config/table.ts'
+import { quoteShellWords, skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import { DataDirError, prepareDataDir } from '../../admin/keys/data-dir.ts'
 import { NetworkKeyError, openNetworkKey } from '../../admin/keys/network-key.ts'
-import { exitIfReadsHang } from '../startup/exit.ts'
+import type { Configured } from '../../config/table.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
+import { exitIfReadsHang } from '../startup/exit.ts'
 import { announceUrls, startAgent } from './agent.ts'
-import { type ReplicaPlan, replicaPlans } from './cluster-plan.ts'
 import { type ClusterRow, clusterBanner } from './banner.ts'
+import { type ReplicaPlan, replicaPlans } from './cluster-plan.ts'
 
 const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 const MAX_REPLICAS = 9
@@ -85,7 +85,9 @@ export async function runCluster(
   }
   const plans = replicaPlans(configured, replicas, keyFile)
   if (existsSync(join(config.dataDir, 'replica')))
-    print(`${config.dataDir} also contains the data of a single-replica tracker, which this cluster does not use`)
+    print(
+      `${config.dataDir} also contains the data of a single-replica tracker, which this cluster does not use`,
+    )
   process.title = 'skep start'
   STANDARD_OUTPUT.onRecovered = (lines, reason) => print(`output lines dropped: ${lines}, ${reason}`)
   const signals = catchSignals()
@@ -203,7 +205,8 @@ async function rowOf({ plan, process: { pid }, ready }: Child): Promise<ClusterR
   return { ...plan, ...(await ready), pid: pid ?? 0 }
 }
 
-const formatExit = ({ code, signal }: ExitStatus): string => (signal === null ? `exit code ${code}` : `${signal}`)
+const formatExit = ({ code, signal }: ExitStatus): string =>
+  signal === null ? `exit code ${code}` : `${signal}`
 
 function describeExit(child: Child, end: ExitStatus): string {
   reportedExits.add(child)
@@ -214,5 +217,5 @@ function describeExit(child: Child, end: ExitStatus): string {
       : end.code === OK
         ? 'has stopped'
         : `exited with ${formatExit(end)}`
-  return `${plan.name} (process ${exitedProcess.pid}) ${outcome}; the cluster keeps serving while a majority is running. To restart the replica: ${skepCommand()} ${shellWords(plan.args)}`
+  return `${plan.name} (process ${exitedProcess.pid}) ${outcome}; the cluster keeps serving while a majority is running. To restart the replica: ${skepCommand()} ${quoteShellWords(plan.args)}`
 }

@@ -5,7 +5,7 @@
 import { Agent, type IncomingMessage, request as requestPlain } from 'node:http'
 import { request as requestSecure } from 'node:https'
 import type { WatchedCertificate } from '@skep/cli/tls/certificates.ts'
-import { pinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
+import { createPinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
 import { MEMBER_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { ROOT_TOKEN_NAME, type Tokens } from '../../admin/auth/tokens.ts'
@@ -53,7 +53,7 @@ export class ControlRelay {
     this.secure =
       certificate === null
         ? null
-        : pinnedAgent(() => [certificate.pem.cert], { keepAlive: true, timeout: IDLE_MS })
+        : createPinnedAgent(() => [certificate.pem.cert], { keepAlive: true, timeout: IDLE_MS })
   }
 
   /** Forwards one call. Failures become error responses, so it never rejects. */

@@ -4,7 +4,7 @@
 
 import type { MessagePort } from 'node:worker_threads'
 import type { Logger } from '@skep/cli/log.ts'
-import { endpointText } from '@skep/cli/options/values.ts'
+import { formatEndpoint } from '@skep/cli/options/values.ts'
 import type { Tokens } from '../../admin/auth/tokens.ts'
 import type { WatchedKeys } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/types.ts'
@@ -58,7 +58,7 @@ export function createControlRelay(
     permissionOf,
     certificate: tls?.certificate ?? null,
     members,
-    localEndpoint: endpointText({ host: localAddressOf(controlHost), port }),
+    localEndpoint: formatEndpoint({ host: localAddressOf(controlHost), port }),
   })
   return { relay, permissionOf, warnings: () => authenticator.warnings() }
 }

@@ -7,7 +7,7 @@ import { chownSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, test } from 'node:test'
 import { SKEP } from '@skep/testing/harness/skep.ts'
-import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { openNamespaces, SERVER_INTERFACE, TEST_ADDRESSES } from '../../frontend/udp/xdp/namespaces.case.ts'
 import { LOCAL, skep, tempDir } from '../launcher/process.case.ts'
 
@@ -91,7 +91,7 @@ for (const [description, uid] of [
       before + 1,
       'a connect request passes through the kernel and its firewall',
     )
-    assert.equal((await client.announce({ infoHash: hash20(1) })).kind, 'announce')
+    assert.equal((await client.announce({ infoHash: hashFromNumber(1) })).kind, 'announce')
     assert.equal(Number(await throughKernel()), before + 1, 'an announce bypasses the kernel')
 
     // The deny list reaches the XDP program without capabilities. Once it does, the kernel sees only one of

@@ -2,7 +2,7 @@
 // needs (udp/xdp/capabilities.ts). If it fails, the tracker starts with regular sockets.
 
 import { statSync } from 'node:fs'
-import { usersUmask } from '@skep/cli/process-setup.ts'
+import { originalUmask } from '@skep/cli/process-setup.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import type { XdpAttachment } from '../../frontend/udp/xdp/attach.ts'
 
@@ -52,7 +52,7 @@ export async function setUpXdp(
         `${file} is not a regular file, so it cannot be read again after the process re-executes itself`,
       )
     // Restore the user's umask, which the re-executed process reads before it sets its own.
-    const previousUmask = process.umask(usersUmask)
+    const previousUmask = process.umask(originalUmask)
     await attachAndReexec(config.udpInterface!, config.udpPort, signal).finally(() =>
       process.umask(previousUmask),
     )

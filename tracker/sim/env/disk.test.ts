@@ -43,7 +43,7 @@ const runWorkload = async (log: LogStore, clock: VirtualClock, random: Random) =
   }
   void work()
   for (let steps = random.below(40); steps > 0; steps--) {
-    clock.step()
+    clock.runNextEvent()
     await settled()
   }
   return { promised, written }
@@ -62,7 +62,7 @@ test('after a crash at any point, the log opens with all synced entries', async 
       const opening = openLog(simulatedLogDisk(disk, 'm1'), OPTIONS)
       let log: LogStore | null = null
       opening.then((l) => (log = l)).catch(() => {})
-      while (clock.step()) await settled()
+      while (clock.runNextEvent()) await settled()
       log = await Promise.race([opening, settled().then(() => null)])
       assert.ok(log !== null, `seed ${seed} life ${startCount}: the log does not open`)
       assert.ok(log.lastIndex >= promised && log.lastIndex <= written, `seed ${seed} life ${startCount}`)
@@ -88,20 +88,20 @@ test('a format file written by a killed process is synced by the next one', asyn
   // The process is killed before the format file is synced. The next one still sees it in the page cache.
   const second = first.crash('process')
   const opening = openLog(simulatedLogDisk(second, 'm1'), OPTIONS)
-  while (clock.step()) await settled()
+  while (clock.runNextEvent()) await settled()
   const log = await opening
   const appending = log.append({
     hardState: { term: 1, vote: 1, commit: 0 },
     entries: entries(1, 2, 1, 10),
     sync: true,
   })
-  while (clock.step()) await settled()
+  while (clock.runNextEvent()) await settled()
   await appending
   let openError: unknown = null
   const opened = openLog(simulatedLogDisk(second.crash('power'), 'm1'), OPTIONS).catch((error: unknown) => {
     openError = error
     return null
   })
-  while (clock.step()) await settled()
+  while (clock.runNextEvent()) await settled()
   assert.equal((await opened)?.lastIndex, 2, String(openError))
 })

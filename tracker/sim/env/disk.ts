@@ -44,7 +44,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDis
     readBlob: async (name) => (disk.exists(BLOBS + name) ? pieces(disk.read(BLOBS + name).slice()) : null),
     listBlobs: async () =>
       disk
-        .names()
+        .fileNames()
         .filter((name) => name.startsWith(BLOBS))
         .map((name) => name.slice(BLOBS.length)),
     removeBlob: async (name) => disk.remove(BLOBS + name),
@@ -53,7 +53,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDis
       open = false
     },
     destroy: async () => {
-      for (const name of disk.names()) disk.remove(name)
+      for (const name of disk.fileNames()) disk.remove(name)
     },
   }
 }

@@ -127,7 +127,7 @@ export class SimulatedNetwork {
   constructor(environment: NodeEnvironment, query: (bytes: Uint8Array) => Promise<Uint8Array>) {
     this.environment = environment
     this.corruptSection = canarySections(environment.canary)
-    this.clock = new WireClock(environment.clock.now(), environment.random.unit())
+    this.clock = new WireClock(environment.clock.now(), environment.random.nextFraction())
     this.handler = { ...NO_MEMBER_HANDLER, onQuery: query }
     const { name, address, startCount } = environment
     this.self = {

@@ -204,7 +204,7 @@ class SimulatedMember implements Member {
     environment.observer.incarnation(incarnation)
     environment.note('restored', log.snapshot?.index ?? 0, incarnation)
     environment.observer.restored(log.snapshot?.index ?? 0)
-    const nonce = environment.random.word().toString(16)
+    const nonce = environment.random.nextUint32().toString(16)
     const startCount = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
     this.incarnations = new IncarnationRegistry(identity.memberId, startCount, log.incarnations)
     this.feed = feedOf(environment, swarm, identity, incarnation, () => this.isBootstrapped())

@@ -234,7 +234,7 @@ export class Copies {
     if (!isFaultFree() || leader === 0 || !cluster.members().includes(number)) return false
     const up = (n: number): boolean => {
       const { member, clock, stopping } = cluster.node(n)
-      return member?.serving === true && !clock.standing && !stopping
+      return member?.serving === true && !clock.isPaused && !stopping
     }
     // A member that has not seen the end of a joint configuration still needs votes from both halves.
     const isUpToDate = (n: number): boolean => {

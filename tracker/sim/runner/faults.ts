@@ -443,7 +443,7 @@ export class Faults {
 
   private setNetworkConditions({ loss, repeat, reorder, jitterMs }: Plan['networkConditions']): void {
     const { cluster } = this
-    cluster.connections.network.weather = { delayMs: 0.2, jitterMs, loss, repeat, reorder }
+    cluster.connections.network.conditions = { delayMs: 0.2, jitterMs, loss, repeat, reorder }
     cluster.trace.note(0, 'networkConditions', 100 * loss, 100 * repeat, 100 * reorder, jitterMs)
   }
 

@@ -17,8 +17,8 @@ import { Cluster } from '../cluster.ts'
 import type { Endpoint } from '../front-end.ts'
 import { peerName } from '../history.ts'
 import { startMember } from '../member/member.ts'
-import { coreFor, heal, until } from './run.ts'
 import { firstWord, type SimulatedClient, transactionOf, type WorkloadWorld } from '../workload.ts'
+import { coreFor, heal, until } from './run.ts'
 
 /** Flood sources. Each returns the n-th IPv4 address as a raw 32-bit word. */
 export const SOURCES = {
@@ -160,7 +160,7 @@ export type FloodOutcome = {
 export const flood = async (seed: number, source: keyof typeof SOURCES): Promise<FloodOutcome> => {
   const random = new Random(seed)
   const cluster = new Cluster({
-    seed: random.word(),
+    seed: random.nextUint32(),
     members: 3,
     maxVoters: 3,
     clients: 10,
@@ -181,7 +181,7 @@ export const flood = async (seed: number, source: keyof typeof SOURCES): Promise
   const { clock, checkers, infoHashes } = cluster
   const pass = (ms: number): Promise<void> => {
     const ends = clock.now() + ms
-    return until(cluster, () => clock.next() > ends)
+    return until(cluster, () => clock.nextDueMs() > ends)
   }
   cluster.begin()
   await until(cluster, () => cluster.leader() !== 0)

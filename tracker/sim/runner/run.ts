@@ -64,7 +64,7 @@ export const coreFor = async (random: Random): Promise<Core> => {
     })
     shared = { core, random: randomSource }
   }
-  shared.random.unit = () => random.unit()
+  shared.random.unit = () => random.nextFraction()
   return shared.core
 }
 
@@ -74,7 +74,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
   const expires = random.chance(0.2)
   const jumps = plan.kinds.includes('jumpClock')
   const cluster = new Cluster({
-    seed: random.word(),
+    seed: random.nextUint32(),
     members: options.members,
     clients: random.pick([4, 8, 14]),
     swarms: random.between(2, 4),
@@ -102,7 +102,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
     await until(cluster, () => cluster.leader() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
   const faults = new Faults(cluster, plan, random.fork())
   const ends = clock.now() + options.ticks * TICK_MS
-  await until(cluster, () => clock.next() > ends)
+  await until(cluster, () => clock.nextDueMs() > ends)
   faults.stop()
   const recoveryMs = checkers.violation === null ? await heal(cluster) : 0
   cluster.end()
@@ -146,7 +146,7 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   const from = clock.now()
   const before = clients.map((c) => c.responded)
   const clearMs = Math.max(from, cluster.connections.network.arrivedMs)
-  const timedOut = (): boolean => clock.next() > clearMs + PROGRESS_TIMEOUT_MS
+  const timedOut = (): boolean => clock.nextDueMs() > clearMs + PROGRESS_TIMEOUT_MS
   await until(cluster, () => timedOut() || clients.every((c, i) => c.responded > before[i]!))
   clients.forEach((c, i) => {
     if (c.responded === before[i]! && checkers.violation === null)
@@ -164,7 +164,7 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   // Check twice, with a pause in between for messages in flight.
   for (let round = 0; round < 2; round++) {
     const pause = clock.now() + round * QUIET_MS
-    await until(cluster, () => clock.next() > pause)
+    await until(cluster, () => clock.nextDueMs() > pause)
     await until(cluster, () => timedOut() || converged())
     if (converged() || checkers.violation !== null) continue
     const applied = cluster.members().map((n) => `m${n} ${checkers.appliedBy(n)}`)

@@ -4,7 +4,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
+import { rehashTable, tableOf } from '../machine/backup-conversion.ts'
+import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import {
   DETAILS,
   HAS_PASSKEY,
@@ -15,14 +18,11 @@ import {
   WORD_DETAILS,
   WORD_PASSKEY,
 } from '../table/change.ts'
-import { addEntry, revokeEntry } from './credential-entry.ts'
-import { credentialNamed } from './credentials.ts'
-import { BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from '../entries/entry.ts'
 import { accountHeads, allocate, type Limits } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { rehashTable, tableOf } from '../machine/backup-conversion.ts'
 import { Store } from '../table/store.ts'
+import { addEntry, revokeEntry } from './credential-entry.ts'
+import { credentialNamed } from './credentials.ts'
 
 const LIMITS: Limits = {
   torrents: 256,
@@ -138,7 +138,7 @@ class World {
     async function* each(): AsyncGenerator<Uint8Array> {
       yield* chunks
     }
-    const key = [random.word() | 0, random.word() | 0, 3, 4]
+    const key = [random.nextUint32() | 0, random.nextUint32() | 0, 3, 4]
     this.store = rehashTable(await tableOf(each()), { level: 4, seed: 0, key })
     this.apply = new EntryApplier(this.store, NO_EVENTS)
   }
@@ -150,7 +150,7 @@ function drawClients(random: Random): Client[] {
     number: number + 1,
     // Several clients share each torrent. The hybrid torrent has a second info_hash.
     hashes: random.chance(0.3) ? [90, 91] : [random.between(1, 3)],
-    peerId: random.word() | 1,
+    peerId: random.nextUint32() | 1,
     reports: [],
   }))
 }
@@ -184,7 +184,7 @@ function act(world: World, random: Random, client: Client): Report | null {
   }
   each(now, 0, LEAVE)
   client.reports = []
-  client.peerId = random.word() | 1
+  client.peerId = random.nextUint32() | 1
   return now
 }
 

@@ -5,9 +5,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { accessEntries, DENY } from '../table/access.ts'
-import { EntryApplier } from '../machine/apply.ts'
-import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
 import {
   accessEntry,
   BatchWriter,
@@ -17,13 +14,16 @@ import {
   restoreChunkEntry,
   settingsEntry,
 } from '../entries/entry.ts'
-import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { SwarmMachine } from '../machine/machine.ts'
+import { accessEntries, DENY } from '../table/access.ts'
+import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
+import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
 import { publicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
+import { Store } from '../table/store.ts'
 import { RestoreChunkValidator, restoreChunksOf, torrentsOf } from './restore-chunks.ts'
 import { digest } from './snapshot.ts'
-import { Store } from '../table/store.ts'
 
 const LIMITS = limitsFor(24 << 20, false)
 const DETAILED = limitsFor(24 << 20, true)
@@ -113,7 +113,7 @@ class World {
         words[at + 10] = random.chance(0.5) ? 0 : 1 + random.below(2000)
         if (!detailed) continue
         words[at]! |= DETAILS
-        for (let j = 11; j < 23; j++) words[at + j] = random.word()
+        for (let j = 11; j < 23; j++) words[at + j] = random.nextUint32()
       }
       this.write((writer) => writer.addChanges(0, { words, at: (n) => n * WORDS }, 0, 500))
     }
@@ -287,7 +287,7 @@ test('the validator never throws on corrupted chunks, and the chunks that it acc
     )
     for (let n = random.below(4); n > 0 && altered.length > 0; n--)
       altered[random.below(random.chance(0.5) ? 40 : altered.length) % altered.length] = random.pick([
-        ...[0, 1, -1, 2 ** 31 - 1, random.word()],
+        ...[0, 1, -1, 2 ** 31 - 1, random.nextUint32()],
       ])
     const error = new RestoreChunkValidator().validate(altered)
     if (error !== null) errors++

@@ -148,7 +148,7 @@ const KEY_PATTERNS: Readonly<Record<string, (i: number) => number[]>> = {
     return [...new Int32Array(bytes.buffer)]
   },
   'counters in the third word': (i) => [0, 0, i, 0, 0],
-  chance: () => Array.from({ length: 5 }, () => random.word() | 0),
+  chance: () => Array.from({ length: 5 }, () => random.nextUint32() | 0),
 }
 const OLD_COLLISIONS = (() => {
   const words = collidingWords(12)

@@ -51,8 +51,8 @@ test('the optimized hashes match the reference implementation', () => {
   const { control } = store
   control[C_CLUSTER_VERSION] = 2
   for (let round = 0; round < 2000; round++) {
-    const words = Int32Array.from({ length: 9 }, () => (rng.chance(0.1) ? 0 : rng.word() | 0))
-    const key = Array.from({ length: 4 }, () => rng.word() | 0)
+    const words = Int32Array.from({ length: 9 }, () => (rng.chance(0.1) ? 0 : rng.nextUint32() | 0))
+    const key = Array.from({ length: 4 }, () => rng.nextUint32() | 0)
     control.set(key, C_HASH_KEY)
     const hashing = new Hashing(control)
     const at = rng.below(5)

@@ -39,7 +39,7 @@ export type FakeTracker = {
   close(): Promise<void>
 }
 
-const EVENTS = ['', 'completed', 'started', 'stopped']
+const UDP_EVENT_NAMES = ['', 'completed', 'started', 'stopped']
 
 export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise<FakeTracker> {
   const swarms = new Map<string, Map<string, { address: string; port: number }>>()
@@ -61,7 +61,7 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
   socket.on('message', (bytes, { address, port }) => {
     tracker.datagrams++
     const hookResponse = tracker.onUdp(bytes)
-    const response = hookResponse === undefined ? udpResponse(bytes, address, announce) : hookResponse
+    const response = hookResponse === undefined ? buildUdpResponse(bytes, address, announce) : hookResponse
     if (response !== null) socket.send(response, port, address)
   })
   const server = createServer((request, response) => {
@@ -72,11 +72,13 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
       return
     }
     if (request.url!.startsWith('/scrape')) {
-      const hashes = [...request.url!.matchAll(/info_hash=([^&]+)/g)].map(([, text]) => hexOf(text!))
+      const hashes = [...request.url!.matchAll(/info_hash=([^&]+)/g)].map(([, text]) =>
+        percentEncodedToHex(text!),
+      )
       const files = new Map(
         hashes.map((hash) => [
           hash,
-          { complete: COUNTS.seeders, incomplete: COUNTS.leechers, downloaded: 0 },
+          { complete: SCRAPE_COUNTS.seeders, incomplete: SCRAPE_COUNTS.leechers, downloaded: 0 },
         ]),
       )
       response.end(encodeScrapeReply({ kind: 'scrape', files }))
@@ -117,11 +119,11 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
 }
 
 /** Counts returned for every scrape. */
-const COUNTS = { seeders: 7, completed: 0, leechers: 1 }
+const SCRAPE_COUNTS = { seeders: 7, completed: 0, leechers: 1 }
 
-const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
+const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
-function udpResponse(
+function buildUdpResponse(
   bytes: Uint8Array,
   from: string,
   announce: (one: RecordedAnnounce) => { address: string; port: number }[],
@@ -133,7 +135,7 @@ function udpResponse(
   const { transactionId } = request
   if (request.kind === 'scrape')
     return encodeUdpResponse(
-      { kind: 'scrape', transactionId, counts: request.infoHashes.map(() => COUNTS) },
+      { kind: 'scrape', transactionId, counts: request.infoHashes.map(() => SCRAPE_COUNTS) },
       family,
     )
   const peers = announce(fromUdpAnnounce(request, from))
@@ -144,8 +146,8 @@ function udpResponse(
 }
 
 const fromUdpAnnounce = (request: AnnounceRequest, from: string): RecordedAnnounce => ({
-  infoHash: hex(request.infoHash),
-  event: EVENTS[request.event] ?? '?',
+  infoHash: toHex(request.infoHash),
+  event: UDP_EVENT_NAMES[request.event] ?? '?',
   port: request.port,
   from,
   left: Number(request.left),
@@ -155,9 +157,9 @@ const fromUdpAnnounce = (request: AnnounceRequest, from: string): RecordedAnnoun
 })
 
 /** Converts a percent-encoded info_hash to hex. */
-const hexOf = (text: string): string =>
+const percentEncodedToHex = (text: string): string =>
   text
-    .replace(/%(..)|(.)/g, (_, code: string | undefined, plain: string) => code ?? hex(Buffer.from(plain)))
+    .replace(/%(..)|(.)/g, (_, code: string | undefined, plain: string) => code ?? toHex(Buffer.from(plain)))
     .toLowerCase()
 
 function fromHttpAnnounce(url: string, from: string): RecordedAnnounce {
@@ -168,7 +170,7 @@ function fromHttpAnnounce(url: string, from: string): RecordedAnnounce {
       .map((param) => param.split('=') as [string, string]),
   )
   return {
-    infoHash: hexOf(params.get('info_hash')!),
+    infoHash: percentEncodedToHex(params.get('info_hash')!),
     event: params.get('event') ?? '',
     port: Number(params.get('port')),
     left: Number(params.get('left')),

@@ -1,8 +1,8 @@
 // Output formatting for `skep ctl`: text tables and JSON.
 
 import { type JsonValue, toJson as messageToJson } from '@bufbuild/protobuf'
-import { showMilliseconds } from '@skep/cli/options/values.ts'
-import { counted, rounded, size } from '@skep/wire/format.ts'
+import { formatMilliseconds } from '@skep/cli/options/values.ts'
+import { formatCount, formatRounded, formatSize } from '@skep/wire/format.ts'
 import {
   AllowPrivateIps,
   ChangeAccessResponseSchema,
@@ -68,7 +68,7 @@ export function statusTable({
   const rows: [string, string][] = [
     [
       'replica',
-      `${name}${shortId(raft?.members.find((m) => m.self))}, version ${version}, up ${showMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
+      `${name}${shortId(raft?.members.find((m) => m.self))}, version ${version}, up ${formatMilliseconds(Math.floor(uptimeSeconds) * 1000)}`,
     ],
     ['state', `${State[state].toLowerCase()}${draining ? ', draining' : ''}`],
     ...(notReady === '' || draining ? [] : [['not ready', notReady] as [string, string]]),
@@ -83,7 +83,7 @@ export function statusTable({
     ],
     [
       'log',
-      `applied ${raft?.appliedIndex}, committed ${raft?.commitIndex}, last ${raft?.lastIndex}; ${size(disk?.logBytes ?? 0n)}, snapshot at ${disk?.snapshotIndex}`,
+      `applied ${raft?.appliedIndex}, committed ${raft?.commitIndex}, last ${raft?.lastIndex}; ${formatSize(disk?.logBytes ?? 0n)}, snapshot at ${disk?.snapshotIndex}`,
     ],
     [
       'cluster version',
@@ -92,15 +92,15 @@ export function statusTable({
     ...(passkeys === PasskeyMode.UNSPECIFIED
       ? []
       : [['passkeys', PASSKEY_MODES[passkeys] ?? '?'] as [string, string]]),
-    ['disk', `${size(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are rejected' : ''}`],
+    ['disk', `${formatSize(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are rejected' : ''}`],
     ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
     [
       'peers',
-      `${number(swarm?.peers ?? 0n)} (capacity ${number(swarm?.peersIpv4Capacity ?? 0n)} IPv4, ${number(swarm?.peersIpv6Capacity ?? 0n)} IPv6), ${size(swarm?.bytesInUse ?? 0n)}`,
+      `${number(swarm?.peers ?? 0n)} (capacity ${number(swarm?.peersIpv4Capacity ?? 0n)} IPv4, ${number(swarm?.peersIpv6Capacity ?? 0n)} IPv6), ${formatSize(swarm?.bytesInUse ?? 0n)}`,
     ],
     [
       'responses',
-      `${number(load?.responses ?? 0n)} in total, ${rounded(load?.responsesPerSecond ?? 0)} per second; announce interval ${showMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
+      `${number(load?.responses ?? 0n)} in total, ${formatRounded(load?.responsesPerSecond ?? 0)} per second; announce interval ${formatMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
     ],
     ...(raft?.members ?? []).map((member): [string, string] => [
       'member',
@@ -144,7 +144,7 @@ const describeMember = (m: Member, leader: bigint): string[] => [
   m.voter ? 'voter' : 'learner',
   ...(m.id === leader ? ['leader'] : []),
   ...(m.self ? ['this replica'] : m.connection === '' ? [] : [m.connection]),
-  ...(m.lag === undefined || m.self ? [] : [`${counted(m.lag, 'entry', 'entries')} behind`]),
+  ...(m.lag === undefined || m.self ? [] : [`${formatCount(m.lag, 'entry', 'entries')} behind`]),
   ...(m.diskFailing ? ['disk writes failing'] : []),
 ]
 
@@ -174,7 +174,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
       m.lag === undefined || !isLeader ? '-' : number(m.lag),
       m.self ? '-' : lastContact(m),
       `${m.self ? '-' : m.connection}${m.diskFailing ? ', disk failing' : ''}${m.draining ? ', draining' : ''}`,
-      m.diskBytes === undefined ? '-' : size(m.diskBytes),
+      m.diskBytes === undefined ? '-' : formatSize(m.diskBytes),
       m.version || '-',
       String(m.id),
     ])
@@ -190,7 +190,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
     ...transfers.map(
       (t) =>
         `${t.outgoing ? 'Sending a snapshot to' : 'Receiving a snapshot from'} ${name(t.memberId)}: ${share(t.bytes, t.totalBytes)}, ` +
-        `${size(BigInt(Math.round(t.bytesPerSecond)))}/s` +
+        `${formatSize(BigInt(Math.round(t.bytesPerSecond)))}/s` +
         (t.secondsLeft === undefined ? '' : `, ${Math.ceil(t.secondsLeft)} s left`),
     ),
     ...warnings.map((warning) => `Warning: ${warning}`),
@@ -213,12 +213,12 @@ export function columns(head: readonly string[], rows: readonly (readonly string
 }
 
 const share = (bytes: bigint, total: bigint): string =>
-  total === 0n ? size(bytes) : `${Math.floor(Number((bytes * 100n) / total))} % of ${size(total)}`
+  total === 0n ? formatSize(bytes) : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
 
 export function settingsTable(settings: Settings): string {
   return table([
-    ['interval', showMilliseconds(settings.intervalSeconds * 1000)],
-    ['interval-max', showMilliseconds(settings.intervalMaxSeconds * 1000)],
+    ['interval', formatMilliseconds(settings.intervalSeconds * 1000)],
+    ['interval-max', formatMilliseconds(settings.intervalMaxSeconds * 1000)],
     ['numwant-default', String(settings.numwantDefault)],
     ['numwant-max', String(settings.numwantMax)],
     ['allow-private-ips', AllowPrivateIps[settings.allowPrivateIps].toLowerCase()],

@@ -1,7 +1,7 @@
 // Parses and formats the lifetimes of passkeys, client keys and tokens.
 
 import { UsageError } from '@skep/cli/command.ts'
-import { parseMilliseconds, showMilliseconds } from '@skep/cli/options/values.ts'
+import { formatMilliseconds, parseMilliseconds } from '@skep/cli/options/values.ts'
 
 export const EXPIRES = ['--expires <duration>', 'For add: lifetime, such as 30d or 12h.'] as const
 
@@ -29,7 +29,7 @@ export function formatExpiry(at: bigint, nowMs: number = Date.now()): string {
 
 /** Formats a duration with only its two largest units. */
 const formatRoughDuration = (ms: number): string =>
-  (showMilliseconds(Math.max(1000, Math.floor(ms / 1000) * 1000)).match(/\d+[a-z]+/g) ?? [])
+  (formatMilliseconds(Math.max(1000, Math.floor(ms / 1000) * 1000)).match(/\d+[a-z]+/g) ?? [])
     .slice(0, 2)
     .join('')
 
@@ -38,5 +38,9 @@ export const isoTime = (at: bigint): string | null =>
   at === 0n ? null : new Date(Number(at) * 1000).toISOString()
 
 /** Formats the time of last use as `never` or, for example, `5m ago`. */
-export const formatLastSeen = ({ seenSecondsAgo }: { readonly seenSecondsAgo?: bigint | undefined }): string =>
+export const formatLastSeen = ({
+  seenSecondsAgo,
+}: {
+  readonly seenSecondsAgo?: bigint | undefined
+}): string =>
   seenSecondsAgo === undefined ? 'never' : `${formatRoughDuration(Number(seenSecondsAgo) * 1000)} ago`

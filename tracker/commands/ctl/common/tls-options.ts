@@ -4,8 +4,8 @@ import type { X509Certificate } from 'node:crypto'
 import { readFileSync } from 'node:fs'
 import type { AgentOptions } from 'node:https'
 import { checkServerIdentity } from 'node:tls'
-import { certificatesOf } from '@skep/cli/tls/certificates.ts'
 import { UsageError } from '@skep/cli/command.ts'
+import { parsePemCertificates } from '@skep/cli/tls/certificates.ts'
 
 /** Value of `--ca` that selects the system's trusted CAs. */
 const SYSTEM = 'system'
@@ -34,7 +34,7 @@ export function secureOptions(ca: string | undefined): AgentOptions | null {
 
 function certificatesAt(path: string): X509Certificate[] {
   try {
-    return certificatesOf(path, readFileSync(path, 'utf8'))
+    return parsePemCertificates(path, readFileSync(path, 'utf8'))
   } catch (error) {
     throw new UsageError(`--ca: ${(error as Error).message}`)
   }
@@ -52,7 +52,10 @@ const TLS_ERRORS: readonly (readonly [RegExp, string])[] = [
   ],
   [/CERT_HAS_EXPIRED/, 'presented an expired certificate. Renew the certificate'],
   [/CERT_NOT_YET_VALID/, "presented a certificate that is not valid yet. Check this machine's clock"],
-  [/WRONG_VERSION|PACKET_LENGTH/, 'does not use TLS: it runs without --tls-cert or with --tls off. Connect without --ca'],
+  [
+    /WRONG_VERSION|PACKET_LENGTH/,
+    'does not use TLS: it runs without --tls-cert or with --tls off. Connect without --ca',
+  ],
 ]
 
 /** Explains a TLS error as text to append to the URL. Returns null if it is not a known TLS error. */

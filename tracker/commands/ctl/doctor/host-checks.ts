@@ -5,7 +5,7 @@
 import { open, rm } from 'node:fs/promises'
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
-import { showBytes } from '@skep/cli/options/values.ts'
+import { formatBytes } from '@skep/cli/options/values.ts'
 import { bad, type Finding, fair, good, readNumber, readText } from './check-result.ts'
 
 /** Memory that a replica needs in addition to the swarm table. */
@@ -97,7 +97,11 @@ export function mtuFinding(interfaces: readonly (readonly [string, number])[]): 
 
 /** Checks that the date is plausible and that the kernel's clock source is fast. */
 export function clockFinding(source: string | null, year: number): Finding {
-  if (year < 2025) return fair(`the system clock shows the year ${year}`, 'set the clock, because logs and certificates depend on it')
+  if (year < 2025)
+    return fair(
+      `the system clock shows the year ${year}`,
+      'set the clock, because logs and certificates depend on it',
+    )
   const name = source?.trim() ?? ''
   if (!['hpet', 'acpi_pm', 'jiffies', 'refined-jiffies'].includes(name))
     return good(`system time is ${new Date().toISOString()}${name === '' ? '' : `, clock source ${name}`}`)
@@ -118,7 +122,10 @@ export function syncFinding(directory: string, ms: number): Finding {
   const message = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
   return ms <= MAX_SYNC_MS
     ? good(message)
-    : fair(`${message}: the first announce of each peer waits that long`, 'use a faster disk, or one that other programs do not use')
+    : fair(
+        `${message}: the first announce of each peer waits that long`,
+        'use a faster disk, or one that other programs do not use',
+      )
 }
 
 export async function checkDiskSync(dataDir: string): Promise<Finding> {
@@ -139,19 +146,16 @@ export async function checkDiskSync(dataDir: string): Promise<Finding> {
       await rm(path, { force: true })
     }
   } catch (error) {
-    return fair(
-      `cannot measure the sync latency of ${dataDir}: ${(error as NodeJS.ErrnoException).code}`,
-      '',
-    )
+    return fair(`cannot measure the sync latency of ${dataDir}: ${(error as NodeJS.ErrnoException).code}`, '')
   }
 }
 
 /** Checks the maximum UDP receive buffer size (net.core.rmem_max), in bytes. */
 export function receiveBufferFinding(limit: number | null): Finding {
   if (limit === null) return fair('the maximum UDP receive buffer size is unknown on this system', '')
-  if (limit >= 4 * 1024 ** 2) return good(`UDP receive buffers up to ${showBytes(limit)}`)
+  if (limit >= 4 * 1024 ** 2) return good(`UDP receive buffers up to ${formatBytes(limit)}`)
   return fair(
-    `UDP receive buffers are limited to ${showBytes(limit)}: a busy tracker will drop datagrams during bursts`,
+    `UDP receive buffers are limited to ${formatBytes(limit)}: a busy tracker will drop datagrams during bursts`,
     'run sysctl -w net.core.rmem_max=16777216 (not needed if the replica has CAP_NET_ADMIN)',
   )
 }

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hash20 } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import { LSD_GROUP_4 } from '@skep/wire/bittorrent/lsd.ts'
 import {
   decodeUdpResponse,
@@ -40,7 +40,7 @@ function setUp(lsd = true) {
   const table = new Table(w.replica.store)
   const publish = (n: number, isPrivate: boolean): void => {
     const metadata = { name: 'x', sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, byToken: false }
-    table.publish(publicationRecord(hash20(n), { ...metadata, private: isPrivate }), 0)
+    table.publish(publicationRecord(hashFromNumber(n), { ...metadata, private: isPrivate }), 0)
   }
   const announce = (
     client: string,
@@ -53,12 +53,12 @@ function setUp(lsd = true) {
       kind: 'announce',
       connectionId,
       transactionId: 9,
-      infoHash: hash20(n),
+      infoHash: hashFromNumber(n),
       downloaded: 0n,
       uploaded: 0n,
       ip: 0,
       numWant: 50,
-      peerId: hash20(77),
+      peerId: hashFromNumber(77),
       port: 6881,
       urlData: new Uint8Array(0),
       key: 1,
@@ -117,7 +117,7 @@ test('ignores discovered peers while lsd is off and for private or unknown torre
 
 test('accepts discovered peers for an allow-listed torrent unless it is published as private', () => {
   const w = setUp()
-  const hashes = new Int32Array(Uint8Array.from([...hash20(3), ...hash20(4)]).buffer)
+  const hashes = new Int32Array(Uint8Array.from([...hashFromNumber(3), ...hashFromNumber(4)]).buffer)
   changeAccess(w.replica.store, ALLOW, 'replace', 0, hashes)
   w.publish(4, true)
   assert.deepEqual(
@@ -146,7 +146,12 @@ test("a peer's own announce takes precedence over earlier and later discovery", 
 test('ignores scrapes addressed to the BEP 14 group', () => {
   const w = setUp()
   const connectionId = idOf(w.exchange(v2(connect(1), { client: LAN_PEER, ...LSD })))
-  const scrape = encodeRequest({ kind: 'scrape', connectionId, transactionId: 2, infoHashes: [hash20(1)] })
+  const scrape = encodeRequest({
+    kind: 'scrape',
+    connectionId,
+    transactionId: 2,
+    infoHashes: [hashFromNumber(1)],
+  })
   assert.deepEqual(describeResponses(w.exchange(v2(scrape, { client: LAN_PEER, ...LSD }))), [])
   assert.deepEqual(describeResponses(w.exchange(v2(scrape, { client: LAN_PEER }))), ['scrape 2'])
 })

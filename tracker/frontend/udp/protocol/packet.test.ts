@@ -2,18 +2,23 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { hash20 } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { type AnnounceRequest, decodeUdpResponse, encodeRequest, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
+import {
+  type AnnounceRequest,
+  decodeUdpResponse,
+  encodeRequest,
+  type UdpResponse,
+} from '@skep/wire/tracker/udp-tracker.ts'
 import { RateLimiter } from '../../../ratelimit/rate-limiter.ts'
 import { accessEntry } from '../../../swarm/entries/entry.ts'
 import { DENY } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 import { producerBuffers } from '../../../threads/producer.ts'
-import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../packet-bench.case.ts'
 import { LocalReplica } from '../local-replica.case.ts'
+import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../packet-bench.case.ts'
 import { UDP_COUNTERS, type UdpCounter } from '../socket/counters.ts'
 
 const raw = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) : parseIPv4(text))!
@@ -21,7 +26,12 @@ const raw = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) 
 /** Creates a tracker whose changes are applied when `commit` is called, with helpers that act as clients. */
 function tracker(
   settings: Partial<Settings> = {},
-  options: { maxResponseBytes?: number; pendingCount?: number; recordsDetails?: boolean; rateLimiter?: RateLimiter } = {},
+  options: {
+    maxResponseBytes?: number
+    pendingCount?: number
+    recordsDetails?: boolean
+    rateLimiter?: RateLimiter
+  } = {},
 ) {
   const replica = new LocalReplica(16 << 20, settings, options.recordsDetails)
   const producer = producerBuffers(options.pendingCount ?? 256, 256)
@@ -36,8 +46,8 @@ function tracker(
       kind: 'announce',
       connectionId: new DataView(connect(from).buffer).getBigUint64(0),
       transactionId: 7,
-      infoHash: hash20(1),
-      peerId: hash20(99),
+      infoHash: hashFromNumber(1),
+      peerId: hashFromNumber(99),
       downloaded: 0n,
       left: 1n,
       uploaded: 0n,
@@ -97,7 +107,7 @@ test('returns peers to a client with port 0 but does not store it', () => {
   const { peers, exchange, bench } = tracker()
   peers('5.6.7.8', { port: 1 })
   assert.deepEqual(peers('5.6.7.9', { port: 0 }), ['5.6.7.8:1'])
-  assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hash20(2) }), [])
+  assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hashFromNumber(2) }), [])
   assert.equal(exchange('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
   assert.deepEqual(peers('5.6.7.8', { port: 1, event: 0 }), [])
   assert.equal(count(bench, 'pending'), 1)
@@ -159,7 +169,7 @@ test('rejects a pending announce whose torrent gets denied, but still removes a 
   const { exchange, bench, bytes, replica, decode, commit } = tracker()
   exchange('5.6.7.8')
   assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), raw('5.6.7.9'), 1), null)
-  replica.propose(accessEntry(DENY, 'add', 0, hash20(1)))
+  replica.propose(accessEntry(DENY, 'add', 0, hashFromNumber(1)))
   commit()
   assert.match(errorMessageOf(decode('5.6.7.9', bench.resolve(APPLIED))), /not allowed/)
   assert.match(errorMessageOf(exchange('5.6.7.9', { port: 2 })), /not allowed/)
@@ -259,9 +269,9 @@ test('sends an error for a rejected change and nothing for an unknown or timed-o
 
 test('responds to a scrape in order, with as many torrents as BEP 15 and the response size allow', () => {
   const { bench, exchange, decode, bytes } = tracker()
-  exchange('5.6.7.8', { infoHash: hash20(40), left: 0n })
+  exchange('5.6.7.8', { infoHash: hashFromNumber(40), left: 0n })
   const id = new DataView(bytes('5.6.7.8', {}).buffer).getBigUint64(0)
-  const infoHashes = Array.from({ length: 74 }, (_, i) => hash20(i))
+  const infoHashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(i))
   const request = encodeRequest({ kind: 'scrape', connectionId: id, transactionId: 3, infoHashes })
   const response = decode('5.6.7.8', bench.handle(request, raw('5.6.7.8'), 1))
   assert.ok(response?.kind === 'scrape' && response.counts.length === 74)
@@ -270,14 +280,17 @@ test('responds to a scrape in order, with as many torrents as BEP 15 and the res
   assert.ok(ragged?.kind === 'scrape' && ragged.counts.length === 1)
   const small = tracker({}, { maxResponseBytes: 576 })
   const cut = small.decode('5.6.7.8', small.bench.handle(request, raw('5.6.7.8'), 1))
-  assert.ok(cut?.kind === 'scrape' && cut.counts.length === 47, 'the number of torrents that fit in 576 bytes')
+  assert.ok(
+    cut?.kind === 'scrape' && cut.counts.length === 47,
+    'the number of torrents that fit in 576 bytes',
+  )
 })
 
 test('copies peer details into the change record when the table stores them', () => {
   const { exchange, replica, bench } = tracker({}, { recordsDetails: true })
-  exchange('5.6.7.8', { peerId: hash20(5), key: 1, port: 77 })
+  exchange('5.6.7.8', { peerId: hashFromNumber(5), key: 1, port: 77 })
   const words = new Uint8Array(bench.ring.words.buffer, bench.ring.words.byteOffset)
-  assert.deepEqual([...words.subarray(44, 64)], [...hash20(5)])
+  assert.deepEqual([...words.subarray(44, 64)], [...hashFromNumber(5)])
   assert.equal(replica.store.peerCount, 1)
 })
 

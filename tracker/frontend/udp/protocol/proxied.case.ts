@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { test } from 'node:test'
-import { hash20 } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import {
   mappedAddress,
   ProxyHeader,
@@ -87,8 +87,8 @@ async function proxy(host: string, port: number) {
         kind: 'announce',
         connectionId: connected.connectionId,
         transactionId: n,
-        infoHash: hash20(1),
-        peerId: hash20(n),
+        infoHash: hashFromNumber(1),
+        peerId: hashFromNumber(n),
         downloaded: 0n,
         left: 1n,
         uploaded: 0n,
@@ -125,7 +125,7 @@ export function proxiedCases(name: string, useDgram: boolean): void {
         encodeRequest({ kind: 'connect', transactionId: 1 }),
       )
       assert.ok(connected.kind === 'connect')
-      const infoHashes = Array.from({ length: 74 }, (_, i) => hash20(i + 1))
+      const infoHashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(i + 1))
       const { connectionId } = connected
       const scrape = encodeRequest({ kind: 'scrape', connectionId, transactionId: 2, infoHashes })
       const counted = await p.exchange('5.6.7.8', true, scrape)

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { after, test } from 'node:test'
-import { hash20, UdpClient } from '@skep/testing/harness/udp-client.ts'
+import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import {
   ANNOUNCE_BYTES,
@@ -150,14 +150,14 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const w = await setUp(traits, [server])
     const a = await client(w)
     const b = await client(w)
-    const infoHash = hash20(1)
+    const infoHash = hashFromNumber(1)
     const first = await a.announce({ infoHash, port: 1001 })
     assert.deepEqual(peersOf(first), [])
     assert.ok(first.kind === 'announce' && first.leechers === 1 && first.seeders === 0)
     assert.ok(first.intervalSeconds >= 1620 && first.intervalSeconds <= 1800, `${first.intervalSeconds}`)
     assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n })), [`${clientAddress}:1001`])
     assert.deepEqual(peersOf(await a.announce({ infoHash, port: 1001, event: 0 })), [`${clientAddress}:1002`])
-    assert.deepEqual(countsOf(await a.scrape([infoHash, hash20(2)])), [
+    assert.deepEqual(countsOf(await a.scrape([infoHash, hashFromNumber(2)])), [
       { seeders: 1, completed: 0, leechers: 1 },
       { seeders: 0, completed: 0, leechers: 0 },
     ])
@@ -170,7 +170,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
 
   test(`${name}: serves IPv6 with 18-byte peers alongside IPv4 in one worker`, async () => {
     const w = await setUp(traits, [server, server6])
-    const infoHash = hash20(3)
+    const infoHash = hashFromNumber(3)
     const a = await client(w, server6)
     const b = await client(w, server6)
     const four = await client(w)
@@ -184,11 +184,11 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: responds to 1,000 concurrent requests from many clients across several workers`, async () => {
     const w = await setUp(traits, ['0.0.0.0'], { workers: process.platform === 'linux' ? 2 : 1 })
     const clients = await Promise.all(Array.from({ length: 20 }, () => client(w)))
-    const infoHash = hash20(4)
+    const infoHash = hashFromNumber(4)
     const responses = await Promise.all(
       Array.from({ length: 1000 }, (_, i) =>
         clients[i % 20]!.announce({
-          infoHash: i < 500 ? infoHash : hash20(100 + i),
+          infoHash: i < 500 ? infoHash : hashFromNumber(100 + i),
           port: 2000 + i,
           numWant: 200,
         }),
@@ -209,7 +209,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: drops unauthenticated datagrams and sends errors for malformed requests with a valid connection ID`, async () => {
     const w = await setUp(traits, [server])
     const c = await client(w)
-    const infoHash = hash20(5)
+    const infoHash = hashFromNumber(5)
     const good = c.announceBytes({ infoHash }, 77)
     const badId = good.slice()
     badId[3]! ^= 1
@@ -218,7 +218,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     c.sendRaw(new Uint8Array(16))
     c.sendRaw(badId)
     c.sendRaw(new Uint8Array(1400).fill(0xff))
-    assert.ok(await c.silence(), 'invalid datagrams get no response')
+    assert.ok(await c.receivesNoResponse(), 'invalid datagrams get no response')
     const expectError = async (bytes: Uint8Array, pattern: RegExp) => {
       const response = await c.request(bytes, 77)
       assert.match(response.kind === 'error' ? response.message : response.kind, pattern)
@@ -231,7 +231,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const other = await client(w, server, second)
     other.connectionId = c.connectionId
     other.sendRaw(other.announceBytes({ infoHash }, 5))
-    assert.ok(await other.silence(), 'a connection ID is valid only for its own address')
+    assert.ok(await other.receivesNoResponse(), 'a connection ID is valid only for its own address')
     await waitForCounter(w, 'badConnectionId', 3)
     const { tooShort, badMagic, badConnectionId, malformed, badAction, errors } = w.workers.counters()
     assert.deepEqual(
@@ -244,7 +244,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: handles 74 info_hashes, 1 KB of options and datagrams larger than a slot`, async () => {
     const w = await setUp(traits, [server], { details: true })
     const c = await client(w)
-    const hashes = Array.from({ length: 74 }, (_, i) => hash20(1000 + i))
+    const hashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(1000 + i))
     await c.announce({ infoHash: hashes[73]!, left: 0n })
     const counts = countsOf(await c.scrape(hashes))
     assert.equal(counts.length, 74)
@@ -266,15 +266,16 @@ export function socketCases(name: string, traits: SocketTraits): void {
         order.push(label)
         return value
       })
-    const scrape = note('scrape', c.scrape([hash20(7)]))
+    const scrape = note('scrape', c.scrape([hashFromNumber(7)]))
     await note('connect', lateClient.connect())
     c.sendRaw(new Uint8Array(40)) // not a request, so not queued
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
-    for (let i = 0; i < 10; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(7), port: 3000 + i }, 500 + i))
+    for (let i = 0; i < 10; i++)
+      c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(7), port: 3000 + i }, 500 + i))
     while (w.workers.counters().waitingFull < 3) await new Promise(setImmediate)
     assert.deepEqual(order, ['connect'])
     while (w.workers.counters().waitingNow !== 8) await new Promise(setImmediate)
-    const responses = Promise.all([500, 501, 502, 503, 504, 505, 506].map((t) => c.expect(t)))
+    const responses = Promise.all([500, 501, 502, 503, 504, 505, 506].map((t) => c.waitForResponse(t)))
     w.replica.control.setState(SERVING)
     await scrape
     for (const response of await responses) assert.equal(response.kind, 'announce')
@@ -286,7 +287,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const c = await client(w)
     w.replica.control.setLeaseUntil(0)
     let hasResponse = false
-    const scrape = c.scrape([hash20(8)]).finally(() => {
+    const scrape = c.scrape([hashFromNumber(8)]).finally(() => {
       hasResponse = true
     })
     // An iteration that began under the lease may have built the response. It must still be withheld.
@@ -302,10 +303,10 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const [a, b] = [await client(w), await client(w, server, second)]
     changeNetworks(w.replica.store, 'add', 0, parseNetwork(othersNetwork)!)
     while (w.workers.counters().deniedNetwork === 0) {
-      b.sendRaw(b.announceBytes({ infoHash: hash20(15) }, 1))
+      b.sendRaw(b.announceBytes({ infoHash: hashFromNumber(15) }, 1))
       await new Promise((resolve) => setTimeout(resolve, 20))
     }
-    assert.equal((await a.announce({ infoHash: hash20(15) })).kind, 'announce')
+    assert.equal((await a.announce({ infoHash: hashFromNumber(15) })).kind, 'announce')
     await end(w)
   })
 
@@ -313,24 +314,25 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const w = await setUp(traits, [server], { pendingCount: 4, limits: { requestTimeoutMs: 300_000 } })
     const c = await client(w)
     w.replica.outcome = REFUSED
-    const refused = await c.announce({ infoHash: hash20(9) })
+    const refused = await c.announce({ infoHash: hashFromNumber(9) })
     assert.match(refused.kind === 'error' ? refused.message : '', /try again/)
     w.replica.outcome = UNKNOWN
-    c.sendRaw(c.announceBytes({ infoHash: hash20(9) }, 1))
+    c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(9) }, 1))
     while (w.workers.counters().unknown < 1) await new Promise(setImmediate)
-    assert.ok(await c.silence())
+    assert.ok(await c.receivesNoResponse())
     w.replica.outcome = 1
     w.replica.paused = true
-    for (let i = 0; i < 5; i++) c.sendRaw(c.announceBytes({ infoHash: hash20(9), port: 4000 + i }, 10 + i))
-    assert.ok(await c.silence(), 'connect requests are served while commits are pending')
+    for (let i = 0; i < 5; i++)
+      c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(9), port: 4000 + i }, 10 + i))
+    assert.ok(await c.receivesNoResponse(), 'connect requests are served while commits are pending')
     await waitForCounter(w, 'pendingFull', 2)
     assert.equal(w.workers.counters().pendingFull, 2, 'the capacity is one less than the ring size')
     while (w.workers.counters().pendingNow !== 3) await new Promise(setImmediate)
-    const responses = Promise.all([10, 11, 12].map((transaction) => c.expect(transaction)))
+    const responses = Promise.all([10, 11, 12].map((transaction) => c.waitForResponse(transaction)))
     w.replica.paused = false
     await responses
     w.replica.control.setDiskFull(true)
-    const full = await c.announce({ infoHash: hash20(10) })
+    const full = await c.announce({ infoHash: hashFromNumber(10) })
     assert.match(full.kind === 'error' ? full.message : '', /try again/)
     await end(w)
   })
@@ -339,15 +341,15 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 1 } })
     const c = await client(w)
     w.replica.paused = true
-    c.sendRaw(c.announceBytes({ infoHash: hash20(11) }, 1))
+    c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(11) }, 1))
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     await new Promise((resolve) => setTimeout(resolve, 5))
     w.replica.paused = false
     while (w.workers.counters().pendingTimedOut < 1) await new Promise(setImmediate)
-    assert.ok(await c.silence())
+    assert.ok(await c.receivesNoResponse())
     while (w.workers.counters().pendingNow !== 0) await new Promise(setImmediate)
     assert.equal(
-      countsOf(await c.scrape([hash20(11)]))[0]!.leechers,
+      countsOf(await c.scrape([hashFromNumber(11)]))[0]!.leechers,
       1,
       'the change is applied despite the timeout',
     )
@@ -358,7 +360,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
     const c = await client(w)
     w.replica.paused = true
-    const response = c.announce({ infoHash: hash20(12) })
+    const response = c.announce({ infoHash: hashFromNumber(12) })
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
     const stopped = w.workers.stop()
     const { sleeps } = w.workers.counters()
@@ -397,13 +399,13 @@ export function socketCases(name: string, traits: SocketTraits): void {
   test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
     const w = await setUp(traits, ['0.0.0.0', '::'])
     const c = await client(w, more[0], clientAddress)
-    assert.deepEqual(peersOf(await c.announce({ infoHash: hash20(13), port: 1001 })), [])
+    assert.deepEqual(peersOf(await c.announce({ infoHash: hashFromNumber(13), port: 1001 })), [])
     const other = await client(w, more[1], second)
-    assert.deepEqual(peersOf(await other.announce({ infoHash: hash20(13), port: 1002 })), [
+    assert.deepEqual(peersOf(await other.announce({ infoHash: hashFromNumber(13), port: 1002 })), [
       `${clientAddress}:1001`,
     ])
     const six = await client(w, server6)
-    assert.deepEqual(peersOf(await six.announce({ infoHash: hash20(13), port: 1003 })), [])
+    assert.deepEqual(peersOf(await six.announce({ infoHash: hashFromNumber(13), port: 1003 })), [])
     await end(w)
   })
 }

@@ -2,13 +2,13 @@
 // channel per call. It does not handle sockets or inspect the relayed data.
 
 import {
-  decodeEnd,
-  encodeEnd,
+  decodeEndBody,
+  encodeEndBody,
   encodeFrame,
-  FRAME,
+  FRAME_KIND,
   type Frame,
   NAMEPLATE_LENGTH,
-  TARGET,
+  TARGET_KIND,
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 
@@ -43,7 +43,8 @@ export type Callee = {
 export const parseCallTarget = (
   message: Uint8Array,
 ): { readonly identifier: string; readonly first: Uint8Array } | null => {
-  const bytes = message[0] === TARGET.key ? 33 : message[0] === TARGET.nameplate ? 1 + NAMEPLATE_LENGTH : 0
+  const bytes =
+    message[0] === TARGET_KIND.key ? 33 : message[0] === TARGET_KIND.nameplate ? 1 + NAMEPLATE_LENGTH : 0
   if (bytes === 0 || message.length <= bytes) return null
   return { identifier: String.fromCharCode(...message.subarray(0, bytes)), first: message.subarray(bytes) }
 }
@@ -60,7 +61,7 @@ export class ConnectedAgents {
    * connection with the same key is presumably dead, and its `onReplaced` callback is called.
    */
   register(key: Uint8Array, send: (frame: Uint8Array) => void, onReplaced: () => void): ConnectedAgent {
-    const identifier = String.fromCharCode(TARGET.key, ...key)
+    const identifier = String.fromCharCode(TARGET_KIND.key, ...key)
     const agent = new ConnectedAgent(identifier, send, onReplaced)
     this.agents.get(identifier)?.onReplaced()
     this.agents.set(identifier, agent)
@@ -79,7 +80,7 @@ export class ConnectedAgents {
   }
 
   private findByPairingCode(identifier: string): ConnectedAgent | undefined {
-    if (identifier.charCodeAt(0) !== TARGET.nameplate) return undefined
+    if (identifier.charCodeAt(0) !== TARGET_KIND.nameplate) return undefined
     for (const agent of this.agents.values()) if (agent.pairingCode === identifier) return agent
     return undefined
   }
@@ -110,14 +111,14 @@ export class ConnectedAgent {
       return { deliver() {}, close() {} }
     }
     this.calls.set(channel, caller)
-    this.send(encodeFrame(FRAME.open, channel, first))
+    this.send(encodeFrame(FRAME_KIND.open, channel, first))
     return {
       deliver: (bytes) => {
-        if (this.calls.has(channel)) this.send(encodeFrame(FRAME.data, channel, bytes))
+        if (this.calls.has(channel)) this.send(encodeFrame(FRAME_KIND.data, channel, bytes))
       },
       close: () => {
         if (this.calls.delete(channel))
-          this.send(encodeFrame(FRAME.end, channel, encodeEnd(SERVICE_RESTART, '')))
+          this.send(encodeFrame(FRAME_KIND.end, channel, encodeEndBody(SERVICE_RESTART, '')))
       },
     }
   }
@@ -126,19 +127,19 @@ export class ConnectedAgent {
   handleFrame({ kind, channel, body }: Frame): boolean {
     const caller = this.calls.get(channel)
     switch (kind) {
-      case FRAME.data:
+      case FRAME_KIND.data:
         // The caller may have disconnected while the frame was in flight.
         caller?.deliver(body)
         return true
-      case FRAME.end: {
+      case FRAME_KIND.end: {
         this.calls.delete(channel)
-        const { code, reason } = decodeEnd(body)
+        const { code, reason } = decodeEndBody(body)
         caller?.close(code >= 4000 && code < 5000 ? code : INTERNAL_ERROR, reason)
         return true
       }
-      case FRAME.nameplate:
+      case FRAME_KIND.nameplate:
         this.pairingCode =
-          body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TARGET.nameplate, ...body) : ''
+          body.length === NAMEPLATE_LENGTH ? String.fromCharCode(TARGET_KIND.nameplate, ...body) : ''
         return body.length === NAMEPLATE_LENGTH || body.length === 0
       default:
         return false

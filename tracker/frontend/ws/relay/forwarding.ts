@@ -6,7 +6,7 @@
 // A message between replicas (threads/relay.ts) consists of RELAY_PREFIX, a type byte, the u32 channel number
 // at the web UI's replica, and a body.
 
-import { decodeEnd, encodeEnd, RELAY_CLOSE } from '@skep/wire/agent/agent-relay.ts'
+import { decodeEndBody, encodeEndBody, RELAY_CLOSE } from '@skep/wire/agent/agent-relay.ts'
 import { type Callee, type Caller, type ConnectedAgents, parseCallTarget } from './connections.ts'
 
 /**
@@ -119,7 +119,7 @@ export class AgentCalls {
       deliver: (bytes) => this.sendTo(from, TO_UI, channel, bytes),
       close: (code, reason) => {
         this.incoming.delete(key)
-        this.sendTo(from, END_UI, channel, encodeEnd(code, reason))
+        this.sendTo(from, END_UI, channel, encodeEndBody(code, reason))
       },
     }
     const callee = target === null ? null : this.agents.call(target.identifier, target.first, caller)
@@ -144,7 +144,7 @@ export class AgentCalls {
     outgoing.agentMember = from
     if (kind === TO_UI) outgoing.caller.deliver(body)
     else if (kind === END_UI) {
-      const { code, reason } = decodeEnd(body)
+      const { code, reason } = decodeEndBody(body)
       this.end(channel, code, reason)
     }
   }

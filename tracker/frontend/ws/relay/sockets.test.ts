@@ -9,12 +9,12 @@ import { type TestContext, test } from 'node:test'
 import {
   AGENT_PROTOCOL,
   decodeFrame,
-  encodeEnd,
+  encodeEndBody,
   encodeFrame,
-  FRAME,
+  FRAME_KIND,
   REGISTER_PROLOGUE,
   RELAY_CLOSE,
-  TARGET,
+  TARGET_KIND,
   WEB_UI_PROTOCOL,
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
@@ -71,12 +71,13 @@ class Replica {
       const { kind, channel, body } = decodeFrame(data)!
       const isEnd = String(body) === 'end'
       if (String(body) === 'long-reason') {
-        socket.send(encodeFrame(FRAME.end, channel, encodeEnd(1005, 'é'.repeat(300))))
+        socket.send(encodeFrame(FRAME_KIND.end, channel, encodeEndBody(1005, 'é'.repeat(300))))
         return
       }
-      if (kind === FRAME.open || (kind === FRAME.data && !isEnd))
-        socket.send(encodeFrame(FRAME.data, channel, body))
-      else if (isEnd) socket.send(encodeFrame(FRAME.end, channel, encodeEnd(RELAY_CLOSE.code, 'expired')))
+      if (kind === FRAME_KIND.open || (kind === FRAME_KIND.data && !isEnd))
+        socket.send(encodeFrame(FRAME_KIND.data, channel, body))
+      else if (isEnd)
+        socket.send(encodeFrame(FRAME_KIND.end, channel, encodeEndBody(RELAY_CLOSE.code, 'expired')))
     })
     await Promise.race([once(socket, 'message'), once(socket, 'close')])
     return socket
@@ -110,12 +111,12 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
   const [item, other] = await cluster(t)
   const secret = newSecret()
   const agent = await item.agent(secret)
-  agent.send(encodeFrame(FRAME.nameplate, 0, Buffer.from('K3')))
-  const byKey = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
+  agent.send(encodeFrame(FRAME_KIND.nameplate, 0, Buffer.from('K3')))
+  const byKey = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret))
   for (const [replica, identifier, kind] of [
-    [item, byKey, TARGET.key],
-    [other, byKey, TARGET.key],
-    [other, Uint8Array.of(TARGET.nameplate, ...Buffer.from('K3')), TARGET.nameplate],
+    [item, byKey, TARGET_KIND.key],
+    [other, byKey, TARGET_KIND.key],
+    [other, Uint8Array.of(TARGET_KIND.nameplate, ...Buffer.from('K3')), TARGET_KIND.nameplate],
   ] as const) {
     const webUi = await replica.acceptWebUi(identifier)
     assert.equal(await nextMessage(webUi), String.fromCharCode(kind, 33))
@@ -132,7 +133,7 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
   const secret = newSecret()
   await item.agent(secret)
   for (const replica of [item, other]) {
-    const webUi = await replica.acceptWebUi(Uint8Array.of(TARGET.key, ...publicKeyOf(secret)))
+    const webUi = await replica.acceptWebUi(Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret)))
     await nextMessage(webUi)
     webUi.send(Buffer.from('long-reason'))
     assert.deepEqual(await ended(webUi), [1011, 'é'.repeat(61)])
@@ -151,7 +152,7 @@ test('disconnects an agent whose passkey or key is revoked', async (t) => {
 test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
   const [item, other] = await cluster(t)
   const secret = newSecret()
-  const identifier = Uint8Array.of(TARGET.key, ...publicKeyOf(secret))
+  const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret))
   assert.equal((await ended(await other.acceptWebUi(identifier)))[0], RELAY_CLOSE.agentNotFound)
   const agent = await item.agent(secret)
   const webUi = await other.acceptWebUi(identifier)
@@ -179,7 +180,7 @@ test('rejects an agent that cannot prove its key or is not authorized', async (t
 
 test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
   const [item] = await cluster(t)
-  const identifier = Uint8Array.of(TARGET.key, ...publicKeyOf(newSecret()))
+  const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(newSecret()))
   assert.equal(
     (await ended(await item.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0],
     CLOSE.unauthorized,

@@ -8,14 +8,14 @@ import {
   AGENT_PROTOCOL,
   decodeFrame,
   encodeFrame,
-  FRAME,
+  FRAME_KIND,
   MAX_RELAYED_BYTES,
   REGISTER_PROLOGUE,
   RELAY_CLOSE,
   RELAY_HEARTBEAT_MS,
   WEB_UI_PROTOCOL,
 } from '@skep/wire/agent/agent-relay.ts'
-import { CLOSE, reasonOf } from '@skep/wire/agent/control-socket.ts'
+import { CLOSE, encodeCloseReason } from '@skep/wire/agent/control-socket.ts'
 import { KEY_BYTES, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import type { WebCounts } from '../connection/counters.ts'
@@ -149,7 +149,7 @@ export class AgentSockets {
         counts.agents++
         client.identified = true
         connected = this.agents.register(proof.key, send, () => webSocket.terminate())
-        send(encodeFrame(FRAME.heartbeat, 0, EMPTY))
+        send(encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY))
       }
     })
     webSocket.once('close', () => {
@@ -238,7 +238,7 @@ export class AgentSockets {
       client.pongReceived = false
       webSocket.ping()
       if (identified && webSocket.protocol === AGENT_PROTOCOL)
-        this.send(webSocket, encodeFrame(FRAME.heartbeat, 0, EMPTY), AGENT_UNREAD_BYTES)
+        this.send(webSocket, encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY), AGENT_UNREAD_BYTES)
     }
   }
 
@@ -262,7 +262,7 @@ function close(webSocket: WebSocket, code: number, reason: string): void {
     code === INTERNAL_ERROR ||
     code === SERVICE_RESTART ||
     (code >= 4000 && code < 5000)
-  webSocket.close(allowed ? code : INTERNAL_ERROR, Buffer.from(reasonOf(reason)))
+  webSocket.close(allowed ? code : INTERNAL_ERROR, Buffer.from(encodeCloseReason(reason)))
 }
 
 /**

@@ -131,7 +131,7 @@ class TestCluster {
         await step()
         return response
       },
-      randomWord: () => this.random.word(),
+      randomWord: () => this.random.nextUint32(),
       maxClusterVersion: this.supportedVersion(name),
       createBootstrapRecord: (clusterId, clusterVersion) => ({
         maxClusterVersion: clusterVersion,
