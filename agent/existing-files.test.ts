@@ -49,14 +49,14 @@ describe('file names', {
     for (const path of await f.assertComplete(torrent)) assert.match(path, /^語+\/語+.*\.mkv$/)
   })
 
-  test('a taken name of 255 bytes still gets a number', async (t) => {
+  test('a 255-byte file name that is already in use still gets a number suffix', async (t) => {
     const name = `${'f'.repeat(251)}.mkv`
     const [f, first, second] = [await Fixture.start(t), film(name), film(name)]
     for (const torrent of [first, second]) await f.download(torrent)
     for (const torrent of [first, second]) await f.assertComplete(torrent)
   })
 
-  test('no name leads out of the download directory', async (t) => {
+  test('no file name in a torrent can escape the download directory', async (t) => {
     const f = await Fixture.start(t)
     for (const torrent of [torrentWithPaths('..', ['outside/a']), torrentWithPaths('a', ['../../outside/b'])])
       await f.add(torrent).then(
@@ -160,7 +160,7 @@ describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
     await f.assertComplete(torrent)
   })
 
-  test('a link to itself does not stop the download', async (t) => {
+  test('a symlink that points to itself does not stop the download', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     f.symlink('album', 'album')
     await f.download(torrent)

@@ -167,7 +167,7 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles(userData)
   })
 
-  test('a published torrent names the edited file, not its neighbor', async (t) => {
+  test('the error of a published torrent names the edited file, not the adjacent file', async (t) => {
     const torrent = filmWithNfo()
     const f = await Fixture.start(t, filesOf(torrent))
     const published = await f.publish('Film')
@@ -209,7 +209,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFile(join(f.outside, 'library.mkv'), data)
   })
 
-  test('a download stays if a crash has interrupted publishing it', async (t) => {
+  test('downloaded files are kept if a crash has interrupted publishing them', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     const published = await f.publish('album/one.flac')

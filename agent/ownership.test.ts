@@ -87,7 +87,7 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
       f.assertFiles(user)
     })
 
-  test('a numbered name that is taken is skipped', async (t) => {
+  test('a number suffix that is already in use is skipped', async (t) => {
     const user = { 'film.mkv': USER, 'film (2).mkv': USER }
     const [f, torrent] = [await Fixture.start(t, user), film()]
     await f.download(torrent)

@@ -24,11 +24,11 @@ type Compose = {
   readonly networks: { readonly [name: string]: { readonly internal?: boolean } }
 }
 
-const text = readFileSync(new URL('../manifests/compose.yaml', import.meta.url), 'utf8')
-const { services, networks } = parse(text, { merge: true }) as Compose
+const composeYaml = readFileSync(new URL('../manifests/compose.yaml', import.meta.url), 'utf8')
+const { services, networks } = parse(composeYaml, { merge: true }) as Compose
 
 /** Returns the parsed configuration and network aliases of every service that runs `program`. */
-async function running<C>(program: string, table: OptionTable<C>) {
+async function servicesRunning<C>(program: string, table: OptionTable<C>) {
   const found = Object.entries(services).filter(([, { command }]) => command?.[0] === program)
   return await Promise.all(
     found.map(async ([name, { command = [], environment = {}, networks: on = [] }]) => {
@@ -44,7 +44,10 @@ async function running<C>(program: string, table: OptionTable<C>) {
 }
 
 test('agents reach all trackers under one name, and replicas use an internal network without agents', async () => {
-  const [trackers, agents] = [await running('tracker', TRACKER), await running('agent', AGENT)]
+  const [trackers, agents] = [
+    await servicesRunning('tracker', TRACKER),
+    await servicesRunning('agent', AGENT),
+  ]
   assert.deepEqual([trackers.length, agents.length], [3, 2])
   const [internalNetwork, peerNetwork] = Object.keys(networks) as [string, string]
   assert.deepEqual([Object.keys(networks).length, networks[internalNetwork]!.internal], [2, true])

@@ -1,8 +1,8 @@
 // Reports tests that cannot run on this machine. On a developer's machine they are skipped with a message.
 // With CI=true they fail, so that CI cannot pass without having tested anything.
 //
-// Suites call `missing`. A node:test test sets `skip` to a message of the form `NAME: reason`, and run.ts
-// passes it to `missing`.
+// Suites call `reportMissingPrerequisite`. A node:test test sets `skip` to a message of the form `NAME:
+// reason`, and run.ts passes it to `reportMissingPrerequisite`.
 
 import { appendFileSync } from 'node:fs'
 

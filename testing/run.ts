@@ -59,7 +59,7 @@ function reportFailure(message: string): void {
   totals.failed++
 }
 
-/** Runs node:test, prints its report and adds the results to `totals` and `skips`. */
+/** Runs node:test, prints its report and adds the results to `totals` and `skipCountsByReason`. */
 async function runFiles(files: string[], options: RunOptions): Promise<void> {
   if (files.length === 0) return
   const abort = new AbortController()
@@ -105,8 +105,8 @@ const testFiles = (positionals.length > 0 ? positionals : [ROOT]).flatMap((argum
 })
 const sharedProcessFiles = testFiles.filter((path) => !positionals.includes(path) && canShareProcess(path))
 await Promise.all([
-  // Runs all `shared` files in one child process. The child is started for the first file, and receives the
-  // other files as arguments.
+  // Runs all `sharedProcessFiles` in one child process. The child is started for the first file, and receives
+  // the other files as arguments.
   runFiles(sharedProcessFiles.slice(0, 1), {
     execArgv: ['--test', '--test-isolation=none'],
     argv: sharedProcessFiles.slice(1),

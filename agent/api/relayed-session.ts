@@ -40,7 +40,7 @@ export type RelaySessionOptions = {
   readonly name: string
   readonly devices: Devices
   readonly now: () => number
-  /** See `ControlServer.attach`. */
+  /** See `ControlServer.attachConnection`. */
   readonly attach: (principal: Principal, socket: Socket) => ConnectionHandlers
 }
 
@@ -56,7 +56,7 @@ export class RelaySession {
   isEnded = false
   private readonly firstMessageTimer: NodeJS.Timeout
 
-  /** `first` is a `TARGET` byte followed by the client's handshake message. */
+  /** `first` is a `TARGET_KIND` byte followed by the client's handshake message. */
   constructor(
     first: Uint8Array,
     options: RelaySessionOptions,

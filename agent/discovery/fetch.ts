@@ -94,7 +94,7 @@ export type HttpRequestOptions = Pick<FetchLimits, 'addressPolicy' | 'family' | 
 
 /**
  * Sends the request, follows redirects and resolves once the headers arrive. The caller must read the body.
- * Use `reasonOf` to describe a rejection.
+ * Use `describeFetchError` to describe a rejection.
  */
 export async function openFollowingRedirects(
   first: string,

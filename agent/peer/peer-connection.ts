@@ -41,7 +41,7 @@ const KEEP_ALIVE_MESSAGE = new Uint8Array(4)
 export type PeerOwner = BlockSink &
   BlockSource & {
     handleEvent(event: TorrentEvent): void
-    /** Handles an extension message other than the handshake. `number` is one of `EXTENDED`. */
+    /** Handles an extension message other than the handshake. `number` is one of `EXTENDED_MESSAGE_ID`. */
     onExtensionMessage(peer: PeerConnection, number: number, body: Uint8Array): void
     /** Handles a hash request, hashes or hash reject message (BEP 52). */
     onHashMessage(peer: PeerConnection, kind: number, body: Uint8Array): void

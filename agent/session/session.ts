@@ -30,7 +30,8 @@ const LIMITS_CHECK_INTERVAL_MS = 10_000
 /** Interval between saves of the transfer counters, in milliseconds. */
 const SAVE_COUNTERS_MS = 5 * 60_000
 /**
- * Every `SCAN_MS`, up to `SCAN_FILES` files of running torrents are checked for changes by other programs.
+ * Every `FILE_SCAN_INTERVAL_MS`, up to `FILES_PER_SCAN` files of running torrents are checked for changes by
+ * other programs.
  */
 const FILE_SCAN_INTERVAL_MS = 2000
 const FILES_PER_SCAN = 100
@@ -95,7 +96,7 @@ export class Session {
   private readonly timers: NodeJS.Timeout[] = []
   /** Removals run one at a time, so that torrents with shared files see each other's outcome. */
   private removalQueue: Promise<unknown> = Promise.resolve()
-  /** The torrents that the current round of `scan` has not finished, last one first. */
+  /** The torrents that the current round of `scanForChangedFiles` has not finished, last one first. */
   private torrentsToScan: TorrentHandle[] = []
   private scanTimer: NodeJS.Timeout | undefined
   private stopped = false

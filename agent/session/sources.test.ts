@@ -134,7 +134,7 @@ test('xs supplies the metadata; a forbidden address and a wrong file are reporte
   assert.match(errors.join('\n'), /is a loopback address.*\n.*not the .torrent file of this link$/)
 })
 
-test('at most 8 xs downloads run at once, and the others follow', async (t) => {
+test('at most 8 .torrent files from magnet xs parameters download at once, and the others queue', async (t) => {
   const torrents = Array.from({ length: 12 }, (_, index) => makeTorrentFile(`film${index}`))
   const [full, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
   let requests = 0

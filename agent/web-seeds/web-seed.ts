@@ -166,7 +166,7 @@ export class WebSeed implements PeerTransport {
     this.isFetching = false
   }
 
-  /** Assembles a block in `message`. Resolves with false if that fails. */
+  /** Assembles a block in `pieceMessage`. Resolves with false if that fails. */
   private async fetchBlock(piece: number, begin: number, length: number): Promise<boolean> {
     const { contents } = this.options
     encodeBlockHead(this.pieceMessage, 0, piece, begin, length)

@@ -213,7 +213,7 @@ test('a file that breaks the connection does not block the other files', async (
   await waitUntilIdle(run, PIECE_COUNT - 1)
 })
 
-test('each file takes one request, with a User-Agent', async (t) => {
+test('downloads each file with one HTTP request that has a User-Agent header', async (t) => {
   const requests: unknown[] = []
   const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
     requests.push([request.headers.range, request.headers['user-agent']])

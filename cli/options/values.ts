@@ -309,7 +309,7 @@ export const FOLDERS: OptionType<readonly string[]> = {
 
 export type Endpoint = { readonly host: string; readonly port: number }
 
-/** Loopback endpoints. Parse the items with `endpointOf`. */
+/** Loopback endpoints. Parse the items with `parseEndpoint`. */
 export const LOOPBACK_LIST = listOption(
   'address:port,...',
   'loopback addresses with ports, such as 127.0.0.1:6969 or [::1]:6969',

@@ -7,57 +7,67 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Content, makeContent } from '@skep/testing/harness/torrent.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
-import { type Client, LIBTORRENT } from '../clients/drivers/programs.ts'
-import { type Fixture, type SharedTorrent, TRACKER } from './fixture.ts'
+import { type Client, LIBTORRENT_DIR_VARIABLE } from '../clients/drivers/programs.ts'
+import { type Fixture, type SharedTorrent, TRACKER_URL } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
-const BYTES = 32 << 20
-const AGENT = 0
-const OTHER = 1
+const CONTENT_BYTES = 32 << 20
+const AGENT_HOST_INDEX = 0
+const CLIENT_HOST_INDEX = 1
 
-const magnetOf = ({ infoHash, name }: Content): string =>
-  magnetLink({ infoHashV1: infoHash, infoHashV2: null, name, trackers: [TRACKER] })
+const magnetLinkOf = ({ infoHash, name }: Content): string =>
+  magnetLink({ infoHashV1: infoHash, infoHashV2: null, name, trackers: [TRACKER_URL] })
 
-const seconds = (startMs: number): string => `${((performance.now() - startMs) / 1000).toFixed(1)} s`
+const formatElapsedSeconds = (startMs: number): string =>
+  `${((performance.now() - startMs) / 1000).toFixed(1)} s`
 
 /** The client seeds and the agent downloads. Returns the elapsed time as text. */
-async function from(
+async function downloadFromClient(
   fixture: Fixture,
   client: Client,
   shared: SharedTorrent,
   source: string,
 ): Promise<string> {
-  fixture.client(client, OTHER, shared.torrent, shared.folder, true)
+  fixture.startClient(client, CLIENT_HOST_INDEX, shared.torrent, shared.folder, true)
   await fixture.waitForSeeder(shared.infoHash)
-  const agent = await fixture.agent('leecher', AGENT)
+  const agent = await fixture.startAgent('leecher', AGENT_HOST_INDEX)
   const startMs = performance.now()
   await agent.client.addSource(source)
   await fixture.waitForDownload(agent, shared)
-  return seconds(startMs)
+  return formatElapsedSeconds(startMs)
 }
 
 /** The agent seeds and the client downloads. Returns the elapsed time as text. */
-async function to(fixture: Fixture, client: Client, shared: SharedTorrent, source: string): Promise<string> {
-  const agent = await fixture.agent('seeder', AGENT, { downloads: shared.folder })
+async function seedToClient(
+  fixture: Fixture,
+  client: Client,
+  shared: SharedTorrent,
+  source: string,
+): Promise<string> {
+  const agent = await fixture.startAgent('seeder', AGENT_HOST_INDEX, { downloads: shared.folder })
   await agent.client.add(shared.torrent)
   await fixture.waitForSeeder(shared.infoHash)
   const startMs = performance.now()
   const content = join(fixture.folder, 'arrives')
-  await fixture.waitForFile(content, shared, fixture.client(client, OTHER, source, content, false))
-  return seconds(startMs)
+  await fixture.waitForFile(
+    content,
+    shared,
+    fixture.startClient(client, CLIENT_HOST_INDEX, source, content, false),
+  )
+  return formatElapsedSeconds(startMs)
 }
 
 /** Returns the four scenarios for one client: both directions, by .torrent file and by magnet link. */
 const clientScenarios = (client: Client): Scenario[] =>
   (['torrent', 'magnet'] as const).flatMap((by) =>
-    Object.entries({ from, to }).map(([direction, play]): Scenario => {
+    Object.entries({ from: downloadFromClient, to: seedToClient }).map(([direction, play]): Scenario => {
       const quick = by === 'torrent' && (client.name === 'libtorrent' || client.name === 'aria2')
       return {
         name: `${by === 'magnet' ? 'magnet ' : ''}${direction} ${client.name}`,
         ...(quick && { quick }),
         async run(fixture) {
-          const shared = await fixture.share('content', BYTES)
-          return play(fixture, client, shared, by === 'magnet' ? magnetOf(shared) : shared.torrent)
+          const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
+          return play(fixture, client, shared, by === 'magnet' ? magnetLinkOf(shared) : shared.torrent)
         },
       }
     }),
@@ -72,12 +82,12 @@ async function createWithLibtorrent(
 ): Promise<SharedTorrent & { readonly magnet: string }> {
   const [name, folder] = ['content', join(fixture.folder, 'whole')]
   mkdirSync(folder)
-  const content = await makeContent(join(folder, name), name, BYTES, fixture.seed)
+  const content = await makeContent(join(folder, name), name, CONTENT_BYTES, fixture.seed)
   const torrent = join(fixture.folder, 'content.torrent')
   const script = join(import.meta.dirname, 'libtorrent-peer.py')
-  const done = spawnSync('python3', [script, 'make', version, join(folder, name), torrent, TRACKER], {
+  const done = spawnSync('python3', [script, 'make', version, join(folder, name), torrent, TRACKER_URL], {
     encoding: 'utf8',
-    env: { ...process.env, PYTHONPATH: process.env[LIBTORRENT] },
+    env: { ...process.env, PYTHONPATH: process.env[LIBTORRENT_DIR_VARIABLE] },
   })
   if (done.status !== 0) throw new Error(`libtorrent could not create the torrent: ${done.stderr}`)
   const { infoHash, magnet } = JSON.parse(done.stdout) as CreatedTorrent
@@ -91,13 +101,13 @@ const versionScenarios = (version: 'v2' | 'hybrid'): Scenario[] =>
       libtorrent: true as const,
       async run(fixture: Fixture) {
         const shared = await createWithLibtorrent(fixture, version)
-        fixture.libtorrent(OTHER, { folder: shared.folder, sources: [shared.torrent] })
+        fixture.startLibtorrent(CLIENT_HOST_INDEX, { folder: shared.folder, sources: [shared.torrent] })
         await fixture.waitForSeeder(shared.infoHash)
-        const agent = await fixture.agent('leecher', AGENT)
+        const agent = await fixture.startAgent('leecher', AGENT_HOST_INDEX)
         const startMs = performance.now()
         await agent.client.addSource(by === 'magnet' ? shared.magnet : shared.torrent)
         await fixture.waitForDownload(agent, shared)
-        return seconds(startMs)
+        return formatElapsedSeconds(startMs)
       },
     },
     {
@@ -105,14 +115,18 @@ const versionScenarios = (version: 'v2' | 'hybrid'): Scenario[] =>
       libtorrent: true as const,
       async run(fixture: Fixture) {
         const shared = await createWithLibtorrent(fixture, version)
-        const agent = await fixture.agent('seeder', AGENT, { downloads: shared.folder })
+        const agent = await fixture.startAgent('seeder', AGENT_HOST_INDEX, { downloads: shared.folder })
         await agent.client.add(shared.torrent)
         await fixture.waitForSeeder(shared.infoHash)
         const startMs = performance.now()
         const folder = join(fixture.folder, 'arrives')
         const sources = [by === 'magnet' ? shared.magnet : shared.torrent]
-        await fixture.waitForFile(folder, shared, fixture.libtorrent(OTHER, { folder, sources }))
-        return seconds(startMs)
+        await fixture.waitForFile(
+          folder,
+          shared,
+          fixture.startLibtorrent(CLIENT_HOST_INDEX, { folder, sources }),
+        )
+        return formatElapsedSeconds(startMs)
       },
     },
   ])

@@ -7,11 +7,11 @@ import { runSkep } from '@skep/testing/harness/skep.ts'
 import { sha256Of } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { PublishResult, TorrentRow } from '@skep/wire/agent/control.ts'
-import { type Agent, TRACKER } from './fixture.ts'
+import { type Agent, TRACKER_URL } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
-const BYTES = 8 << 20
-const DOWNLOAD_MS = 60_000
+const CONTENT_BYTES = 8 << 20
+const DOWNLOAD_TIMEOUT_MS = 60_000
 
 /** Runs `skep agent ARGS --json` against `agent`. Returns the parsed output, or null if there is none. */
 export async function runAgentCommand<T>(agent: Agent, ...args: readonly string[]): Promise<T> {
@@ -24,17 +24,17 @@ const controlScenario: Scenario = {
   name: 'two agents, one controller',
   quick: true,
   async run(fixture) {
-    const { name, sha256, folder } = await fixture.share('content', BYTES)
-    const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
+    const { name, sha256, folder } = await fixture.createSharedTorrent('content', CONTENT_BYTES)
+    const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER_URL]
     const [there, here] = [
-      await fixture.agent('there', 0, { downloads: folder, extraFlags }),
-      await fixture.agent('here', 1, { extraFlags }),
+      await fixture.startAgent('there', 0, { downloads: folder, extraFlags }),
+      await fixture.startAgent('here', 1, { extraFlags }),
     ]
     const published = await runAgentCommand<PublishResult>(there, 'publish', join(folder, name))
     if (!existsSync(published.torrent)) throw new Error(`no torrent at ${published.torrent}`)
     await fixture.waitForSeeder(Uint8Array.fromHex(published.infoHash))
     await runAgentCommand(here, 'add', published.magnet)
-    const row = await until('the download completes', DOWNLOAD_MS, async () =>
+    const row = await until('the download completes', DOWNLOAD_TIMEOUT_MS, async () =>
       (await runAgentCommand<TorrentRow[]>(here, 'list')).find(
         (one) => one.infoHash === published.infoHash && one.state === 'seeding',
       ),

@@ -19,10 +19,10 @@ import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 
 const HOST = '127.0.0.1'
 const TIMEOUT_MS = 60_000
-const BYTES = 300_000
+const CONTENT_BYTES = 300_000
 const skip = hasProgram('python3') ? false : 'python3: not installed'
 
-async function libtorrent(
+async function startLibtorrent(
   t: TestContext,
   home: string,
   address: string,
@@ -52,11 +52,11 @@ test('libtorrent finds a seeding agent through the DHT, bootstrapping from a sec
   // libtorrent never adds its bootstrap node to the routing table, so the seeder must be a different node.
   const bootstrapNode = await startTestAgent(await makeTempDir(t), { dht: 'on', dhtBootstrap: [`${HOST}:1`] })
   const seeder = await startTestAgent(here, { dht: 'on', dhtBootstrap: [bootstrapNode.peer] })
-  const data = randomBytes(BYTES)
+  const data = randomBytes(CONTENT_BYTES)
   const path = join(here, 'files/content')
   writeFileSync(path, data)
   const { magnet } = await seeder.client.request({ command: 'publish', path, version: 'v1' })
-  const leecher = await libtorrent(t, there, `${HOST}:${port}`, [bootstrapNode.peer, magnet])
+  const leecher = await startLibtorrent(t, there, `${HOST}:${port}`, [bootstrapNode.peer, magnet])
   await waitForLog(leecher, '\nfinished')
   await waitForLog(leecher, 'torrent_finished')
   assert.ok(readFileSync(join(there, 'content')).equals(data))
@@ -66,7 +66,7 @@ test('an agent finds a seeding libtorrent through the DHT, bootstrapping from li
   skip,
 }, async (t) => {
   const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), (await freePorts(1))[0]]
-  const data = randomBytes(BYTES)
+  const data = randomBytes(CONTENT_BYTES)
   // This agent only creates the torrent. It stops before libtorrent starts seeding.
   const creator = await startTestAgent(here)
   const path = join(here, 'files/content')
@@ -78,7 +78,7 @@ test('an agent finds a seeding libtorrent through the DHT, bootstrapping from li
   copyFileSync(path, join(here, 'content'))
 
   const address = `${HOST}:${port}`
-  const seeder = await libtorrent(t, here, address, ['-', join(here, 'content.torrent')])
+  const seeder = await startLibtorrent(t, here, address, ['-', join(here, 'content.torrent')])
   await waitForLog(seeder, '\nfinished')
   const leecher = await startTestAgent(there, { dht: 'fallback', dhtBootstrap: [address] })
   await leecher.client.request({ command: 'add', source: { kind: 'torrent', torrent } })

@@ -8,21 +8,21 @@ import { join } from 'node:path'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
-import { type Fixture, type SharedTorrent, TRACKER } from './fixture.ts'
+import { type Fixture, type SharedTorrent, TRACKER_URL } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
-const BYTES = 8 << 20
+const CONTENT_BYTES = 8 << 20
 /** An announce URL at which no tracker listens. */
 const UNREACHABLE_TRACKER = 'http://127.0.0.1:9/announce'
-const READY_MS = 10_000
+const READY_TIMEOUT_MS = 10_000
 /** Extra capture time, long enough to catch one more DHT, LSD or PEX message. */
-const LISTEN_MS = 15_000
+const EXTRA_CAPTURE_MS = 15_000
 
 /** Returns a private torrent (BEP 27) for the same content. It has a different info hash. */
-function asPrivate(shared: SharedTorrent): SharedTorrent {
+function toPrivateTorrent(shared: SharedTorrent): SharedTorrent {
   const info = { ...shared.info, private: 1 }
   const torrent = `${shared.torrent}-private`
-  writeFileSync(torrent, encode({ announce: TRACKER, info }))
+  writeFileSync(torrent, encode({ announce: TRACKER_URL, info }))
   return {
     ...shared,
     info,
@@ -38,21 +38,25 @@ type CaptureCounts = {
   readonly connections: number
 }
 
-const privateTorrent: Scenario = {
+const privateTorrentScenario: Scenario = {
   name: 'private',
   async run(fixture) {
-    const open = await fixture.share('open', BYTES)
-    const closed = asPrivate(await fixture.share('closed', BYTES))
+    const open = await fixture.createSharedTorrent('open', CONTENT_BYTES)
+    const closed = toPrivateTorrent(await fixture.createSharedTorrent('closed', CONTENT_BYTES))
     const hashes = [open, closed].map(({ infoHash }) => Buffer.from(infoHash).toString('hex'))
     const capture = [...fixture.hosts[0]!.enter, 'python3', join(import.meta.dirname, 'capture.py'), 'eth0']
-    const sniffer = fixture.track(startProgram([...capture, ...hashes], { log: join(fixture.folder, 'ear') }))
-    await until('packets are captured', READY_MS, () => readFileSync(sniffer.log, 'utf8').includes('ready'))
+    const sniffer = fixture.trackProgram(
+      startProgram([...capture, ...hashes], { log: join(fixture.folder, 'ear') }),
+    )
+    await until('packets are captured', READY_TIMEOUT_MS, () =>
+      readFileSync(sniffer.log, 'utf8').includes('ready'),
+    )
     const discoveryArgs = ['--dht', 'on', '--lsd', 'on', '--share-dir', fixture.folder]
     const agents = [
-      await fixture.agent('seeder', 0, {
+      await fixture.startAgent('seeder', 0, {
         extraFlags: [...discoveryArgs, '--dht-bootstrap', `${fixture.hosts[1]!.address4}:7001`],
       }),
-      await fixture.agent('leecher', 1, {
+      await fixture.startAgent('leecher', 1, {
         extraFlags: [...discoveryArgs, '--dht-bootstrap', `${fixture.hosts[0]!.address4}:7001`],
       }),
     ]
@@ -62,7 +66,7 @@ const privateTorrent: Scenario = {
       await agents[1]!.client.add(shared.torrent)
       await fixture.waitForDownload(agents[1]!, shared)
     }
-    await new Promise((done) => setTimeout(done, LISTEN_MS))
+    await new Promise((done) => setTimeout(done, EXTRA_CAPTURE_MS))
     await sniffer.stop()
     const captured = JSON.parse(readFileSync(sniffer.log, 'utf8').trim().split('\n').at(-1)!) as Record<
       string,
@@ -77,18 +81,18 @@ const privateTorrent: Scenario = {
   },
 }
 
-const dhtOnly: Scenario = {
+const dhtOnlyScenario: Scenario = {
   name: 'dht only',
   libtorrent: true,
   async run(fixture) {
-    const shared = await fixture.share('content', BYTES, [UNREACHABLE_TRACKER])
+    const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES, [UNREACHABLE_TRACKER])
     const node = `${fixture.hosts[2]!.address4}:7001`
     const settings = { enable_dht: true, dht_bootstrap_nodes: '', dht_restrict_routing_ips: false }
     // A DHT node that does not have the torrent. It is the only node that both agents know.
-    fixture.libtorrent(2, { folder: fixture.folder, settings })
+    fixture.startLibtorrent(2, { folder: fixture.folder, settings })
     const extraFlags = ['--dht', 'fallback', '--lsd', 'off', '--dht-bootstrap', node]
-    const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder, extraFlags })
-    const leecher = await fixture.agent('leecher', 1, { extraFlags })
+    const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder, extraFlags })
+    const leecher = await fixture.startAgent('leecher', 1, { extraFlags })
     const startMs = performance.now()
     await seeder.client.add(shared.torrent)
     await leecher.client.add(shared.torrent)
@@ -97,14 +101,14 @@ const dhtOnly: Scenario = {
   },
 }
 
-const lsdOnly: Scenario = {
+const lsdOnlyScenario: Scenario = {
   name: 'lsd only',
   libtorrent: true,
   async run(fixture: Fixture) {
-    const shared = await fixture.share('content', BYTES, [UNREACHABLE_TRACKER])
+    const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES, [UNREACHABLE_TRACKER])
     const extraFlags = ['--dht', 'off', '--lsd', 'on']
-    const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder, extraFlags })
-    const leecher = await fixture.agent('leecher', 1, { extraFlags })
+    const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder, extraFlags })
+    const leecher = await fixture.startAgent('leecher', 1, { extraFlags })
     const startMs = performance.now()
     await seeder.client.add(shared.torrent)
     await leecher.client.add(shared.torrent)
@@ -112,9 +116,13 @@ const lsdOnly: Scenario = {
     const ours = ((performance.now() - startMs) / 1000).toFixed(1)
     const folder = join(fixture.folder, 'arrives')
     const options = { folder, sources: [shared.torrent], settings: { enable_lsd: true } }
-    await fixture.waitForFile(folder, shared, fixture.libtorrent(2, options))
+    await fixture.waitForFile(folder, shared, fixture.startLibtorrent(2, options))
     return `${ours} s; libtorrent completed ${((performance.now() - startMs) / 1000).toFixed(1)} s after its start`
   },
 }
 
-export const DISCOVERY_SCENARIOS: readonly Scenario[] = [privateTorrent, dhtOnly, lsdOnly]
+export const DISCOVERY_SCENARIOS: readonly Scenario[] = [
+  privateTorrentScenario,
+  dhtOnlyScenario,
+  lsdOnlyScenario,
+]

@@ -9,28 +9,28 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { torrentStatus, UDP_PORT } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
-const BYTES = 64 << 20
+const CONTENT_BYTES = 64 << 20
 /** Download limit in bytes per second, low enough to inject a fault mid-transfer. */
-const RATE = 8_000_000
+const DOWNLOAD_BYTES_PER_SECOND = 8_000_000
 const PROGRESS_TIMEOUT_MS = 60_000
-const BOOTSTRAP_MS = 120_000
-const REPLICAS = 3
+const BOOTSTRAP_TIMEOUT_MS = 120_000
+const REPLICA_COUNT = 3
 /** Maximum fraction of the content that may be downloaded twice, in addition to `IN_FLIGHT_BYTES`. */
 const MAX_DUPLICATE_FRACTION = 0.02
 const IN_FLIGHT_BYTES = 4 << 20
 /** Maximum tolerated drop in the download rate, as a fraction. */
 const MAX_RATE_DROP = 0.15
 
-const killed: Scenario = {
+const killAndResumeScenario: Scenario = {
   name: 'kill -9 and resume',
   quick: true,
   async run(fixture) {
-    const shared = await fixture.share('content', BYTES)
-    const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder })
+    const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
+    const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder })
     await seeder.client.add(shared.torrent)
     await fixture.waitForSeeder(shared.infoHash)
-    const limited = ['--dht', 'off', '--lsd', 'off', '--max-down', String(2 * RATE)]
-    const first = await fixture.agent('leecher', 1, { extraFlags: limited })
+    const limited = ['--dht', 'off', '--lsd', 'off', '--max-down', String(2 * DOWNLOAD_BYTES_PER_SECOND)]
+    const first = await fixture.startAgent('leecher', 1, { extraFlags: limited })
     await first.client.add(shared.torrent)
     const half = await until('half of the torrent is downloaded', PROGRESS_TIMEOUT_MS, async () => {
       const { progress } = await torrentStatus(first)
@@ -38,7 +38,7 @@ const killed: Scenario = {
     })
     first.program.kill('SIGKILL')
     await first.program.stop()
-    const again = await fixture.agent('leecher', 1)
+    const again = await fixture.startAgent('leecher', 1)
     await fixture.waitForDownload(again, shared)
     // The seeder's statistics lag slightly, so poll them.
     const duplicateBytes = await until(
@@ -46,33 +46,40 @@ const killed: Scenario = {
       PROGRESS_TIMEOUT_MS,
       async () => {
         const { uploadedBytes, peers } = await torrentStatus(seeder)
-        return uploadedBytes >= BYTES && peers === 0 ? uploadedBytes - BYTES : undefined
+        return uploadedBytes >= CONTENT_BYTES && peers === 0 ? uploadedBytes - CONTENT_BYTES : undefined
       },
     )
-    const summary = `killed at ${(100 * half).toFixed(0)} %, ${(duplicateBytes / 1e6).toFixed(1)} of ${BYTES / 1e6} MB sent twice`
-    if (duplicateBytes > MAX_DUPLICATE_FRACTION * BYTES + IN_FLIGHT_BYTES) throw new Error(summary)
+    const summary = `killed at ${(100 * half).toFixed(0)} %, ${(duplicateBytes / 1e6).toFixed(1)} of ${CONTENT_BYTES / 1e6} MB sent twice`
+    if (duplicateBytes > MAX_DUPLICATE_FRACTION * CONTENT_BYTES + IN_FLIGHT_BYTES) throw new Error(summary)
     return summary
   },
 }
 
-const leaderKilled: Scenario = {
+const leaderKillScenario: Scenario = {
   name: "the cluster's leader killed",
   async run(fixture) {
     const folder = join(fixture.folder, 'cluster')
     mkdirSync(folder)
-    const replicas = new Replicas(folder, fixture.hosts.slice(2, 2 + REPLICAS), false, ['--interval', '1m'])
+    const replicas = new Replicas(folder, fixture.hosts.slice(2, 2 + REPLICA_COUNT), false, [
+      '--interval',
+      '1m',
+    ])
     try {
-      replicas.bootstrap(REPLICAS)
-      await replicas.waitUntilServing(BOOTSTRAP_MS)
+      replicas.bootstrap(REPLICA_COUNT)
+      await replicas.waitUntilServing(BOOTSTRAP_TIMEOUT_MS)
       const leader = (await replicas.leader())!
       const others = replicas.all.filter((one) => one !== leader)
       const urls = [leader, ...others].map(({ slot }) => `udp://${slot.address}:${UDP_PORT}/announce`)
-      const shared = await fixture.share('content', 2 * BYTES, urls as [string, ...string[]])
-      const seeder = await fixture.agent('seeder', 0, { downloads: shared.folder })
+      const shared = await fixture.createSharedTorrent(
+        'content',
+        2 * CONTENT_BYTES,
+        urls as [string, ...string[]],
+      )
+      const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder })
       await seeder.client.add(shared.torrent)
       await fixture.waitForSeeder(shared.infoHash, leader.slot.address)
-      const extraFlags = ['--dht', 'off', '--lsd', 'off', '--max-down', String(RATE)]
-      const leecher = await fixture.agent('leecher', 1, { extraFlags })
+      const extraFlags = ['--dht', 'off', '--lsd', 'off', '--max-down', String(DOWNLOAD_BYTES_PER_SECOND)]
+      const leecher = await fixture.startAgent('leecher', 1, { extraFlags })
       await leecher.client.add(shared.torrent)
       const arrived = async (): Promise<number> => (await torrentStatus(leecher)).downloadedBytes
       const reach = (part: number): Promise<true> =>
@@ -104,4 +111,4 @@ const leaderKilled: Scenario = {
   },
 }
 
-export const FAULT_SCENARIOS: readonly Scenario[] = [killed, leaderKilled]
+export const FAULT_SCENARIOS: readonly Scenario[] = [killAndResumeScenario, leaderKillScenario]

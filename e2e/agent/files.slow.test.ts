@@ -11,7 +11,7 @@ import { album, crossSeed, Fixture, filesOf, film } from '@skep/agent/ownership.
 import { testTorrent } from '@skep/agent/seeder.case.ts'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 
-const LINUX = { skip: process.platform !== 'linux' && 'linux: the test runs only on Linux' }
+const LINUX_ONLY = { skip: process.platform !== 'linux' && 'linux: the test runs only on Linux' }
 
 /** Runs the fixture's agent as a process with at most 1,024 descriptors. Returns its process ID. */
 async function startProcess(f: Fixture): Promise<number> {
@@ -32,7 +32,7 @@ async function startProcess(f: Fixture): Promise<number> {
 
 test(
   '1,500 files in one piece are downloaded, verified, moved and removed with few descriptors',
-  LINUX,
+  LINUX_ONLY,
   async (t) => {
     const f = await Fixture.create(t)
     const names = Array.from({ length: 1500 }, (_, i) => `file-${i}`)
@@ -63,7 +63,7 @@ test(
   },
 )
 
-test('a new hard link does not cause a recheck at the next start', LINUX, async (t) => {
+test('a new hard link does not cause a recheck at the next start', LINUX_ONLY, async (t) => {
   const [f, torrent] = [await Fixture.create(t), testTorrent('film.mkv', randomBytes(48 << 20))]
   f.write(filesOf(torrent))
   const readAtStart = async (): Promise<number> => {
@@ -95,7 +95,7 @@ test('the ownership ledger passes files to a new torrent that is still checking'
 })
 
 /** Runs `body` with a mount at `path`. Skips the test without the privilege to mount. */
-async function mounted(t: TestContext, source: string[], path: string, body: () => Promise<void>) {
+async function withMount(t: TestContext, source: string[], path: string, body: () => Promise<void>) {
   fs.mkdirSync(path, { recursive: true })
   if (spawnSync('mount', [...source, path]).status !== 0) return t.skip('root: needed to mount a file system')
   try {
@@ -108,7 +108,7 @@ async function mounted(t: TestContext, source: string[], path: string, body: () 
 test('a move to a second mount of the same directory changes nothing', async (t) => {
   const [f, torrent] = [await Fixture.start(t), album()]
   await f.download(torrent, { folder: f.path('a') })
-  await mounted(t, ['--bind', f.path('a')], f.path('b'), async () => {
+  await withMount(t, ['--bind', f.path('a')], f.path('b'), async () => {
     await f.move(torrent, 'b')
     f.assertFiles(filesOf(torrent), 'a')
     await f.assertComplete(torrent)
@@ -121,7 +121,7 @@ test('torrents on two mounts of one directory share equal files and separate dif
   const [f, first, different] = [await Fixture.start(t), film(), film()]
   await f.add(first, { folder: f.path('a') })
   fs.mkdirSync(f.path('a'), { recursive: true })
-  await mounted(t, ['--bind', f.path('a')], f.path('b'), async () => {
+  await withMount(t, ['--bind', f.path('a')], f.path('b'), async () => {
     await f.download(different, { folder: f.path('b') })
     await f.fetch(first)
     for (const torrent of [first, different]) await f.assertComplete(torrent)
@@ -133,7 +133,7 @@ test('torrents on two mounts of one directory share equal files and separate dif
 
 test('a second mount of the data directory is not written', async (t) => {
   const f = await Fixture.start(t)
-  await mounted(t, ['--bind', join(f.baseDir, 'data')], f.path('state'), async () => {
+  await withMount(t, ['--bind', join(f.baseDir, 'data')], f.path('state'), async () => {
     await f.download(testTorrent('state', { 'settings.json': randomBytes(100) }))
     assert.ok(!fs.existsSync(join(f.baseDir, 'data/settings.json')))
   })
@@ -147,7 +147,7 @@ test('the agent still recognizes the files that it created after a remount chang
       return t.skip('e2fsprogs: mkfs.ext4 is not installed')
   const adopted = { 'album/one.flac': torrent.files[0]!.data }
   let device = 0
-  await mounted(t, ['-o', 'loop', image], f.path('disk'), async () => {
+  await withMount(t, ['-o', 'loop', image], f.path('disk'), async () => {
     device = fs.statSync(f.path('disk')).dev
     f.write({ 'disk/album/one.flac': adopted['album/one.flac'] })
     await f.restart()
@@ -159,8 +159,8 @@ test('the agent still recognizes the files that it created after a remount chang
   await f.until(torrent, 'failed')
   assert.deepEqual(fs.readdirSync(f.path('disk')), [])
   // The spare image takes the loop device that the first mount had.
-  await mounted(t, ['-o', 'loop', spare], f.outside, () =>
-    mounted(t, ['-o', 'loop', image], f.path('disk'), async () => {
+  await withMount(t, ['-o', 'loop', spare], f.outside, () =>
+    withMount(t, ['-o', 'loop', image], f.path('disk'), async () => {
       await f.assertComplete(torrent)
       await f.removeData(torrent)
       f.assertFiles(adopted, 'disk')

@@ -12,14 +12,14 @@ import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
 import { hasContent } from '../clients/drivers/pairs.ts'
-import { type Client, LIBTORRENT } from '../clients/drivers/programs.ts'
+import { type Client, LIBTORRENT_DIR_VARIABLE } from '../clients/drivers/programs.ts'
 
 export const UDP_PORT = 6969
-export const TRACKER = `udp://${HUB_IPV4_ADDRESS}:${UDP_PORT}/announce`
+export const TRACKER_URL = `udp://${HUB_IPV4_ADDRESS}:${UDP_PORT}/announce`
 /** Time allowed for a seeder to announce. Clients verify the file first. */
-const SEED_MS = 90_000
-const DOWNLOAD_MS = 60_000
-const PORT = 7001
+const SEEDER_TIMEOUT_MS = 90_000
+const DOWNLOAD_TIMEOUT_MS = 60_000
+const PEER_PORT = 7001
 const CONTROL_PORT = 5550
 
 /** A generated file, the path of its .torrent file, and the folder that holds the complete file. */
@@ -58,15 +58,15 @@ export class Fixture {
   }
 
   /** Registers a process to be stopped when the scenario ends. */
-  track(program: Program): Program {
+  trackProgram(program: Program): Program {
     this.programs.push(program)
     return program
   }
 
-  async share(
+  async createSharedTorrent(
     name: string,
     bytes: number,
-    tiers: readonly [string, ...string[]] = [TRACKER],
+    tiers: readonly [string, ...string[]] = [TRACKER_URL],
   ): Promise<SharedTorrent> {
     const folder = join(this.folder, `${name}-whole`)
     mkdirSync(folder)
@@ -77,7 +77,7 @@ export class Fixture {
   }
 
   /** Starts an agent on the host with index `number`. Reusing a name reuses that agent's directories. */
-  async agent(name: string, number: number, options: AgentOptions = {}): Promise<Agent> {
+  async startAgent(name: string, number: number, options: AgentOptions = {}): Promise<Agent> {
     const host = this.hosts[number]!
     const { program, client, dataDir, downloads } = await startAgent({
       home: join(this.folder, name),
@@ -88,32 +88,32 @@ export class Fixture {
         'control-host': host.address4,
         'control-port': CONTROL_PORT,
         'listen-host': undefined,
-        'listen-port': PORT,
+        'listen-port': PEER_PORT,
         dht: undefined,
         lsd: undefined,
       },
       extraFlags: options.extraFlags ?? ['--dht', 'off', '--lsd', 'off'],
     })
-    this.track(program)
+    this.trackProgram(program)
     const control = `${host.address4}:${CONTROL_PORT}`
-    return { name, host, program, client, dataDir, downloads, control, peer: `${host.address4}:${PORT}` }
+    return { name, host, program, client, dataDir, downloads, control, peer: `${host.address4}:${PEER_PORT}` }
   }
 
   /**
    * Starts a third-party client that finds peers only through trackers. `source` is a .torrent file or a
    * magnet link.
    */
-  client(client: Client, number: number, source: string, content: string, seeding: boolean): Program {
+  startClient(client: Client, number: number, source: string, content: string, seeding: boolean): Program {
     const home = join(this.folder, `${client.name}-${number}`)
     for (const path of [home, content]) mkdirSync(path, { recursive: true })
-    const task = { host: this.hosts[number]!, torrent: source, content, home, port: PORT, seeding }
+    const task = { host: this.hosts[number]!, torrent: source, content, home, port: PEER_PORT, seeding }
     const env = { ...process.env, HOME: home, TERM: 'xterm' }
     const command = [...task.host.enter, ...client.command(task)]
-    return this.track(startProgram(command, { log: `${home}.log`, env }))
+    return this.trackProgram(startProgram(command, { log: `${home}.log`, env }))
   }
 
   /** Starts libtorrent with custom settings. It writes its alerts to its log file. */
-  libtorrent(number: number, request: LibtorrentOptions): Program {
+  startLibtorrent(number: number, request: LibtorrentOptions): Program {
     const host = this.hosts[number]!
     const script = join(import.meta.dirname, 'libtorrent-peer.py')
     mkdirSync(request.folder, { recursive: true })
@@ -122,15 +122,17 @@ export class Fixture {
       'python3',
       '-u',
       script,
-      JSON.stringify({ listen: `${host.address4}:${PORT}`, ...request }),
+      JSON.stringify({ listen: `${host.address4}:${PEER_PORT}`, ...request }),
     ]
-    const env = { ...process.env, PYTHONPATH: process.env[LIBTORRENT] }
-    return this.track(startProgram(command, { log: join(this.folder, `libtorrent-${number}.log`), env }))
+    const env = { ...process.env, PYTHONPATH: process.env[LIBTORRENT_DIR_VARIABLE] }
+    return this.trackProgram(
+      startProgram(command, { log: join(this.folder, `libtorrent-${number}.log`), env }),
+    )
   }
 
   /** Waits until the tracker reports a seeder for the 20-byte `infoHash`. */
   waitForSeeder(infoHash: Uint8Array, address = HUB_IPV4_ADDRESS): Promise<true> {
-    return until('a seeder is announced', SEED_MS, async () => {
+    return until('a seeder is announced', SEEDER_TIMEOUT_MS, async () => {
       const counts = await scrape(address, UDP_PORT, infoHash)
       return counts !== undefined && counts.seeders > 0
     })
@@ -141,7 +143,7 @@ export class Fixture {
     const hash = Buffer.from(infoHash).toString('hex')
     await until(
       `${agent.name} completes the download`,
-      DOWNLOAD_MS,
+      DOWNLOAD_TIMEOUT_MS,
       async () => (await torrentStatus(agent, hash)).state === 'seeding',
     )
     if ((await hasContent(join(agent.downloads, name), { infoHash, name, ...content })) !== true)
@@ -154,7 +156,7 @@ export class Fixture {
    */
   waitForFile(folder: string, content: Content, program: Program): Promise<true> {
     const path = join(folder, content.name)
-    return until(`${content.name} is downloaded`, DOWNLOAD_MS, async () => {
+    return until(`${content.name} is downloaded`, DOWNLOAD_TIMEOUT_MS, async () => {
       const end = program.ended()
       const there = await hasContent(path, content)
       if (there === undefined && end !== undefined) throw new Error(`the client exited: ${end}`)
@@ -168,7 +170,7 @@ export class Fixture {
     return logs.map((log) => `--- ${log}\n${logTail(log, 12)}`).join('\n')
   }
 
-  async end(): Promise<void> {
+  async stopAll(): Promise<void> {
     await Promise.all(this.programs.map((program) => program.stop()))
   }
 }

@@ -11,10 +11,10 @@ import { startClientTracker } from '../clients/drivers/pairs.ts'
 import { availableClients, CLIENTS } from '../clients/drivers/programs.ts'
 import { Fixture } from './fixture.ts'
 import { scenariosWith } from './scenarios.ts'
-import { availableWebTorrent, installWebTorrent, WEBTORRENT } from './webtorrent.ts'
+import { availableWebTorrent, installWebTorrent, WEBTORRENT_CLIENT } from './webtorrent.ts'
 
-const HOSTS = 5
-const ALL = scenariosWith([...CLIENTS, WEBTORRENT])
+const HOST_COUNT = 5
+const ALL_SCENARIOS = scenariosWith([...CLIENTS, WEBTORRENT_CLIENT])
 
 type Options = { only?: string; quick?: true; track?: true; install: boolean }
 
@@ -25,13 +25,13 @@ const command = suiteCommand(
   .option(
     '--only <text>',
     'Run only the scenarios whose name contains this text.',
-    nameSubstringParser(ALL.map(({ name }) => name)),
+    nameSubstringParser(ALL_SCENARIOS.map(({ name }) => name)),
   )
   .option('--quick', 'Run only the fast scenarios.')
   .option('--no-install', 'Do not install missing clients.')
   .option('--list', 'Print the names of all scenarios.')
   .on('option:list', () => {
-    for (const { name } of ALL) print(name)
+    for (const { name } of ALL_SCENARIOS) print(name)
     process.exit(0)
   })
 
@@ -47,7 +47,7 @@ await runSuite<Options>(command, {
     const scenarios = scenariosWith(clients).filter(
       (one) => one.name.includes(only) && (!quick || one.quick) && (hasLibtorrent || !one.libtorrent),
     )
-    const { hosts } = await setUpTestNetwork(true, HOSTS)
+    const { hosts } = await setUpTestNetwork(true, HOST_COUNT)
     await startClientTracker(suite.folder)
     for (const [i, { name, run }] of scenarios.entries()) {
       const fixture = new Fixture(join(suite.folder, String(i)), hosts, 1000 * (i + 1))
@@ -56,7 +56,7 @@ await runSuite<Options>(command, {
         () => run(fixture),
         () => fixture.logTails(),
       )
-      await fixture.end()
+      await fixture.stopAll()
       if (passed && !track) rmSync(fixture.folder, { recursive: true, force: true })
     }
   },

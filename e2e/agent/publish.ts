@@ -8,16 +8,16 @@ import { until } from '@skep/testing/harness/wait.ts'
 import type { PublishResult } from '@skep/wire/agent/control.ts'
 import type { Client } from '../clients/drivers/programs.ts'
 import { runAgentCommand } from './control.ts'
-import { TRACKER } from './fixture.ts'
+import { TRACKER_URL } from './fixture.ts'
 import type { Scenario } from './scenarios.ts'
 
-const DOWNLOAD_MS = 60_000
+const DOWNLOAD_TIMEOUT_MS = 60_000
 
 /**
  * Sizes in bytes by path. There are empty files at the start, in the middle and at the end, an executable,
  * and names whose order depends on whether paths are compared as a whole or by component.
  */
-const FILES = {
+const FILE_SIZES = {
   '0 empty': 0,
   'Zebra.bin': 16_384,
   'album/disc 1/01 Ñandú.flac': 700_001,
@@ -28,27 +28,29 @@ const FILES = {
   'z/empty': 0,
 }
 
-export const defaultPublish = (client: Client): Scenario => ({
+export const defaultPublishScenario = (client: Client): Scenario => ({
   name: `default publish to ${client.name}`,
   async run(fixture) {
     const [downloads, target] = [join(fixture.folder, 'whole'), join(fixture.folder, 'arrives')]
-    const files = Object.entries(FILES).map(([path, size]) => [join('set', path), randomBytes(size)] as const)
+    const files = Object.entries(FILE_SIZES).map(
+      ([path, size]) => [join('set', path), randomBytes(size)] as const,
+    )
     for (const [path, bytes] of files) {
       mkdirSync(dirname(join(downloads, path)), { recursive: true })
       writeFileSync(join(downloads, path), bytes, { mode: path.endsWith('.sh') ? 0o755 : 0o644 })
     }
-    const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER]
-    const agent = await fixture.agent('publisher', 0, { downloads, extraFlags })
+    const extraFlags = ['--dht', 'off', '--lsd', 'off', '--tracker', TRACKER_URL]
+    const agent = await fixture.startAgent('publisher', 0, { downloads, extraFlags })
     const { infoHash, torrent } = await runAgentCommand<PublishResult>(
       agent,
       'publish',
       join(downloads, 'set'),
     )
     await fixture.waitForSeeder(Uint8Array.fromHex(infoHash))
-    fixture.client(client, 1, torrent, target, false)
+    fixture.startClient(client, 1, torrent, target, false)
     // Transmission 3.00 accepts empty files and completes the torrent, but does not create them.
     const expected = files.filter(([, bytes]) => bytes.length > 0 || client.name !== 'transmission')
-    await until(`${client.name} has all files`, DOWNLOAD_MS, async () => {
+    await until(`${client.name} has all files`, DOWNLOAD_TIMEOUT_MS, async () => {
       for (const [path, bytes] of expected)
         if (!(await readFile(join(target, path)).catch(() => null))?.equals(bytes)) return undefined
       return true

@@ -7,7 +7,7 @@ import { DISCOVERY_SCENARIOS } from './discovery.ts'
 import { FAULT_SCENARIOS } from './faults.ts'
 import type { Fixture } from './fixture.ts'
 import { LIMIT_SCENARIOS } from './limits.ts'
-import { defaultPublish } from './publish.ts'
+import { defaultPublishScenario } from './publish.ts'
 
 export type Scenario = {
   readonly name: string
@@ -21,7 +21,7 @@ export type Scenario = {
 
 export const scenariosWith = (clients: readonly Client[]): Scenario[] => [
   ...interopScenarios(clients),
-  ...clients.filter(({ name }) => name !== 'webtorrent').map(defaultPublish),
+  ...clients.filter(({ name }) => name !== 'webtorrent').map(defaultPublishScenario),
   ...DISCOVERY_SCENARIOS,
   ...LIMIT_SCENARIOS,
   ...CONTROL_SCENARIOS,

@@ -12,7 +12,7 @@ import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
 import { AGENT_TIMEOUT_MS, setUp, trackersOf, waitUntilSeeding } from './local.case.ts'
 
 const HOST = '127.0.0.1'
-const BYTES = 1 << 20
+const CONTENT_BYTES = 1 << 20
 
 test('agents find each other while any one replica is down, and leave the swarm on shutdown', async (t) => {
   const { folder, started, start } = setUp(t)
@@ -26,7 +26,7 @@ test('agents find each other while any one replica is down, and leave the swarm 
   process.umask(0o022)
   const urls = replicas.map(({ udpPort }) => `udp://${HOST}:${udpPort}/announce`)
   const seeder = await start('seeder', '--tracker', urls.join())
-  const content = await makeContent(join(seeder.downloads, 'file'), 'file', BYTES, 7)
+  const content = await makeContent(join(seeder.downloads, 'file'), 'file', CONTENT_BYTES, 7)
   const torrent = join(folder, 'file.torrent')
   writeTorrent(torrent, content, urls as [string, ...string[]])
   const infoHash = await seeder.client.add(torrent)

@@ -16,8 +16,8 @@ import { installLibtorrent } from '@skep/testing/tools/packages.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 
-const SCRIPT = new URL('../clients/drivers/libtorrent-transfer.py', import.meta.url).pathname
-const FILES = { a: 3_000_001, b: 16_384, 'c/d': 5, 'c/e': 100_000, f: 1_048_576 }
+const LIBTORRENT_SCRIPT = new URL('../clients/drivers/libtorrent-transfer.py', import.meta.url).pathname
+const FILE_SIZES = { a: 3_000_001, b: 16_384, 'c/d': 5, 'c/e': 100_000, f: 1_048_576 }
 
 type Fixture = {
   readonly source: string
@@ -31,7 +31,7 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
   const [source, target] = [join(folder, 'source'), join(folder, 'target')]
   mkdirSync(join(source, 'files/c'), { recursive: true })
   mkdirSync(target)
-  for (const [name, size] of Object.entries(FILES))
+  for (const [name, size] of Object.entries(FILE_SIZES))
     writeFileSync(join(source, 'files', name), randomBytes(size))
   const disk = new Disk({ memoryBytes: 8 * 1024 * 1024 })
   const peers = await openPeerManager({ disk, listenHost: '127.0.0.1', listenPort: 0 })
@@ -48,9 +48,9 @@ async function createFixture(t: TestContext, version: 'v2' | 'hybrid'): Promise<
 }
 
 /** Starts libtorrent and resolves once it has the complete torrent. */
-async function libtorrent(t: TestContext, args: readonly string[]): Promise<void> {
+async function startLibtorrent(t: TestContext, args: readonly string[]): Promise<void> {
   const PYTHONPATH = await installLibtorrent()
-  const { child, text, waitFor } = spawnProgram(['python3', SCRIPT, ...args], {
+  const { child, text, waitFor } = spawnProgram(['python3', LIBTORRENT_SCRIPT, ...args], {
     env: { ...process.env, PYTHONPATH },
   })
   t.after(() => child.kill('SIGKILL'))
@@ -58,7 +58,7 @@ async function libtorrent(t: TestContext, args: readonly string[]): Promise<void
 }
 
 function assertSameFiles({ source, target }: Fixture): void {
-  for (const name of Object.keys(FILES))
+  for (const name of Object.keys(FILE_SIZES))
     assert(readFileSync(join(source, 'files', name)).equals(readFileSync(join(target, 'files', name))), name)
 }
 
@@ -68,7 +68,7 @@ for (const version of ['v2', 'hybrid'] as const)
       const fixture = await createFixture(t, version)
       const { metainfo } = fixture.made
       const [port] = await freePorts(1)
-      await libtorrent(t, [fixture.source, String(port), join(fixture.source, '../it.torrent')])
+      await startLibtorrent(t, [fixture.source, String(port), join(fixture.source, '../it.torrent')])
       const complete = Promise.withResolvers<void>()
       const { infoHashV1, infoHashV2, pieceLayers } = metainfo
       const peer = [{ address: '127.0.0.1', port: port! }]
@@ -108,7 +108,7 @@ for (const version of ['v2', 'hybrid'] as const)
       const { infoHashV1, infoHashV2 } = metainfo
       const torrent =
         by === 'file' ? join(fixture.source, '../it.torrent') : magnetLink({ infoHashV1, infoHashV2 })
-      await libtorrent(t, [fixture.target, String(port), torrent, String(fixture.peers.port)])
+      await startLibtorrent(t, [fixture.target, String(port), torrent, String(fixture.peers.port)])
       assertSameFiles(fixture)
     })
   }

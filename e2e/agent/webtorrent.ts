@@ -6,7 +6,7 @@ import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Client } from '../clients/drivers/programs.ts'
 
-const PEER = join(import.meta.dirname, '../../load/bench/agent/webtorrent-peer.ts')
+const PEER_SCRIPT = join(import.meta.dirname, '../../load/bench/agent/webtorrent-peer.ts')
 
 /** Installs WebTorrent and stores its path in `WEBTORRENT`, which the namespaced child process inherits. */
 export async function installWebTorrent(): Promise<void> {
@@ -17,14 +17,14 @@ export async function installWebTorrent(): Promise<void> {
   }
 }
 
-export const WEBTORRENT: Client = {
+export const WEBTORRENT_CLIENT: Client = {
   name: 'webtorrent',
   program: process.execPath,
   unsupportedTransports: {},
   needsHost: false,
   command: ({ content, port, seeding, torrent }) => [
-    ...[process.execPath, PEER, content, String(port), seeding ? 'seed' : 'leech', torrent],
+    ...[process.execPath, PEER_SCRIPT, content, String(port), seeding ? 'seed' : 'leech', torrent],
   ],
 }
 
-export const availableWebTorrent = (): Client[] => (process.env.WEBTORRENT ? [WEBTORRENT] : [])
+export const availableWebTorrent = (): Client[] => (process.env.WEBTORRENT ? [WEBTORRENT_CLIENT] : [])

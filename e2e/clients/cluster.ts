@@ -15,23 +15,23 @@ import { ClientGroup } from './drivers/group.ts'
 import type { Client } from './drivers/programs.ts'
 import { announcePath, probeAnnounce } from './probe.ts'
 
-const REPLICAS = 3
-const BYTES = 1 << 20
+const REPLICA_COUNT = 3
+const CONTENT_BYTES = 1 << 20
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
-const BOOTSTRAP_MS = 120_000
+const BOOTSTRAP_TIMEOUT_MS = 120_000
 // Transmission backs off for five minutes after one lost datagram.
-const SEED_MS = 360_000
-const DOWNLOAD_MS = 360_000
+const SEEDER_TIMEOUT_MS = 360_000
+const DOWNLOAD_TIMEOUT_MS = 360_000
 /** How long the disks stay full. Every client announces and is rejected within this time. */
-const FULL_MS = 4000
+const DISK_FULL_DURATION_MS = 4000
 /**
  * Clients that retry too slowly for the full-disk round. aria2 waits two minutes after any failure, and
  * Transmission five minutes after the second.
  */
 const SLOW_RETRY_CLIENTS = ['aria2', 'transmission']
 
-export const hostsNeeded = (clients: number): number => REPLICAS + (1 + ROUNDS.length) * clients
+export const hostsNeeded = (clients: number): number => REPLICA_COUNT + (1 + FAULT_ROUNDS.length) * clients
 
 type Swarm = {
   readonly seeder: Client
@@ -51,10 +51,10 @@ export type ClusterOptions = {
   readonly print: (line: string) => void
 }
 
-const ROUNDS = ['leader killed', 'one replica cut off', 'disks full'] as const
-const nameOf = (round: string): string => `cluster, ${round}`
+const FAULT_ROUNDS = ['leader killed', 'one replica cut off', 'disks full'] as const
+const roundTestName = (round: string): string => `cluster, ${round}`
 export const clusterRounds = (only: string | undefined): readonly string[] =>
-  ROUNDS.filter((round) => nameOf(round).includes(only ?? ''))
+  FAULT_ROUNDS.filter((round) => roundTestName(round).includes(only ?? ''))
 
 /** Runs the selected rounds and returns their outcomes. Stops at the first failure. */
 export async function runClusterRounds(options: ClusterOptions): Promise<Outcome[]> {
@@ -62,27 +62,27 @@ export async function runClusterRounds(options: ClusterOptions): Promise<Outcome
   const rounds = clusterRounds(options.only)
   mkdirSync(folder)
   // Use the default interval. Several clients never re-announce more often than every five minutes anyway.
-  const replicas = new Replicas(folder, hosts.slice(0, REPLICAS), false, [])
+  const replicas = new Replicas(folder, hosts.slice(0, REPLICA_COUNT), false, [])
   const run = new ClusterRun(options, replicas)
   const outcomes: Outcome[] = []
   try {
-    replicas.bootstrap(REPLICAS)
+    replicas.bootstrap(REPLICA_COUNT)
     await run.waitUntilHealthy()
-    await run.seed()
+    await run.startSeeders()
     for (const round of rounds) {
       try {
-        const durations = await run.run(round)
-        print(`ok      ${nameOf(round)}: ${durations.join(', ')}`)
-        outcomes.push({ name: nameOf(round), failure: undefined })
+        const durations = await run.runRound(round)
+        print(`ok      ${roundTestName(round)}: ${durations.join(', ')}`)
+        outcomes.push({ name: roundTestName(round), failure: undefined })
       } catch (error) {
-        outcomes.push({ name: nameOf(round), failure: (error as Error).message })
+        outcomes.push({ name: roundTestName(round), failure: (error as Error).message })
         break
       }
     }
   } catch (error) {
     outcomes.push({ name: 'cluster, setup', failure: (error as Error).message })
   } finally {
-    await run.clientGroup.end()
+    await run.clientGroup.stopAll()
     await replicas.killAll()
   }
   return outcomes
@@ -94,7 +94,7 @@ class ClusterRun {
   readonly clientGroup = new ClientGroup()
   private swarms: readonly Swarm[] = []
   /** The replica in the torrents' first tier. It was the leader when they were created. */
-  private first: Replica | undefined
+  private firstTierReplica: Replica | undefined
 
   constructor(options: ClusterOptions, replicas: Replicas) {
     this.options = options
@@ -102,14 +102,14 @@ class ClusterRun {
   }
 
   waitUntilHealthy(): Promise<unknown> {
-    return this.replicas.waitUntilServing(BOOTSTRAP_MS)
+    return this.replicas.waitUntilServing(BOOTSTRAP_TIMEOUT_MS)
   }
 
   /** Starts each client as the seeder of its own torrent, with the leader in the first tier. */
-  async seed(): Promise<void> {
+  async startSeeders(): Promise<void> {
     const { clients, hosts, folder } = this.options
-    this.first = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
-    const leader = this.first.slot.address
+    this.firstTierReplica = await until('a leader', BOOTSTRAP_TIMEOUT_MS, () => this.replicas.leader())
+    const leader = this.firstTierReplica.slot.address
     const others = this.replicas.all.map(({ slot }) => slot.address).filter((address) => address !== leader)
     const tiers = (scheme: string, port: number): [string, ...string[]] => [
       `${scheme}://${leader}:${port}/announce`,
@@ -119,24 +119,24 @@ class ClusterRun {
       clients.map(async (seeder, i) => {
         const from = join(folder, `seed-${seeder.name}`)
         mkdirSync(from)
-        const content = await makeContent(join(from, `c${i}.bin`), `c${i}.bin`, BYTES, 9000 + i)
+        const content = await makeContent(join(from, `c${i}.bin`), `c${i}.bin`, CONTENT_BYTES, 9000 + i)
         const [udp, http] = [join(folder, `udp-${i}.torrent`), join(folder, `http-${i}.torrent`)]
         writeTorrent(udp, content, tiers('udp', UDP_PORT))
         writeTorrent(http, content, tiers('http', HTTP_PORT))
-        const host = hosts[REPLICAS + i]!
+        const host = hosts[REPLICA_COUNT + i]!
         this.clientGroup.start(seeder, host, udp, from, true)
         return { seeder, content, host, udp, http }
       }),
     )
     for (const { seeder, content } of this.swarms)
-      await until(`${seeder.name} seeds`, SEED_MS, async () => {
+      await until(`${seeder.name} seeds`, SEEDER_TIMEOUT_MS, async () => {
         const counts = await scrape(leader, UDP_PORT, content.infoHash)
         return counts !== undefined && counts.seeders > 0
       })
   }
 
   /** Runs one round and returns each client's download time as text. */
-  async run(round: string): Promise<string[]> {
+  async runRound(round: string): Promise<string[]> {
     await this.waitUntilHealthy()
     if (round === 'leader killed') return this.runLeaderKill()
     if (round === 'one replica cut off') return this.runPartition()
@@ -144,16 +144,16 @@ class ClusterRun {
   }
 
   private async runLeaderKill(): Promise<string[]> {
-    const leader = this.first!
+    const leader = this.firstTierReplica!
     await this.replicas.kill(leader)
-    const durations = await this.downloads('killed', 1, 'udp')
+    const durations = await this.runDownloads('killed', 1, 'udp')
     this.replicas.restart(leader)
     return durations
   }
 
   /** Partitions the first-tier replica from all other hosts, in both directions. */
   private async runPartition(): Promise<string[]> {
-    const first = this.first!
+    const first = this.firstTierReplica!
     const others = this.options.hosts.filter((host) => host !== first.slot.host)
     const cut = (lost: boolean): Promise<unknown> =>
       Promise.all([
@@ -162,7 +162,7 @@ class ClusterRun {
       ])
     await cut(true)
     try {
-      return await this.downloads('cut', 2, 'udp')
+      return await this.runDownloads('cut', 2, 'udp')
     } finally {
       await cut(false)
     }
@@ -174,16 +174,16 @@ class ClusterRun {
   private async runFullDisk(): Promise<string[]> {
     const { replicas } = this
     for (const each of replicas.all) replicas.setDiskFull(each, true)
-    const { address } = this.first!.slot
+    const { address } = this.firstTierReplica!.slot
     await until(
       'a new peer is rejected',
-      FULL_MS * 10,
+      DISK_FULL_DURATION_MS * 10,
       async () => (await probeAnnounce(address)) !== 'stored',
     )
-    const free = sleep(FULL_MS).then(() => {
+    const free = sleep(DISK_FULL_DURATION_MS).then(() => {
       for (const each of replicas.all) replicas.setDiskFull(each, false)
     })
-    const durations = await this.downloads(
+    const durations = await this.runDownloads(
       'full',
       3,
       'http',
@@ -195,7 +195,7 @@ class ClusterRun {
 
   /** Returns all peers of a swarm, as reported by a replica outside the first tier. */
   private async peersOf({ infoHash }: Content): Promise<string[]> {
-    const { address } = this.replicas.all.find((each) => each !== this.first)!.slot
+    const { address } = this.replicas.all.find((each) => each !== this.firstTierReplica)!.slot
     const hash = [...infoHash].map((byte) => `%${byte.toString(16).padStart(2, '0')}`).join('')
     const path = announcePath(hash, 'numwant=50')
     const response = await fetch(`http://${address}:${HTTP_PORT}${path}`)
@@ -212,7 +212,7 @@ class ClusterRun {
   /**
    * Downloads the torrent of seeder `i` with client `i + shift`, on a host that the tracker has not seen yet.
    */
-  private async downloads(
+  private async runDownloads(
     what: string,
     shift: number,
     by: 'udp' | 'http',
@@ -228,12 +228,12 @@ class ClusterRun {
           if (!able(client)) return `${client.name} skipped`
           const to = join(folder, `${what}-${client.name}`)
           mkdirSync(to)
-          const host = hosts[REPLICAS + shift * clients.length + i]!
+          const host = hosts[REPLICA_COUNT + shift * clients.length + i]!
           const program = this.clientGroup.start(client, host, swarm[by], to, false)
           programs.push(program)
           const { name, bytes, sha256 } = swarm.content
           const path = join(to, name)
-          await until(`${client.name} downloads from ${swarm.seeder.name}`, DOWNLOAD_MS, async () => {
+          await until(`${client.name} downloads from ${swarm.seeder.name}`, DOWNLOAD_TIMEOUT_MS, async () => {
             if (!existsSync(path) || statSync(path).size !== bytes) return undefined
             return (await sha256Of(path)) === sha256
           }).catch(async (error: Error) => {

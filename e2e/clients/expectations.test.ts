@@ -4,26 +4,29 @@
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
-import { FAILURES, REACTIONS, reactionsTable, SYMPTOM_TEXT } from './expectations.ts'
+import { EXPECTED_REACTIONS, FAILURES, reactionsTable, SYMPTOM_TEXT } from './expectations.ts'
 
-const lines = readFileSync(new URL('../../docs/reference/http.md', import.meta.url), 'utf8').split('\n')
-const cells = (line: string): string[] =>
+const httpReferenceLines = readFileSync(
+  new URL('../../docs/reference/http.md', import.meta.url),
+  'utf8',
+).split('\n')
+const splitTableRow = (line: string): string[] =>
   line
     .split('|')
     .slice(1, -1)
     .map((cell) => cell.trim())
 
 test('the documented client retry table matches the expectations', () => {
-  const from = lines.findIndex((line) => line.startsWith('| client |'))
+  const from = httpReferenceLines.findIndex((line) => line.startsWith('| client |'))
   const table = reactionsTable()
-  assert.deepEqual(lines.slice(from, from + table.length), table)
+  assert.deepEqual(httpReferenceLines.slice(from, from + table.length), table)
 })
 
 test('every tested failure has one documented row with the expected HTTP and UDP symptoms', () => {
   for (const { cause, symptoms } of FAILURES) {
-    const rows = lines.filter((line) => line.startsWith(`| ${cause}`))
+    const rows = httpReferenceLines.filter((line) => line.startsWith(`| ${cause}`))
     assert.equal(rows.length, 1, `one row begins with "${cause}"`)
-    const [, http, udp] = cells(rows[0]!)
+    const [, http, udp] = splitTableRow(rows[0]!)
     if (symptoms.http !== undefined)
       assert.ok(http!.startsWith(SYMPTOM_TEXT[symptoms.http]), `${cause} by HTTP: ${http}`)
     const byUdp = udp === 'the same' ? http! : udp!
@@ -33,7 +36,7 @@ test('every tested failure has one documented row with the expected HTTP and UDP
 })
 
 test('each table cell mentions the retry delay that is asserted for the client', () => {
-  for (const [symptom, clients] of Object.entries(REACTIONS))
+  for (const [symptom, clients] of Object.entries(EXPECTED_REACTIONS))
     for (const [client, { first, text, repeats }] of Object.entries(clients)) {
       assert.match(
         text,

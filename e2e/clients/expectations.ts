@@ -12,7 +12,7 @@ export type Symptom = 'busy' | 'closed' | 'refused' | 'error' | 'silence' | 'uns
  * interval.
  */
 type FirstRetry = number | 'interval'
-type Reaction = {
+type ClientReaction = {
   readonly first: FirstRetry
   /** Seconds after which the client retransmits an unanswered UDP request. */
   readonly repeats?: number
@@ -23,54 +23,54 @@ type Reaction = {
   readonly text: string
 }
 
-const row = (first: FirstRetry, text: string, repeats?: number): Reaction => ({
+const expectedReaction = (first: FirstRetry, text: string, repeats?: number): ClientReaction => ({
   first,
   text,
   ...(repeats !== undefined && { repeats }),
 })
 
-export const REACTIONS: Record<Symptom, Record<ClientName, Reaction>> = {
+export const EXPECTED_REACTIONS: Record<Symptom, Record<ClientName, ClientReaction>> = {
   busy: {
-    libtorrent: row(17, '17, 55, 117, 205 s'),
-    qbittorrent: row(17, '17, 55, 117, 205 s'),
-    transmission: row(20, '20 s, 5 min, 30 min'),
-    rtorrent: row(5, '5, 10, 20 .. 160 s'),
-    aria2: row(120, '120 s'),
+    libtorrent: expectedReaction(17, '17, 55, 117, 205 s'),
+    qbittorrent: expectedReaction(17, '17, 55, 117, 205 s'),
+    transmission: expectedReaction(20, '20 s, 5 min, 30 min'),
+    rtorrent: expectedReaction(5, '5, 10, 20 .. 160 s'),
+    aria2: expectedReaction(120, '120 s'),
   },
   closed: {
-    libtorrent: row(17, '17, 55, 117 s'),
-    qbittorrent: row(17, '17, 55, 117 s'),
-    transmission: row(20, '20 s, 5 min, 30 min'),
-    rtorrent: row(5, '5, 10, 20 .. 160 s'),
-    aria2: row(120, '120 s'),
+    libtorrent: expectedReaction(17, '17, 55, 117 s'),
+    qbittorrent: expectedReaction(17, '17, 55, 117 s'),
+    transmission: expectedReaction(20, '20 s, 5 min, 30 min'),
+    rtorrent: expectedReaction(5, '5, 10, 20 .. 160 s'),
+    aria2: expectedReaction(120, '120 s'),
   },
   refused: {
-    libtorrent: row('interval', 'at the interval'),
-    qbittorrent: row('interval', 'at the interval'),
-    transmission: row(20, '20 s, 5, 15, 30 min'),
-    rtorrent: row(5, '5, 10, 20 .. 160 s'),
-    aria2: row(120, '120 s'),
+    libtorrent: expectedReaction('interval', 'at the interval'),
+    qbittorrent: expectedReaction('interval', 'at the interval'),
+    transmission: expectedReaction(20, '20 s, 5, 15, 30 min'),
+    rtorrent: expectedReaction(5, '5, 10, 20 .. 160 s'),
+    aria2: expectedReaction(120, '120 s'),
   },
   error: {
-    libtorrent: row(29, '29, 55, 117, 205 s'),
-    qbittorrent: row(29, '29, 55, 117, 205 s'),
-    transmission: row(20, '20 s, 5, 15 min'),
-    rtorrent: row(5, '5, 10, 20 .. 80 s'),
-    aria2: row(120, '120 s'),
+    libtorrent: expectedReaction(29, '29, 55, 117, 205 s'),
+    qbittorrent: expectedReaction(29, '29, 55, 117, 205 s'),
+    transmission: expectedReaction(20, '20 s, 5, 15 min'),
+    rtorrent: expectedReaction(5, '5, 10, 20 .. 80 s'),
+    aria2: expectedReaction(120, '120 s'),
   },
   silence: {
-    libtorrent: row(29, 'next address after 10 s, then 29, 55, 117, 205 s'),
-    qbittorrent: row(29, 'next address after 10 s, then 29, 55, 117, 205 s'),
-    transmission: row(20, 'gives up after 60 s, then 20 s, 5, 15, 30 min'),
-    rtorrent: row(5, 'repeats after 30 s, gives up after 60 s, then 5, 10 .. 160 s', 30),
-    aria2: row(120, 'repeats after 5 s, gives up after 15 s, then 120 s', 5),
+    libtorrent: expectedReaction(29, 'next address after 10 s, then 29, 55, 117, 205 s'),
+    qbittorrent: expectedReaction(29, 'next address after 10 s, then 29, 55, 117, 205 s'),
+    transmission: expectedReaction(20, 'gives up after 60 s, then 20 s, 5, 15, 30 min'),
+    rtorrent: expectedReaction(5, 'repeats after 30 s, gives up after 60 s, then 5, 10 .. 160 s', 30),
+    aria2: expectedReaction(120, 'repeats after 5 s, gives up after 15 s, then 120 s', 5),
   },
   unstored: {
-    libtorrent: row('interval', 'at the interval'),
-    qbittorrent: row('interval', 'at the interval'),
-    transmission: row('interval', 'at the interval'),
-    rtorrent: row('interval', 'at the interval'),
-    aria2: row(120, '120 s while it has no peers'),
+    libtorrent: expectedReaction('interval', 'at the interval'),
+    qbittorrent: expectedReaction('interval', 'at the interval'),
+    transmission: expectedReaction('interval', 'at the interval'),
+    rtorrent: expectedReaction('interval', 'at the interval'),
+    aria2: expectedReaction(120, '120 s while it has no peers'),
   },
 }
 
@@ -103,14 +103,14 @@ export const SYMPTOM_TEXT: Record<Symptom, string> = {
   unstored: 'a response',
 }
 
-const NAMES: readonly (readonly [ClientName, string])[] = [
+const CLIENT_LABELS: readonly (readonly [ClientName, string])[] = [
   ['libtorrent', 'libtorrent 2.1.1'],
   ['qbittorrent', 'qBittorrent 4.5.2 (libtorrent 2.0.8)'],
   ['transmission', 'transmission 3.00'],
   ['rtorrent', 'rtorrent 0.9.8'],
   ['aria2', 'aria2 1.36'],
 ]
-const COLUMNS: readonly (readonly [Symptom, string])[] = [
+const SYMPTOM_COLUMNS: readonly (readonly [Symptom, string])[] = [
   ['busy', '503'],
   ['closed', 'connect refused'],
   ['refused', 'failure with an interval'],
@@ -123,10 +123,10 @@ const COLUMNS: readonly (readonly [Symptom, string])[] = [
 export function reactionsTable(): string[] {
   const line = (cells: readonly string[]): string => `| ${cells.join(' | ')} |`
   return [
-    line(['client', ...COLUMNS.map(([, title]) => title)]),
-    line(['---', ...COLUMNS.map(() => '---')]),
-    ...NAMES.map(([name, shown]) =>
-      line([shown, ...COLUMNS.map(([symptom]) => REACTIONS[symptom][name].text)]),
+    line(['client', ...SYMPTOM_COLUMNS.map(([, title]) => title)]),
+    line(['---', ...SYMPTOM_COLUMNS.map(() => '---')]),
+    ...CLIENT_LABELS.map(([name, shown]) =>
+      line([shown, ...SYMPTOM_COLUMNS.map(([symptom]) => EXPECTED_REACTIONS[symptom][name].text)]),
     ),
   ]
 }

@@ -12,15 +12,15 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { type ProbeResult, probeAnnounce } from './probe.ts'
 
-const READY_MS = 120_000
+const READY_TIMEOUT_MS = 120_000
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
 /** The tracker's HTTP connection limit. It is low enough for one address to hold every connection. */
-const CONNECTIONS = 16
+const MAX_HTTP_CONNECTIONS = 16
 /** Request interval on a held connection, so that the tracker never considers it idle. */
-const HOLD_MS = 1000
+const KEEPALIVE_REQUEST_INTERVAL_MS = 1000
 /** Delay before a held connection is reopened after the tracker closes it. */
-const RECONNECT_MS = 50
+const RECONNECT_DELAY_MS = 50
 /** Number of concurrent announces sent from the hub to fill a 16 MiB peer table. */
 const BATCH_SIZE = 500
 const MAX_PEERS = 400_000
@@ -44,9 +44,9 @@ type Fault = {
   end(tools: FaultContext): Promise<void>
 }
 
-const denyList = (folder: string): string => join(folder, 'denied')
-const held: { destroy(): void }[] = []
-const filled = new Map<Replicas, { client: UdpClient; nextNumber: number }>()
+const denyListPath = (folder: string): string => join(folder, 'denied')
+const heldConnections: { destroy(): void }[] = []
+const filledPeerTables = new Map<Replicas, { client: UdpClient; nextNumber: number }>()
 
 const FAULTS: Record<string, Fault> = {
   'no leader': {
@@ -82,35 +82,37 @@ const FAULTS: Record<string, Fault> = {
     hosts: 1,
     // A single address fills the table, so flood detection must be off.
     options: () => ['--memory', '16MiB', '--flood-threshold', '0'],
-    begin: async ({ replicas, at }) => void filled.set(replicas, await fillTable(at().slot.address)),
+    begin: async ({ replicas, at }) =>
+      void filledPeerTables.set(replicas, await fillPeerTable(at().slot.address)),
     async end({ replicas }) {
-      const { client, nextNumber } = filled.get(replicas)!
-      for (let i = nextNumber - PEERS_TO_REMOVE; i < nextNumber; i++) await announce(client, i, EVENT_STOPPED)
+      const { client, nextNumber } = filledPeerTables.get(replicas)!
+      for (let i = nextNumber - PEERS_TO_REMOVE; i < nextNumber; i++)
+        await announceNumberedPeer(client, i, EVENT_STOPPED)
       client.close()
     },
   },
   'too many connections': {
     hosts: 1,
-    options: () => ['--max-http-connections', String(CONNECTIONS)],
+    options: () => ['--max-http-connections', String(MAX_HTTP_CONNECTIONS)],
     async begin({ at }) {
-      for (let i = 0; i < CONNECTIONS; i++) held.push(hold(at().slot.address))
+      for (let i = 0; i < MAX_HTTP_CONNECTIONS; i++) heldConnections.push(holdConnection(at().slot.address))
       await waitForOutcome(at(), 'nothing')
     },
     async end({ at }) {
-      for (const socket of held.splice(0)) socket.destroy()
+      for (const socket of heldConnections.splice(0)) socket.destroy()
       await waitForOutcome(at(), 'stored')
     },
   },
   'denied torrent': {
     hosts: 1,
     options({ folder, hashes }) {
-      writeFileSync(denyList(folder), `${hashes.join('\n')}\n`)
-      return ['--deny-list', denyList(folder)]
+      writeFileSync(denyListPath(folder), `${hashes.join('\n')}\n`)
+      return ['--deny-list', denyListPath(folder)]
     },
     begin: async ({ at, hashes }) => waitForOutcome(at(), 'refused', hashes[0]),
     async end({ at, folder, hashes }) {
-      writeFileSync(denyList(folder), '# nobody\n')
-      await until('the torrents are allowed', READY_MS, () => isAllowed(at(), hashes[0]!))
+      writeFileSync(denyListPath(folder), '# nobody\n')
+      await until('the torrents are allowed', READY_TIMEOUT_MS, () => isAllowed(at(), hashes[0]!))
     },
   },
   'refused address': {
@@ -130,13 +132,13 @@ const FAULTS: Record<string, Fault> = {
       await replicas.kill(at())
       replicas.extraFlags = []
       replicas.restart(at())
-      await until('the tracker serves again', READY_MS, () => areAllServing(replicas))
+      await until('the tracker serves again', READY_TIMEOUT_MS, () => areAllServing(replicas))
       await waitForOutcome(at(), 'stored')
     },
   },
 }
 
-export const hostsFor = (failure: string): number => FAULTS[failure]!.hosts
+export const hostCountFor = (failure: string): number => FAULTS[failure]!.hosts
 
 /** A tracker cluster with one injectable failure. `begin` injects the failure and `end` recovers from it. */
 export class FaultyTracker {
@@ -153,14 +155,14 @@ export class FaultyTracker {
   }
 
   /** Injects the failure and returns the tracker's address once the failure is observable. */
-  async begin(): Promise<string> {
+  async injectFault(): Promise<string> {
     const { replicas } = this
-    await until('the tracker serves', READY_MS, () => areAllServing(replicas))
+    await until('the tracker serves', READY_TIMEOUT_MS, () => areAllServing(replicas))
     await this.fault.begin(this.context)
     return this.context.at().slot.address
   }
 
-  end(): Promise<void> {
+  clearFault(): Promise<void> {
     return this.fault.end(this.context)
   }
 
@@ -173,7 +175,7 @@ export class FaultyTracker {
 async function waitForOutcome({ slot }: Replica, expected: ProbeResult, hash?: string): Promise<void> {
   const bytes = hash?.replace(/../g, '%$&')
   let last: ProbeResult | undefined
-  await until(`the tracker at ${slot.address} responds with "${expected}"`, READY_MS, async () => {
+  await until(`the tracker at ${slot.address} responds with "${expected}"`, READY_TIMEOUT_MS, async () => {
     last = await probeAnnounce(slot.address, bytes)
     return last === expected
   }).catch((error: Error) => {
@@ -193,17 +195,17 @@ async function isAllowed({ slot }: Replica, hash: string): Promise<boolean> {
 /**
  * Holds one connection slot until destroyed. Sends periodic requests and reconnects if the tracker closes it.
  */
-function hold(address: string): { destroy(): void } {
+function holdConnection(address: string): { destroy(): void } {
   let wanted = true
   let socket: Socket
   const take = (): void => {
     socket = connect(HTTP_PORT, address)
     const sendRequest = (): void => void socket.write(`GET /livez HTTP/1.1\r\nHost: ${address}\r\n\r\n`)
-    const timer = setInterval(sendRequest, HOLD_MS)
+    const timer = setInterval(sendRequest, KEEPALIVE_REQUEST_INTERVAL_MS)
     socket.on('connect', sendRequest).on('error', () => {})
     socket.on('close', () => {
       clearInterval(timer)
-      if (wanted) setTimeout(take, RECONNECT_MS)
+      if (wanted) setTimeout(take, RECONNECT_DELAY_MS)
     })
     socket.resume()
   }
@@ -216,18 +218,20 @@ function hold(address: string): { destroy(): void } {
   }
 }
 
-function announce(client: UdpClient, number: number, event: number) {
+function announceNumberedPeer(client: UdpClient, number: number, event: number) {
   const infoHash = new Uint8Array(20)
   new DataView(infoHash.buffer).setUint32(16, number)
   return client.tryAnnounce({ infoHash, event, key: 1, numWant: 1, port: 7777 }, RESPONSE_TIMEOUT_MS)
 }
 
 /** Announces new torrents until a response shows that the peer was not stored. */
-async function fillTable(address: string): Promise<{ client: UdpClient; nextNumber: number }> {
+async function fillPeerTable(address: string): Promise<{ client: UdpClient; nextNumber: number }> {
   const client = await UdpClient.open(address, UDP_PORT, HUB_IPV4_ADDRESS)
   for (let nextNumber = 0; nextNumber < MAX_PEERS; ) {
     const responses = await Promise.all(
-      Array.from({ length: BATCH_SIZE }, (_, i) => announce(client, nextNumber + i, EVENT_STARTED)),
+      Array.from({ length: BATCH_SIZE }, (_, i) =>
+        announceNumberedPeer(client, nextNumber + i, EVENT_STARTED),
+      ),
     )
     const full = responses.some((response) => response?.kind === 'announce' && response.leechers === 0)
     if (full) return { client, nextNumber }

@@ -11,26 +11,26 @@ import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
 import { clusterRounds, hostsNeeded, runClusterRounds } from './cluster.ts'
-import { AVAHI, hasAvahi } from './discovery/avahi.ts'
-import { LAN_HOSTS, runLanTests, wantsLanTests } from './discovery/run.ts'
+import { AVAHI_PACKAGES, hasAvahi } from './discovery/avahi.ts'
+import { LAN_HOST_COUNT, runLanTests, wantsLanTests } from './discovery/run.ts'
 import { installClients, installPackages } from './drivers/install.ts'
 import {
   HTTP_PORT,
-  NAME_6,
+  IPV6_TRACKER_HOSTNAME,
+  type PairRun,
   pairName,
   planPairs,
-  type Run,
   runPair,
   startClientTracker,
   UDP_PORT,
 } from './drivers/pairs.ts'
 import { availableClients } from './drivers/programs.ts'
-import { matrixHosts, runMatrix } from './matrix.ts'
-import { passkeyHosts, runPasskeyTests, wantsPasskeys } from './passkeys.ts'
+import { matrixHostCount, runMatrix } from './matrix.ts'
+import { passkeyHostCount, runPasskeyTests, wantsPasskeyTests } from './passkeys.ts'
 
 const EXTERNAL_TRACKER_TIMEOUT_MS = 120_000
 /** Number of client pairs that run concurrently. The clients are mostly idle. */
-const CONCURRENCY = 4
+const CONCURRENT_PAIRS = 4
 
 type Options = { only?: string; tracker?: string; keep?: true; install: boolean }
 
@@ -65,8 +65,8 @@ async function describeTracker(tracker: Program): Promise<string> {
 /**
  * Bind-mounts an /etc/hosts with the tracker's IPv6 host name. This affects only the test's mount namespace.
  */
-function trackerHostName(path: string): void {
-  writeFileSync(path, `127.0.0.1 localhost\n::1 localhost\n${HUB_IPV6_ADDRESS} ${NAME_6}\n`)
+function addTrackerHostName(path: string): void {
+  writeFileSync(path, `127.0.0.1 localhost\n::1 localhost\n${HUB_IPV6_ADDRESS} ${IPV6_TRACKER_HOSTNAME}\n`)
   const done = spawnSync('mount', ['--bind', path, '/etc/hosts'], { encoding: 'utf8' })
   if (done.status !== 0) throw new Error(`mount: ${done.stderr.trim()}`)
 }
@@ -74,12 +74,12 @@ function trackerHostName(path: string): void {
 /** Runs client pairs against one tracker. Each concurrent worker has a seeder host and a downloader host. */
 async function runPairs(
   suite: Suite,
-  runs: readonly Run[],
+  runs: readonly PairRun[],
   options: Options,
   hosts: readonly Host[],
 ): Promise<void> {
   const tracker = await openTracker(options.tracker, suite.folder)
-  await forEachConcurrent([...runs.entries()], CONCURRENCY, async ([i, run], worker) => {
+  await forEachConcurrent([...runs.entries()], CONCURRENT_PAIRS, async ([i, run], worker) => {
     const transfer = () => runPair(run, i, suite.folder, hosts.slice(2 * worker, 2 * worker + 2))
     if ((await suite.scenario(pairName(run), transfer, () => describeTracker(tracker))) && !options.keep)
       rmSync(join(suite.folder, `run-${i}`), { recursive: true, force: true })
@@ -95,16 +95,16 @@ async function run(suite: Suite, options: Options): Promise<void> {
   const runs = planPairs(clients, isolated).filter((run) => pairName(run).includes(only ?? ''))
   const ours = isolated && options.tracker === undefined
   const counts = [
-    2 * CONCURRENCY,
-    ours ? matrixHosts(only) : 0,
+    2 * CONCURRENT_PAIRS,
+    ours ? matrixHostCount(only) : 0,
     ours && clusterRounds(only).length > 0 ? hostsNeeded(clients.length) : 0,
-    ours && wantsPasskeys(only) ? passkeyHosts(clients.length) : 0,
-    ours && wantsLanTests(only) ? LAN_HOSTS : 0,
+    ours && wantsPasskeyTests(only) ? passkeyHostCount(clients.length) : 0,
+    ours && wantsLanTests(only) ? LAN_HOST_COUNT : 0,
   ]
   const total = counts.reduce((sum, count) => sum + count)
   const hosts = isolated ? (await setUpTestNetwork(true, total)).hosts : Array<Host>(total).fill(loopback)
   const [pairs, matrix, cluster, passkeys, lan] = counts.map((count) => hosts.splice(0, count))
-  if (isolated) trackerHostName(join(folder, 'hosts'))
+  if (isolated) addTrackerHostName(join(folder, 'hosts'))
   const part = (hosts: Host[], name: string) => ({
     clients,
     only,
@@ -132,7 +132,7 @@ await runSuite<Options>(command, {
   namespaces: 'preferred',
   async prepare({ install }) {
     if (install) await installClients(print)
-    if (install && !hasAvahi()) installPackages(AVAHI, print)
+    if (install && !hasAvahi()) installPackages(AVAHI_PACKAGES, print)
   },
   run,
 })

@@ -19,16 +19,16 @@ import { rtorrent } from './drivers/rtorrent.ts'
 import { transmission } from './drivers/transmission.ts'
 import {
   type ClientName,
+  EXPECTED_REACTIONS,
   FAILURES,
   type Failure,
-  REACTIONS,
   type Symptom,
   type Transport,
 } from './expectations.ts'
-import { FaultyTracker, hostsFor } from './failures.ts'
+import { FaultyTracker, hostCountFor } from './failures.ts'
 
 const CLIENTS: readonly ClientDriver[] = [libtorrent, qbittorrent, transmission, rtorrent, aria2]
-const BYTES = 64 << 10
+const CONTENT_BYTES = 64 << 10
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
 const PEER_PORT = 7001
@@ -44,15 +44,15 @@ const STATUS_TIMEOUT_MS = 100_000
  * Time allowed for a client to announce again. aria2 retries after two minutes, and Transmission refuses a
  * manual announce for as long after a success.
  */
-const RETURN_MS = 170_000
+const REANNOUNCE_TIMEOUT_MS = 170_000
 /** A retry scheduled later than this is forced instead of awaited. */
-const SOON_SECONDS = 60
+const MAX_AWAITED_RETRY_SECONDS = 60
 /** Delay between forced re-announces. */
-const REANNOUNCE_MS = 5000
+const FORCED_REANNOUNCE_DELAY_MS = 5000
 /** Accepted range for a retry "at the interval": 30 minutes, with interval scaling and jitter. */
-const INTERVAL_SECONDS = [1500, 3700] as const
+const ANNOUNCE_INTERVAL_RANGE_SECONDS = [1500, 3700] as const
 
-type Cell = {
+type MatrixCell = {
   readonly failure: Failure
   readonly transport: Transport
   readonly symptom: Symptom
@@ -71,13 +71,13 @@ export type MatrixOptions = {
 }
 type Outcome = { readonly name: string; readonly failure: string | undefined }
 
-const nameOf = ({ name }: Failure): string => `failure, ${name}`
-const failuresOf = (only: string | undefined): readonly Failure[] =>
-  FAILURES.filter((failure) => nameOf(failure).includes(only ?? ''))
+const failureTestName = ({ name }: Failure): string => `failure, ${name}`
+const selectFailures = (only: string | undefined): readonly Failure[] =>
+  FAILURES.filter((failure) => failureTestName(failure).includes(only ?? ''))
 /** Returns the number of hosts that the matrix needs, or 0 if `only` selects no failure. */
-export function matrixHosts(only: string | undefined): number {
-  const failures = failuresOf(only)
-  const trackers = failures.reduce((total, { name }) => total + hostsFor(name), 0)
+export function matrixHostCount(only: string | undefined): number {
+  const failures = selectFailures(only)
+  const trackers = failures.reduce((total, { name }) => total + hostCountFor(name), 0)
   return failures.length === 0 ? 0 : trackers + CLIENTS.length
 }
 
@@ -89,12 +89,12 @@ export async function runMatrix(options: MatrixOptions): Promise<Outcome[]> {
   const run = new MatrixRun(options, clients)
   try {
     await run.begin()
-    const rows = await Promise.all(run.failures.map((failure) => run.run(failure)))
-    for (const line of table(clients, rows.flat())) print(line)
+    const rows = await Promise.all(run.failures.map((failure) => run.runFailure(failure)))
+    for (const line of formatResultTable(clients, rows.flat())) print(line)
     return run.failures.map((failure, i) => {
       const wrong = rows[i]!.filter(({ fault }) => fault !== undefined)
       const said = wrong.map(({ cell, fault }) => `  ${cell.client.name} over ${cell.transport}: ${fault}`)
-      return { name: nameOf(failure), failure: wrong.length === 0 ? undefined : said.join('\n') }
+      return { name: failureTestName(failure), failure: wrong.length === 0 ? undefined : said.join('\n') }
     })
   } catch (error) {
     return [{ name: 'failure, setup', failure: (error as Error).stack }]
@@ -105,23 +105,26 @@ export async function runMatrix(options: MatrixOptions): Promise<Outcome[]> {
 
 /** A client's announce status. `lateSeconds` is the maximum age of the retry schedule when it was read. */
 type ObservedStatus = AnnounceStatus & { readonly lateSeconds: number }
-type Result = { readonly cell: Cell; readonly summary: string; readonly fault: string | undefined }
+type CellResult = { readonly cell: MatrixCell; readonly summary: string; readonly fault: string | undefined }
 
 class MatrixRun {
   readonly failures: readonly Failure[]
   private readonly options: MatrixOptions
   private readonly clients: readonly ClientDriver[]
-  private readonly cells: Cell[] = []
-  private readonly faults = new Map<Failure, FaultyTracker>()
-  private readonly addresses = new Map<Failure, string>()
-  private readonly running = new Map<ClientDriver, { program: Program; clientInstance: ClientInstance }>()
+  private readonly cells: MatrixCell[] = []
+  private readonly faultyTrackers = new Map<Failure, FaultyTracker>()
+  private readonly trackerAddresses = new Map<Failure, string>()
+  private readonly runningClients = new Map<
+    ClientDriver,
+    { program: Program; clientInstance: ClientInstance }
+  >()
   private startMs = 0
-  private started: Promise<unknown> = Promise.resolve()
+  private clientsStarted: Promise<unknown> = Promise.resolve()
 
   constructor(options: MatrixOptions, clients: readonly ClientDriver[]) {
     this.options = options
     this.clients = clients
-    this.failures = failuresOf(options.only)
+    this.failures = selectFailures(options.only)
   }
 
   /** Puts every tracker into its failure state, then starts the clients. */
@@ -129,7 +132,7 @@ class MatrixRun {
     const { hosts, folder } = this.options
     let taken = this.clients.length
     const placed = this.failures.map((failure) => {
-      const own = hosts.slice(taken, taken + hostsFor(failure.name))
+      const own = hosts.slice(taken, taken + hostCountFor(failure.name))
       taken += own.length
       return { failure, own }
     })
@@ -139,15 +142,20 @@ class MatrixRun {
           this.cells.push(await this.makeCell(failure, transport, symptom, client, own[0]!.address4))
     for (const { failure, own } of placed) {
       const hashes = this.cells.filter((cell) => cell.failure === failure).map(({ hash }) => hash)
-      this.faults.set(failure, new FaultyTracker(failure.name, own, join(folder, failure.name), hashes))
+      this.faultyTrackers.set(
+        failure,
+        new FaultyTracker(failure.name, own, join(folder, failure.name), hashes),
+      )
     }
     await Promise.all(
-      [...this.faults].map(async ([failure, cause]) => this.addresses.set(failure, await cause.begin())),
+      [...this.faultyTrackers].map(async ([failure, cause]) =>
+        this.trackerAddresses.set(failure, await cause.injectFault()),
+      ),
     )
     this.startMs = performance.now()
-    this.started = Promise.all(this.clients.map((client, i) => this.start(client, hosts[i]!)))
+    this.clientsStarted = Promise.all(this.clients.map((client, i) => this.startClient(client, hosts[i]!)))
     // Avoid an unhandled rejection. Code that awaits `started` still sees the error.
-    this.started.catch(() => {})
+    this.clientsStarted.catch(() => {})
   }
 
   private async makeCell(
@@ -156,10 +164,10 @@ class MatrixRun {
     symptom: Symptom,
     client: ClientDriver,
     address: string,
-  ): Promise<Cell> {
+  ): Promise<MatrixCell> {
     const number = this.cells.length
     const path = join(this.options.folder, `cell-${number}`)
-    const content = await makeContent(path, `cell-${number}`, BYTES, 20_000 + number)
+    const content = await makeContent(path, `cell-${number}`, CONTENT_BYTES, 20_000 + number)
     const torrent = `${path}.torrent`
     const port = transport === 'udp' ? UDP_PORT : HTTP_PORT
     writeTorrent(torrent, content, [`${transport}://${address}:${port}/announce`])
@@ -167,7 +175,7 @@ class MatrixRun {
     return { failure, transport, symptom, client, hash, infoHash: content.infoHash, torrent }
   }
 
-  private async start(client: ClientDriver, host: Host): Promise<void> {
+  private async startClient(client: ClientDriver, host: Host): Promise<void> {
     const home = join(this.options.folder, client.name)
     const content = `${home}-content`
     for (const path of [home, content]) mkdirSync(path)
@@ -184,7 +192,7 @@ class MatrixRun {
       log: `${home}.log`,
       env: { ...process.env, HOME: home, TERM: 'xterm' },
     })
-    this.running.set(client, { program, clientInstance })
+    this.runningClients.set(client, { program, clientInstance })
     // Status polling can start now. Transmission receives its torrents in `begin`.
     await client.begin?.(clientInstance)
   }
@@ -193,7 +201,7 @@ class MatrixRun {
    * Tests all clients against one failure. The failure ends once the clients that report promptly have
    * reported it.
    */
-  async run(failure: Failure): Promise<Result[]> {
+  async runFailure(failure: Failure): Promise<CellResult[]> {
     const cells = this.cells.filter((cell) => cell.failure === failure)
     let over = (): void => {}
     let gone = (_: Error): void => {}
@@ -205,8 +213,8 @@ class MatrixRun {
     const status = cells.map((cell) => this.pollStatus(cell))
     const prompt = status.filter((_, i) => reportsPromptly(cells[i]!))
     const end = async (): Promise<void> => {
-      await Promise.all([this.started, sleep(MIN_FAILURE_MS), Promise.allSettled(prompt)])
-      await this.faults.get(failure)!.end()
+      await Promise.all([this.clientsStarted, sleep(MIN_FAILURE_MS), Promise.allSettled(prompt)])
+      await this.faultyTrackers.get(failure)!.clearFault()
     }
     end().then(over, gone)
     return Promise.all(cells.map((cell, i) => this.checkCell(cell, status[i]!, ended)))
@@ -215,10 +223,10 @@ class MatrixRun {
   /**
    * Polls the client for the result of its first announce. Returns undefined if the client has no status API.
    */
-  private async pollStatus(cell: Cell): Promise<ObservedStatus | undefined> {
+  private async pollStatus(cell: MatrixCell): Promise<ObservedStatus | undefined> {
     const { client, hash } = cell
     if (client.announceStatus === undefined) return undefined
-    const { clientInstance, program } = this.running.get(client)!
+    const { clientInstance, program } = this.runningClients.get(client)!
     let last = ''
     let lastRequestMs = this.startMs
     const until = performance.now() + STATUS_TIMEOUT_MS
@@ -237,20 +245,21 @@ class MatrixRun {
   }
 
   private async checkCell(
-    cell: Cell,
+    cell: MatrixCell,
     pendingStatus: Promise<ObservedStatus | undefined>,
     ended: Promise<void>,
-  ): Promise<Result> {
+  ): Promise<CellResult> {
     try {
       const status = await pendingStatus
-      const { first, repeats } = REACTIONS[cell.symptom][cell.client.name as ClientName]
+      const { first, repeats } = EXPECTED_REACTIONS[cell.symptom][cell.client.name as ClientName]
       // If a retransmission succeeded after the failure ended, the client has no error to report.
       const announcedAt = repeats !== undefined && status?.failed === false
       const fault =
         status === undefined || announcedAt ? undefined : findMismatch(status, cell.symptom, first)
       await ended
       const plan = status?.nextSeconds
-      const due = announcedAt || (plan === undefined ? first !== 'interval' : plan <= SOON_SECONDS)
+      const due =
+        announcedAt || (plan === undefined ? first !== 'interval' : plan <= MAX_AWAITED_RETRY_SECONDS)
       const soon = due && !(await this.retriedDuringFailure(cell))
       const planned = plan === undefined ? '' : `${plan.toFixed(0)} s, `
       await this.waitForReannounce(cell, soon).catch((error: Error) => {
@@ -273,12 +282,14 @@ class MatrixRun {
    * Returns true if the failure lasted so long that the first retry also failed and the next one is far
    * ahead.
    */
-  private async retriedDuringFailure({ client, hash }: Cell): Promise<boolean> {
+  private async retriedDuringFailure({ client, hash }: MatrixCell): Promise<boolean> {
     const status = await client
-      .announceStatus?.(this.running.get(client)!.clientInstance, hash)
+      .announceStatus?.(this.runningClients.get(client)!.clientInstance, hash)
       .catch(() => undefined)
     return (
-      client.reannounce !== undefined && status?.failed === true && (status.nextSeconds ?? 0) > SOON_SECONDS
+      client.reannounce !== undefined &&
+      status?.failed === true &&
+      (status.nextSeconds ?? 0) > MAX_AWAITED_RETRY_SECONDS
     )
   }
 
@@ -286,13 +297,16 @@ class MatrixRun {
    * Waits until the tracker counts the client as a leecher. Unless `soon` is set, forces re-announces
    * meanwhile.
    */
-  private async waitForReannounce({ client, failure, infoHash, hash }: Cell, soon: boolean): Promise<void> {
-    const { clientInstance } = this.running.get(client)!
-    const address = this.addresses.get(failure)!
+  private async waitForReannounce(
+    { client, failure, infoHash, hash }: MatrixCell,
+    soon: boolean,
+  ): Promise<void> {
+    const { clientInstance } = this.runningClients.get(client)!
+    const address = this.trackerAddresses.get(failure)!
     let lastRequestMs = 0
     const how = soon ? 'automatically' : 'on a forced announce'
-    await until(`the client recovers ${how} after the failure has ended`, RETURN_MS, async () => {
-      if (!soon && performance.now() - lastRequestMs > REANNOUNCE_MS) {
+    await until(`the client recovers ${how} after the failure has ended`, REANNOUNCE_TIMEOUT_MS, async () => {
+      if (!soon && performance.now() - lastRequestMs > FORCED_REANNOUNCE_DELAY_MS) {
         lastRequestMs = performance.now()
         await client.reannounce!(clientInstance, hash)
       }
@@ -303,8 +317,8 @@ class MatrixRun {
   }
 
   async end(): Promise<void> {
-    await Promise.all([...this.running.values()].map(({ program }) => program.stop()))
-    await Promise.all([...this.faults.values()].map((cause) => cause.stop()))
+    await Promise.all([...this.runningClients.values()].map(({ program }) => program.stop()))
+    await Promise.all([...this.faultyTrackers.values()].map((cause) => cause.stop()))
   }
 }
 
@@ -312,7 +326,7 @@ class MatrixRun {
  * True if the client reports the failure quickly. The failure is not held for clients that take a minute to
  * time out.
  */
-const reportsPromptly = ({ client, symptom }: Cell): boolean =>
+const reportsPromptly = ({ client, symptom }: MatrixCell): boolean =>
   client.announceStatus !== undefined &&
   !(symptom === 'silence' && (client.name === 'transmission' || client.name === 'rtorrent'))
 
@@ -331,14 +345,15 @@ function findMismatch(
     return failed ? `the announce failed${detail}` : 'the client saw no failure'
   if (nextSeconds === undefined) return undefined
   const slack = first === 'interval' ? 0 : Math.max(2, first * 0.1) + 1
-  const [from, to] = first === 'interval' ? INTERVAL_SECONDS : [first - slack - lateSeconds, first + slack]
+  const [from, to] =
+    first === 'interval' ? ANNOUNCE_INTERVAL_RANGE_SECONDS : [first - slack - lateSeconds, first + slack]
   if (nextSeconds >= from && nextSeconds <= to) return undefined
   return `the client retries in ${nextSeconds.toFixed(1)} s${detail}; expected ${first === 'interval' ? 'the announce interval' : `${first} s`}`
 }
 
 /** Formats the results as a text table with one column per client. */
-function table(clients: readonly ClientDriver[], results: readonly Result[]): string[] {
-  const rows = new Map<string, Result[]>()
+function formatResultTable(clients: readonly ClientDriver[], results: readonly CellResult[]): string[] {
+  const rows = new Map<string, CellResult[]>()
   for (const result of results) {
     const { failure, transport, symptom } = result.cell
     const name = `${failure.name}, ${transport} (${symptom})`

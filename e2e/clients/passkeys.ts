@@ -16,24 +16,24 @@ import { hasContent } from './drivers/pairs.ts'
 import type { Client } from './drivers/programs.ts'
 import { announcePath } from './probe.ts'
 
-const REPLICAS = 3
-const BYTES = 1 << 20
+const REPLICA_COUNT = 3
+const CONTENT_BYTES = 1 << 20
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
-const BOOTSTRAP_MS = 120_000
-const CLIENT_MS = 180_000
+const BOOTSTRAP_TIMEOUT_MS = 120_000
+const CLIENT_TIMEOUT_MS = 180_000
 const REVOKED_MS = 10_000
 /** Name of the passkey that the test uses to scrape swarms. */
-const WATCHER = 'watcher'
+const SCRAPE_PASSKEY_NAME = 'watcher'
 /** Clients that send URL data (BEP 41). The others cannot send a passkey over UDP. */
-const BEP_41 = ['qbittorrent', 'libtorrent']
+const BEP_41_CLIENTS = ['qbittorrent', 'libtorrent']
 
-const NAMES = ['passkeys, clients', 'passkeys, revoked'] as const
+const TEST_NAMES = ['passkeys, clients', 'passkeys, revoked'] as const
 type Outcome = { readonly name: string; readonly failure: string | undefined }
 
-export const wantsPasskeys = (only: string | undefined): boolean =>
-  NAMES.some((name) => name.includes(only ?? ''))
-export const passkeyHosts = (clients: number): number => REPLICAS + 2 * clients
+export const wantsPasskeyTests = (only: string | undefined): boolean =>
+  TEST_NAMES.some((name) => name.includes(only ?? ''))
+export const passkeyHostCount = (clients: number): number => REPLICA_COUNT + 2 * clients
 
 export type PasskeyOptions = {
   readonly clients: readonly Client[]
@@ -45,15 +45,15 @@ export type PasskeyOptions = {
 export async function runPasskeyTests(options: PasskeyOptions): Promise<Outcome[]> {
   const { hosts, folder, print } = options
   mkdirSync(folder)
-  const replicas = new Replicas(folder, hosts.slice(0, REPLICAS), false, ['--passkeys', 'required'])
+  const replicas = new Replicas(folder, hosts.slice(0, REPLICA_COUNT), false, ['--passkeys', 'required'])
   const run = new PasskeyRun(options, replicas)
   const outcomes: Outcome[] = []
   try {
-    replicas.bootstrap(REPLICAS)
-    await replicas.waitUntilServing(BOOTSTRAP_MS)
+    replicas.bootstrap(REPLICA_COUNT)
+    await replicas.waitUntilServing(BOOTSTRAP_TIMEOUT_MS)
     for (const [name, play] of [
-      [NAMES[0], () => run.clients()],
-      [NAMES[1], () => run.checkRevocation()],
+      [TEST_NAMES[0], () => run.checkClients()],
+      [TEST_NAMES[1], () => run.checkRevocation()],
     ] as const) {
       const failure = await play().then(
         (summary) => void print(`ok      ${name}: ${summary}`),
@@ -64,7 +64,7 @@ export async function runPasskeyTests(options: PasskeyOptions): Promise<Outcome[
   } catch (error) {
     outcomes.push({ name: 'passkeys, setup', failure: (error as Error).message })
   } finally {
-    await run.clientGroup.end()
+    await run.clientGroup.stopAll()
     await replicas.killAll()
   }
   return outcomes
@@ -95,10 +95,10 @@ class PasskeyRun {
   private async passkeyOf(name: string): Promise<string> {
     const known = this.passkeys.get(name)
     if (known !== undefined) return known
-    const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
+    const leader = await until('a leader', BOOTSTRAP_TIMEOUT_MS, () => this.replicas.leader())
     const { text } = await this.replicas.callControlApi<{ text: string }>(leader, 'AddPasskey', { name })
     // The replica that the clients use may apply the new passkey slightly after the leader.
-    const url = `http://${this.address}:${HTTP_PORT}/t/${text}/scrape?info_hash=${'x'.repeat(20)}`
+    const url = `http://${this.trackerAddress}:${HTTP_PORT}/t/${text}/scrape?info_hash=${'x'.repeat(20)}`
     await until(`${name}'s passkey is known`, REVOKED_MS, async () =>
       (await (await fetch(url)).text()).includes('failure') ? undefined : true,
     )
@@ -110,14 +110,14 @@ class PasskeyRun {
    * Checks that each client is rejected without a passkey, then seeds with its own while the next client
    * downloads.
    */
-  async clients(): Promise<string> {
+  async checkClients(): Promise<string> {
     const { clients, hosts, folder } = this.options
     const swarms: Swarm[] = []
     for (const [i, seeder] of clients.entries()) {
       const from = join(folder, `from-${seeder.name}`)
       mkdirSync(from)
-      const content = await makeContent(join(from, `t${i}.bin`), `t${i}.bin`, BYTES, 7000 + i)
-      const peerHosts = hosts.slice(REPLICAS + 2 * i, REPLICAS + 2 * i + 2) as [Host, Host]
+      const content = await makeContent(join(from, `t${i}.bin`), `t${i}.bin`, CONTENT_BYTES, 7000 + i)
+      const peerHosts = hosts.slice(REPLICA_COUNT + 2 * i, REPLICA_COUNT + 2 * i + 2) as [Host, Host]
       swarms.push({
         number: i,
         seeder,
@@ -128,28 +128,28 @@ class PasskeyRun {
       })
     }
     // Run sequentially, because the tracker's rejection counter is not per client.
-    for (const swarm of swarms) await this.refused(swarm)
+    for (const swarm of swarms) await this.checkRejected(swarm)
     const summary = await Promise.all(swarms.map((swarm) => this.checkServed(swarm)))
     return `rejected without a passkey, served with one: ${summary.join(', ')}`
   }
 
-  private torrent({ number, content }: Swarm, name: string, url: string): string {
+  private writeTorrentFile({ number, content }: Swarm, name: string, url: string): string {
     const path = join(this.options.folder, `${number}-${name}.torrent`)
     writeTorrent(path, content, [url])
     return path
   }
 
-  private async refused(swarm: Swarm): Promise<void> {
+  private async checkRejected(swarm: Swarm): Promise<void> {
     const { seeder, peerHosts, from, content } = swarm
     const before = await this.rejectionCount()
-    const torrent = this.torrent(swarm, 'without', `${this.urlOf(seeder)}/announce`)
+    const torrent = this.writeTorrentFile(swarm, 'without', `${this.announceUrlFor(seeder)}/announce`)
     const program = this.clientGroup.start(seeder, peerHosts[0], torrent, from, true)
-    await this.until(
+    await this.waitUntil(
       `${seeder.name} is rejected without a passkey`,
       program,
       async () => (await this.rejectionCount()) > before,
     )
-    const peers = await this.peers(content)
+    const peers = await this.scrapePeerCount(content)
     await program.stop()
     if (peers !== 0) throw new Error(`${seeder.name} is in the swarm without a passkey`)
   }
@@ -157,46 +157,48 @@ class PasskeyRun {
   private async checkServed(swarm: Swarm): Promise<string> {
     const { seeder, leecher, peerHosts, from, content } = swarm
     const own = await this.passkeyOf(seeder.name)
-    const byUdp = BEP_41.includes(seeder.name)
+    const byUdp = BEP_41_CLIENTS.includes(seeder.name)
     const url = byUdp ? `/announce?t=${own}` : `/t/${own}/announce`
-    const first = this.torrent(swarm, 'seeder', `${this.urlOf(seeder)}${url}`)
+    const first = this.writeTorrentFile(swarm, 'seeder', `${this.announceUrlFor(seeder)}${url}`)
     const program = this.clientGroup.start(seeder, peerHosts[0], first, from, true)
-    await this.until(
+    await this.waitUntil(
       `${seeder.name} seeds with its passkey`,
       program,
-      async () => (await this.peers(content)) === 1,
+      async () => (await this.scrapePeerCount(content)) === 1,
     )
     const to = join(this.options.folder, `to-${leecher.name}`)
     mkdirSync(to)
-    const theirs = `http://${this.address}:${HTTP_PORT}/t/${await this.passkeyOf(leecher.name)}/announce`
+    const theirs = `http://${this.trackerAddress}:${HTTP_PORT}/t/${await this.passkeyOf(leecher.name)}/announce`
     const second = this.clientGroup.start(
       leecher,
       peerHosts[1],
-      this.torrent(swarm, 'leecher', theirs),
+      this.writeTorrentFile(swarm, 'leecher', theirs),
       to,
       false,
     )
-    await this.until(`${leecher.name} downloads from ${seeder.name}`, second, () =>
+    await this.waitUntil(`${leecher.name} downloads from ${seeder.name}`, second, () =>
       hasContent(join(to, content.name), content),
     )
     return `${seeder.name} over ${byUdp ? 'UDP' : 'HTTP'}`
   }
 
   /** Address of the first replica, to which all clients announce. */
-  private get address(): string {
+  private get trackerAddress(): string {
     return this.replicas.all[0]!.slot.address
   }
 
-  private urlOf({ name }: Client): string {
-    return BEP_41.includes(name) ? `udp://${this.address}:${UDP_PORT}` : `http://${this.address}:${HTTP_PORT}`
+  private announceUrlFor({ name }: Client): string {
+    return BEP_41_CLIENTS.includes(name)
+      ? `udp://${this.trackerAddress}:${UDP_PORT}`
+      : `http://${this.trackerAddress}:${HTTP_PORT}`
   }
 
-  private async until(
+  private async waitUntil(
     what: string,
     program: Program,
     check: () => Promise<boolean | undefined>,
   ): Promise<void> {
-    await until(what, CLIENT_MS, check).catch((error: Error) => {
+    await until(what, CLIENT_TIMEOUT_MS, check).catch((error: Error) => {
       throw new Error(`${error.message}\n--- ${program.log}\n${logTail(program.log)}`)
     })
   }
@@ -205,15 +207,15 @@ class PasskeyRun {
    * Returns the number of announces and scrapes that the first replica rejected for lack of a valid passkey.
    */
   private async rejectionCount(): Promise<number> {
-    const response = await fetch(`http://${this.address}:${HTTP_PORT}/stats`)
+    const response = await fetch(`http://${this.trackerAddress}:${HTTP_PORT}/stats`)
     const { udp, http } = (await response.json()) as Record<'udp' | 'http', { refusedPasskey: number }>
     return udp.refusedPasskey + http.refusedPasskey
   }
 
   /** Returns the number of peers in a swarm, scraped with a valid passkey. */
-  private async peers({ infoHash }: Content): Promise<number> {
-    const path = `/t/${await this.passkeyOf(WATCHER)}/scrape?info_hash=${percentEncode(infoHash)}`
-    const response = await fetch(`http://${this.address}:${HTTP_PORT}${path}`)
+  private async scrapePeerCount({ infoHash }: Content): Promise<number> {
+    const path = `/t/${await this.passkeyOf(SCRAPE_PASSKEY_NAME)}/scrape?info_hash=${percentEncode(infoHash)}`
+    const response = await fetch(`http://${this.trackerAddress}:${HTTP_PORT}${path}`)
     const reply = strictScrapeReply(new Uint8Array(await response.arrayBuffer()))
     if (reply.kind !== 'scrape') throw new Error(`unexpected scrape response: ${JSON.stringify(reply)}`)
     const counts = reply.files.get(Buffer.from(infoHash).toString('hex'))
@@ -234,7 +236,7 @@ class PasskeyRun {
         REVOKED_MS,
         async () => (await announce(replica)) === '',
       )
-    const leader = await until('a leader', BOOTSTRAP_MS, () => this.replicas.leader())
+    const leader = await until('a leader', BOOTSTRAP_TIMEOUT_MS, () => this.replicas.leader())
     const startMs = performance.now()
     const committed = this.replicas.callControlApi(leader, 'RevokePasskey', { name: 'leaked' })
     const took = await Promise.all(

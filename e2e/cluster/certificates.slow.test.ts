@@ -24,8 +24,8 @@ import { Random } from '@skep/testing/sim/random.ts'
 const KEEPALIVE_MS = 500
 const TIMEOUT_MS = 120_000
 const DRAIN_MS = 300
-const NAMES = ['r0', 'r1', 'r2']
-const HOSTS = NAMES.map((name, i) => ({
+const REPLICA_NAMES = ['r0', 'r1', 'r2']
+const HOSTS = REPLICA_NAMES.map((name, i) => ({
   name,
   address4: `127.0.89.${i + 1}`,
   address6: '::1',
@@ -59,7 +59,9 @@ test('switches replicas to certificates, to another CA and back to the network k
   /** Returns how each replica reports being connected to each other replica. */
   const connectionDetails = async (): Promise<string[]> => {
     const all = await Promise.all(replicas.all.map((each) => replicas.status(each)))
-    return all.flatMap((status) => (status?.raft?.members ?? []).filter((m) => m.self !== true).map(detail))
+    return all.flatMap((status) =>
+      (status?.raft?.members ?? []).filter((m) => m.self !== true).map(connectionDetailOf),
+    )
   }
   const waitForConnections = (expected: string) =>
     until(`all are ${expected}`, TIMEOUT_MS, async () =>
@@ -96,7 +98,7 @@ test('switches replicas to certificates, to another CA and back to the network k
   }
 
   const [ours, others] = [createCertificateAuthority('first', 30), createCertificateAuthority('second', 30)]
-  const certificates = new ReplicaCertificates(folder, NAMES, ours)
+  const certificates = new ReplicaCertificates(folder, REPLICA_NAMES, ours)
 
   replicas.bootstrap(3)
   await client.open(['127.0.89.200', '127.0.89.201'])
@@ -129,8 +131,9 @@ test('switches replicas to certificates, to another CA and back to the network k
 /** Waits until every replica has logged this many certificate reloads. */
 const waitForReloads = (folder: string, changes: number): Promise<unknown> =>
   until(`change ${changes} is applied`, TIMEOUT_MS, () => {
-    const read = NAMES.map((name) => readFileSync(join(folder, `${name}.log`), 'utf8'))
+    const read = REPLICA_NAMES.map((name) => readFileSync(join(folder, `${name}.log`), 'utf8'))
     return read.every((log) => log.split('replica TLS certificate reloaded').length > changes)
   })
 
-const detail = (member: { readonly connectionDetail?: string }): string => member.connectionDetail ?? ''
+const connectionDetailOf = (member: { readonly connectionDetail?: string }): string =>
+  member.connectionDetail ?? ''

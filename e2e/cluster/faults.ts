@@ -24,7 +24,7 @@ export type Fault = {
   begin(): Promise<void>
   end(): Promise<void>
 }
-type Kind = {
+type FaultKind = {
   readonly weight: number
   /** True if the fault needs root and a network namespace per replica. */
   readonly needsRoot?: boolean
@@ -40,29 +40,29 @@ const JOIN_TIMEOUT_MS = 180_000
  * Time after lease expiry in which a partitioned replica may still send responses that it had already
  * prepared.
  */
-const GRACE_MS = 500
+const LEASE_GRACE_MS = 500
 
-const role = (pick: TargetPicker, replica: Replica): string =>
+const describeReplicaRole = (pick: TargetPicker, replica: Replica): string =>
   `${replica === pick.leader ? 'leader' : 'follower'} ${replica.name}`
 
-function kill(context: FaultContext, pick: TargetPicker): Fault | undefined {
+function killFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { random, replicas } = context
   const target = pick.take(random.chance(0.6))
   if (target === undefined) return undefined
   return {
-    text: `kill -9 ${role(pick, target)}`,
+    text: `kill -9 ${describeReplicaRole(pick, target)}`,
     holdMs: random.between(100, 6000),
     begin: () => replicas.kill(target),
     end: async () => replicas.restart(target),
   }
 }
 
-function pause(context: FaultContext, pick: TargetPicker): Fault | undefined {
+function pauseFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { random } = context
   const target = pick.take(random.chance(0.6))
   if (target === undefined) return undefined
   return {
-    text: `SIGSTOP ${role(pick, target)}`,
+    text: `SIGSTOP ${describeReplicaRole(pick, target)}`,
     holdMs: random.between(300, 8000),
     begin: async () => {
       target.fault = 'paused'
@@ -75,7 +75,7 @@ function pause(context: FaultContext, pick: TargetPicker): Fault | undefined {
   }
 }
 
-function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
+function partitionFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { random, replicas, client } = context
   const first = pick.take(random.chance(0.6))
   if (first === undefined) return undefined
@@ -84,7 +84,7 @@ function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const direction = random.pick(['both', 'both', 'out', 'in'] as const)
   const how = { both: 'in both directions', out: 'outbound', in: 'inbound' }[direction]
   return {
-    text: `partition ${group.map((each) => role(pick, each)).join(' and ')} ${how}`,
+    text: `partition ${group.map((each) => describeReplicaRole(pick, each)).join(' and ')} ${how}`,
     holdMs: random.between(2500, 9000),
     begin: async () => {
       for (const each of group) each.fault = 'cut'
@@ -93,7 +93,7 @@ function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
       // partitioned replicas must stop responding once their lease expires.
       const fromMs = performance.now() + context.leaseMs
       client.resetLag()
-      for (const each of group) client.history.requireNoResponses(each.name, fromMs, GRACE_MS)
+      for (const each of group) client.history.requireNoResponses(each.name, fromMs, LEASE_GRACE_MS)
     },
     end: async () => {
       for (const each of group) client.history.requireNoResponses(each.name, undefined)
@@ -103,12 +103,12 @@ function cut(context: FaultContext, pick: TargetPicker): Fault | undefined {
   }
 }
 
-function fullDisk(context: FaultContext, pick: TargetPicker): Fault | undefined {
+function fullDiskFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { random, replicas } = context
   const target = pick.take(random.chance(0.6))
   if (target === undefined || !target.slot.small) return undefined
   return {
-    text: `disk of ${role(pick, target)} full`,
+    text: `disk of ${describeReplicaRole(pick, target)} full`,
     holdMs: random.between(1500, 6000),
     begin: async () => {
       target.fault = 'full'
@@ -121,13 +121,13 @@ function fullDisk(context: FaultContext, pick: TargetPicker): Fault | undefined 
   }
 }
 
-function lostDisk(context: FaultContext, pick: TargetPicker): Fault | undefined {
+function lostDiskFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { random, replicas } = context
   const target = pick.take(random.chance(0.4))
   if (target === undefined) return undefined
   let before = ''
   return {
-    text: `${role(pick, target)} loses its disk`,
+    text: `${describeReplicaRole(pick, target)} loses its disk`,
     holdMs: random.between(300, 4000),
     begin: async () => {
       before = await until(
@@ -139,7 +139,7 @@ function lostDisk(context: FaultContext, pick: TargetPicker): Fault | undefined 
     },
     end: async () => {
       replicas.restartEmpty(target)
-      await memberReady(context, target, before)
+      await waitForMemberReady(context, target, before)
     },
   }
 }
@@ -148,7 +148,7 @@ function lostDisk(context: FaultContext, pick: TargetPicker): Fault | undefined 
  * Waits until `target` is a caught-up member under an ID other than `notId`, and `notId` is no longer a
  * member.
  */
-export async function memberReady(
+export async function waitForMemberReady(
   { replicas }: { readonly replicas: Replicas },
   target: Replica,
   notId: string,
@@ -165,7 +165,7 @@ export async function memberReady(
   })
 }
 
-function killAll(context: FaultContext): Fault {
+function killAllFault(context: FaultContext): Fault {
   const { random, replicas } = context
   return {
     text: 'kill -9 of all replicas at once',
@@ -179,7 +179,7 @@ function killAll(context: FaultContext): Fault {
   }
 }
 
-function rolling(context: FaultContext): Fault {
+function rollingRestartFault(context: FaultContext): Fault {
   const { replicas, random } = context
   const order = random.shuffle([...replicas.all])
   return {
@@ -202,7 +202,7 @@ function rolling(context: FaultContext): Fault {
   }
 }
 
-function transfer(context: FaultContext, pick: TargetPicker): Fault | undefined {
+function leadershipTransferFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { replicas } = context
   const to = pick.take(false)
   if (to === undefined || to === pick.leader || pick.leader === undefined) return undefined
@@ -215,21 +215,21 @@ function transfer(context: FaultContext, pick: TargetPicker): Fault | undefined 
   }
 }
 
-function joinAndRemove(context: FaultContext, pick: TargetPicker): Fault | undefined {
+function joinAndRemoveFault(context: FaultContext, pick: TargetPicker): Fault | undefined {
   const { replicas, random } = context
   const leaving = pick.take(random.chance(0.3))
   if (leaving === undefined) return undefined
   const name = `n${++replicas.joinedCount}`
   return {
-    text: `${name} joins, ${role(pick, leaving)} is removed`,
+    text: `${name} joins, ${describeReplicaRole(pick, leaving)} is removed`,
     holdMs: 0,
     begin: async () => {
       const joined = replicas.join(name)
       if (joined === undefined) throw new Error('no host is free for a new replica')
       joined.fault = 'leaving'
-      await memberReady(context, joined, '')
+      await waitForMemberReady(context, joined, '')
       joined.fault = undefined
-      await remove(context, leaving)
+      await removeMember(context, leaving)
       await replicas.destroy(leaving)
     },
     end: async () => {},
@@ -240,7 +240,10 @@ function joinAndRemove(context: FaultContext, pick: TargetPicker): Fault | undef
  * Removes a member, retrying at the current leader until it is gone. Retries are needed because leadership
  * can move and the removal is not forced.
  */
-export async function remove({ replicas }: { readonly replicas: Replicas }, leaving: Replica): Promise<void> {
+export async function removeMember(
+  { replicas }: { readonly replicas: Replicas },
+  leaving: Replica,
+): Promise<void> {
   leaving.fault = 'leaving'
   let lastError = ''
   await until(`${leaving.name} is removed`, TIMEOUT_MS, async () => {
@@ -257,20 +260,20 @@ export async function remove({ replicas }: { readonly replicas: Replicas }, leav
   })
 }
 
-export const FAULT_KINDS: Readonly<Record<string, Kind>> = {
-  kill: { weight: 6, create: kill },
-  pause: { weight: 3, create: pause },
-  cut: { weight: 5, create: cut },
-  full: { weight: 2, needsRoot: true, create: fullDisk },
-  lost: { weight: 2, exclusive: true, create: lostDisk },
-  all: { weight: 1, exclusive: true, create: killAll },
-  rolling: { weight: 1, exclusive: true, create: rolling },
-  transfer: { weight: 2, exclusive: true, create: transfer },
-  members: { weight: 2, exclusive: true, create: joinAndRemove },
+export const FAULT_KINDS: Readonly<Record<string, FaultKind>> = {
+  kill: { weight: 6, create: killFault },
+  pause: { weight: 3, create: pauseFault },
+  cut: { weight: 5, create: partitionFault },
+  full: { weight: 2, needsRoot: true, create: fullDiskFault },
+  lost: { weight: 2, exclusive: true, create: lostDiskFault },
+  all: { weight: 1, exclusive: true, create: killAllFault },
+  rolling: { weight: 1, exclusive: true, create: rollingRestartFault },
+  transfer: { weight: 2, exclusive: true, create: leadershipTransferFault },
+  members: { weight: 2, exclusive: true, create: joinAndRemoveFault },
 }
 
 /** Draws one fault, or sometimes two concurrent faults if the cluster has at least five replicas. */
-export function drawFaults(
+export function pickRandomFaults(
   context: FaultContext,
   leader: Replica | undefined,
   only: readonly string[],
@@ -296,7 +299,7 @@ export function drawFaults(
   const faults: Fault[] = []
   for (let tries = 0; faults.length === 0 && tries < 50; tries++) {
     taken.length = 0
-    const first = weighted(random, names)
+    const first = pickWeightedFaultName(random, names)
     const fault = FAULT_KINDS[first]!.create(context, pick)
     if (fault === undefined) continue
     faults.push(fault)
@@ -306,13 +309,15 @@ export function drawFaults(
       (name) => FAULT_KINDS[name]!.exclusive !== true && (name !== 'cut' || first !== 'cut'),
     )
     const second =
-      compatible.length > 0 ? FAULT_KINDS[weighted(random, compatible)]!.create(context, pick) : undefined
+      compatible.length > 0
+        ? FAULT_KINDS[pickWeightedFaultName(random, compatible)]!.create(context, pick)
+        : undefined
     if (second !== undefined) faults.push(second)
   }
   return faults
 }
 
-function weighted(random: Random, names: readonly string[]): string {
+function pickWeightedFaultName(random: Random, names: readonly string[]): string {
   let at = random.below(names.reduce((total, name) => total + FAULT_KINDS[name]!.weight, 0))
   for (const name of names) {
     at -= FAULT_KINDS[name]!.weight

@@ -21,14 +21,14 @@ import { FAULT_KINDS } from './faults.ts'
 import { type ClusterRunResult, runCluster } from './run.ts'
 
 /** Number of spare hosts for replicas that join later. */
-const SPARE = 2
-const SOURCES = 4
+const SPARE_HOST_COUNT = 2
+const SOURCE_ADDRESS_COUNT = 4
 /** Maximum number of rounds per cluster. A new cluster is bootstrapped after that. */
 const ROUNDS_PER_CLUSTER = 12
 /** In a timed run, a new cluster is also bootstrapped after this time. */
 const MAX_CLUSTER_LIFETIME_MS = 4 * 60_000
 
-const FAULTS = Object.keys(FAULT_KINDS)
+const FAULT_NAMES = Object.keys(FAULT_KINDS)
 
 type Options = {
   minutes: number
@@ -55,7 +55,7 @@ const command = suiteCommand(
     integerArgumentParser(1, 1000),
   )
   .option('--rate <n>', 'Requests per second to each replica.', numberRangeParser(20, 1000), 150)
-  .option('--only <faults>', 'Inject only these faults.', nameListParser(FAULTS), FAULTS)
+  .option('--only <faults>', 'Inject only these faults.', nameListParser(FAULT_NAMES), FAULT_NAMES)
   .option('--keepalive <ms>', 'Heartbeat interval.', numberRangeParser(100, 5000), 1000)
   .option('--certificates', 'Authenticate replicas only with certificates, not with the network key.')
   .option('--json <file>', 'Write the measurements to this file.')
@@ -63,7 +63,11 @@ const command = suiteCommand(
 
 type ClusterResult = ClusterRunResult & { readonly seed: number; readonly replicas: number }
 
-function report(suite: Suite, result: ClusterResult, { rate, only, certificates }: Options): void {
+function reportClusterResult(
+  suite: Suite,
+  result: ClusterResult,
+  { rate, only, certificates }: Options,
+): void {
   const { seed, replicas, rounds, faults } = result
   const name = `${replicas} replicas, seed ${seed}`
   print(`  ${result.responses} responses checked, ${result.acknowledged} announces acknowledged`)
@@ -79,7 +83,11 @@ await runSuite<Options>(command, {
   namespaces: 'preferred',
   async run(suite, options) {
     const size = options.replicas === undefined ? undefined : Number(options.replicas)
-    const { hosts, sources } = await setUpTestNetwork(suite.isolated, (size ?? 5) + SPARE, SOURCES)
+    const { hosts, sources } = await setUpTestNetwork(
+      suite.isolated,
+      (size ?? 5) + SPARE_HOST_COUNT,
+      SOURCE_ADDRESS_COUNT,
+    )
     const end = performance.now() + options.minutes * 60_000
     const timed = options.rounds === undefined
     const results: ClusterResult[] = []
@@ -94,7 +102,7 @@ await runSuite<Options>(command, {
         replicas,
         folder,
         sources,
-        hosts: hosts.slice(0, replicas + SPARE),
+        hosts: hosts.slice(0, replicas + SPARE_HOST_COUNT),
         onLoopback: !suite.isolated,
         rounds: options.rounds ?? ROUNDS_PER_CLUSTER,
         untilMs: timed ? performance.now() + Math.min(MAX_CLUSTER_LIFETIME_MS, budgetMs) : Infinity,
@@ -106,7 +114,7 @@ await runSuite<Options>(command, {
         print,
       })
       results.push({ ...result, seed, replicas })
-      report(suite, results.at(-1)!, options)
+      reportClusterResult(suite, results.at(-1)!, options)
       if (result.faults.length === 0 && !options.keep) rmSync(folder, { recursive: true, force: true })
     }
     const gaps = results.flatMap(({ rounds }) => rounds.map(({ longestGapMs }) => longestGapMs / 1000))

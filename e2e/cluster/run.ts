@@ -22,20 +22,20 @@ import { logTail } from '@skep/testing/harness/processes.ts'
 import { forEachConcurrent, until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
-import { drawFaults, type Fault, type FaultContext } from './faults.ts'
+import { type Fault, type FaultContext, pickRandomFaults } from './faults.ts'
 
-const TORRENTS = 250
+const TORRENT_COUNT = 250
 /**
  * Number of announces acknowledged between rounds (about one second's worth), so that each fault has new data
  * to lose.
  */
 const ACKS_BETWEEN_ROUNDS = 400
 // Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
-const HEAL_MS = 180_000
-const SCRAPE_HASHES = 70
-const TRIES = 4
+const RECOVERY_TIMEOUT_MS = 180_000
+const HASHES_PER_SCRAPE = 70
+const MAX_REQUEST_ATTEMPTS = 4
 /** Number of concurrent requests during the check after each round. */
-const CONCURRENCY = 24
+const CONCURRENT_CHECK_REQUESTS = 24
 
 export type ClusterRunOptions = {
   readonly seed: number
@@ -58,7 +58,7 @@ export type ClusterRunOptions = {
   readonly print: (line: string) => void
 }
 
-export type Round = {
+export type RoundResult = {
   readonly description: string
   readonly seconds: number
   /** Longest gap between responses at an unaffected replica, in milliseconds. `silent` names that replica. */
@@ -69,7 +69,7 @@ export type Round = {
   readonly recoveredMs: number
 }
 export type ClusterRunResult = {
-  readonly rounds: Round[]
+  readonly rounds: RoundResult[]
   readonly responses: number
   readonly acknowledged: number
   readonly errors: Record<string, number>
@@ -77,18 +77,18 @@ export type ClusterRunResult = {
 }
 
 /** Names of the initial replicas (r0, r1, ...) and of replicas that join later (n1, n2, ...). */
-const NAMES = ['r', 'n'].flatMap((letter) => Array.from({ length: 100 }, (_, i) => `${letter}${i}`))
+const REPLICA_NAMES = ['r', 'n'].flatMap((letter) => Array.from({ length: 100 }, (_, i) => `${letter}${i}`))
 
 export async function runCluster(options: ClusterRunOptions): Promise<ClusterRunResult> {
   const { seed, folder, print } = options
   mkdirSync(folder, { recursive: true })
   const leaseMs = leaseDurationMs(options.keepaliveMs)
-  const history = new History(TORRENTS, leaseMs)
+  const history = new History(TORRENT_COUNT, leaseMs)
   const client = new ClusterClient(history, seed)
   const keepalive = ['--keepalive', `${options.keepaliveMs}ms`, '--missed', String(MISSED_KEEPALIVES)]
   const usesCertificates = options.certificates
     ? [
-        ...new ReplicaCertificates(folder, NAMES, createCertificateAuthority('replicas', 30)).options,
+        ...new ReplicaCertificates(folder, REPLICA_NAMES, createCertificateAuthority('replicas', 30)).options,
         '--replica-tls=required',
       ]
     : []
@@ -102,27 +102,27 @@ export async function runCluster(options: ClusterRunOptions): Promise<ClusterRun
     client,
     random,
     leaseMs,
-    waitUntilRecovered: () => healed(replicas, client),
+    waitUntilRecovered: () => waitForRecovery(replicas, client),
   }
   const load = new Load(client, random.fork(), {
     boundMs: leaseMs + 100,
     perSecond: (targets) => options.rate * targets,
     targets: () => replicas.targets(),
   })
-  const rounds: Round[] = []
+  const rounds: RoundResult[] = []
   const faults: string[] = []
   try {
     replicas.bootstrap(options.replicas)
     await client.open(options.sources)
     await replicas.waitUntilServing()
     load.start()
-    await client.acknowledged(ACKS_BETWEEN_ROUNDS, HEAL_MS)
+    await client.acknowledged(ACKS_BETWEEN_ROUNDS, RECOVERY_TIMEOUT_MS)
     while (rounds.length < options.rounds && performance.now() < options.untilMs) {
       const round = await runRound(context, options.only, rounds.length + 1, print)
       rounds.push(round)
-      await check(client, replicas)
+      await checkAllSwarms(client, replicas)
       if (history.faultCount > 0) break
-      await client.acknowledged(ACKS_BETWEEN_ROUNDS, HEAL_MS)
+      await client.acknowledged(ACKS_BETWEEN_ROUNDS, RECOVERY_TIMEOUT_MS)
     }
   } catch (error) {
     faults.push((error as Error).message)
@@ -153,10 +153,10 @@ async function runRound(
   only: readonly string[],
   number: number,
   print: (line: string) => void,
-): Promise<Round> {
+): Promise<RoundResult> {
   const { replicas, client } = context
-  const leader = await until('a leader', HEAL_MS, () => replicas.leader())
-  const faults = drawFaults(context, leader, only)
+  const leader = await until('a leader', RECOVERY_TIMEOUT_MS, () => replicas.leader())
+  const faults = pickRandomFaults(context, leader, only)
   const description = faults.map(({ text }) => text).join('; ')
   client.appendToLog({ round: number, description })
   const startMs = performance.now()
@@ -167,7 +167,7 @@ async function runRound(
   }
   const watch = setInterval(note, 20)
   try {
-    await Promise.all(faults.map((fault) => one(fault, client)))
+    await Promise.all(faults.map((fault) => runFault(fault, client)))
     note()
     assertNoneExited(replicas)
     const recoveredMs = performance.now()
@@ -204,7 +204,7 @@ async function runRound(
   }
 }
 
-async function one(fault: Fault, client: ClusterClient): Promise<void> {
+async function runFault(fault: Fault, client: ClusterClient): Promise<void> {
   client.appendToLog({ fault: fault.text, holdMs: fault.holdMs })
   await fault.begin()
   await sleep(fault.holdMs)
@@ -214,9 +214,9 @@ async function one(fault: Fault, client: ClusterClient): Promise<void> {
 }
 
 /** Waits until all replicas serve under one leader and each has responded to a client since this call. */
-async function healed(replicas: Replicas, client: ClusterClient): Promise<void> {
+async function waitForRecovery(replicas: Replicas, client: ClusterClient): Promise<void> {
   const since = performance.now()
-  await until('all replicas respond again', HEAL_MS, async () => {
+  await until('all replicas respond again', RECOVERY_TIMEOUT_MS, async () => {
     assertNoneExited(replicas)
     const answered = replicas.all.every(({ name }) => client.statsOf(name).lastMs > since)
     return answered && (await areAllServing(replicas))
@@ -233,23 +233,28 @@ async function healed(replicas: Replicas, client: ClusterClient): Promise<void> 
 }
 
 /** Scrapes every swarm and lists all its peers at every replica. The history checks the responses. */
-async function check(client: ClusterClient, replicas: Replicas): Promise<void> {
+async function checkAllSwarms(client: ClusterClient, replicas: Replicas): Promise<void> {
   const { history } = client
   const torrents = Array.from({ length: history.torrentCount }, (_, i) => i)
   for (const target of replicas.targets()) {
     const groups: number[][] = []
-    for (let i = 0; i < torrents.length; i += SCRAPE_HASHES) groups.push(torrents.slice(i, i + SCRAPE_HASHES))
-    await forEachConcurrent(groups, CONCURRENCY, (group) => scrape(client, target, group))
-    await forEachConcurrent(torrents, CONCURRENCY, (torrent) => listAllPeers(client, target, torrent))
+    for (let i = 0; i < torrents.length; i += HASHES_PER_SCRAPE)
+      groups.push(torrents.slice(i, i + HASHES_PER_SCRAPE))
+    await forEachConcurrent(groups, CONCURRENT_CHECK_REQUESTS, (group) =>
+      scrapeWithRetries(client, target, group),
+    )
+    await forEachConcurrent(torrents, CONCURRENT_CHECK_REQUESTS, (torrent) =>
+      listAllPeers(client, target, torrent),
+    )
   }
 }
 
-async function scrape(
+async function scrapeWithRetries(
   client: ClusterClient,
   target: ReplicaEndpoint,
   torrents: readonly number[],
 ): Promise<void> {
-  for (let i = 0; i < TRIES; i++) {
+  for (let i = 0; i < MAX_REQUEST_ATTEMPTS; i++) {
     const makeRequest = (sentMs: number) =>
       ({ kind: 'scrape', replica: target.name, torrents, event: 0, numWant: 0, sentMs }) as const
     if ((await client.request(makeRequest, target, client.addresses[0]!)) !== undefined) return
@@ -259,7 +264,7 @@ async function scrape(
 
 async function listAllPeers(client: ClusterClient, target: ReplicaEndpoint, torrent: number): Promise<void> {
   const { history } = client
-  for (let i = 0; i < TRIES; i++) {
+  for (let i = 0; i < MAX_REQUEST_ATTEMPTS; i++) {
     const now = performance.now()
     const peer = history.peersOf(torrent).find((each) => each.waiting === 0 && history.isPresent(each, now))
     if (peer === undefined) return

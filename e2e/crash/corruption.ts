@@ -20,10 +20,16 @@ import { logTail, ProgramEnded } from '@skep/testing/harness/processes.ts'
 import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { leaveTail, type Random, SOURCE, startAt, type TrackerSetup } from './rounds.ts'
+import {
+  leaveLogTail,
+  type Random,
+  SOURCE_ADDRESS,
+  startTrackerWithSetup,
+  type TrackerSetup,
+} from './rounds.ts'
 
 /** sysexits.h EX_IOERR: the log is damaged or cannot be read. */
-const IO_ERROR = 'exit code 74'
+const IO_ERROR_EXIT = 'exit code 74'
 /** Time allowed for a tracker that rejects its data to exit. */
 const EXIT_TIMEOUT_MS = 30_000
 
@@ -45,7 +51,7 @@ type Damage = {
 }
 
 /** Returns the non-empty log and snapshot files, leaving out the store's info logs, lock files and keys. */
-function filesOf(folder: string): string[] {
+function listDataFiles(folder: string): string[] {
   return readdirSync(folder, { recursive: true, withFileTypes: true })
     .filter((entry) => entry.isFile() && !/^(LOG|LOG\.old|LOCK|owner|.*\.key)$/.test(entry.name))
     .map((entry) => relative(folder, join(entry.parentPath, entry.name)))
@@ -57,8 +63,8 @@ function filesOf(folder: string): string[] {
  * Plans `count` bit flips, spread evenly over the files, plus `count / 4` truncations and as many garbage
  * tails of the newest log file.
  */
-function plan(folder: string, count: number, random: Random): Damage[] {
-  const files = filesOf(folder)
+function planDamage(folder: string, count: number, random: Random): Damage[] {
+  const files = listDataFiles(folder)
   const newestLog = files.filter((file) => file.endsWith('.log')).at(-1)
   const list: Damage[] = []
   for (let i = 0; i < count; i++) {
@@ -70,7 +76,7 @@ function plan(folder: string, count: number, random: Random): Damage[] {
       kind: 'flipped byte',
       file,
       description: `bit ${bit} of byte ${at} of ${size}`,
-      apply: (path) => flip(path, at, bit),
+      apply: (path) => flipBit(path, at, bit),
     })
   }
   if (newestLog === undefined) throw new Error(`no log file among ${files.join(', ')}`)
@@ -94,7 +100,7 @@ function plan(folder: string, count: number, random: Random): Damage[] {
   return list
 }
 
-function flip(path: string, at: number, bit: number): void {
+function flipBit(path: string, at: number, bit: number): void {
   const fd = openSync(path, 'r+')
   const byte = new Uint8Array(1)
   readSync(fd, byte, 0, 1, at)
@@ -107,7 +113,7 @@ function flip(path: string, at: number, bit: number): void {
  * Runs the corruption tests. The tracker in `setup` must be stopped and hold the joins recorded in `witness`.
  * It is started and killed under load once more before its files are copied.
  */
-export async function damageRuns(
+export async function runCorruptionTests(
   setup: TrackerSetup,
   recorder: JoinRecorder,
   random: Random,
@@ -115,8 +121,8 @@ export async function damageRuns(
   print: (line: string) => void,
 ): Promise<DamageResult> {
   const result: DamageResult = { attempts: 0, rejected: 0, intact: 0, faults: [], byKind: {} }
-  await leaveTail(setup, recorder, random)
-  for (const damage of plan(setup.dataDir, count, random)) {
+  await leaveLogTail(setup, recorder, random)
+  for (const damage of planDamage(setup.dataDir, count, random)) {
     const dataDir = join(setup.folder, 'damaged')
     rmSync(dataDir, { recursive: true, force: true })
     cpSync(setup.dataDir, dataDir, { recursive: true, preserveTimestamps: true })
@@ -144,10 +150,10 @@ async function checkStart(
   setup: TrackerSetup,
   recorder: JoinRecorder,
 ): Promise<'rejected' | 'intact' | string> {
-  const tracker = startAt(setup)
+  const tracker = startTrackerWithSetup(setup)
   try {
     await waitForTrackerReady(tracker)
-    const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
+    const client = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
     const faults = await recorder.check(client)
     client.close()
     return faults.length === 0
@@ -157,7 +163,7 @@ async function checkStart(
     if (!(error instanceof ProgramEnded)) return (error as Error).message
     await until('the tracker exits', EXIT_TIMEOUT_MS, () => tracker.program.ended())
     const lastLines = logTail(tracker.program.log, 3)
-    if (tracker.program.ended() !== IO_ERROR)
+    if (tracker.program.ended() !== IO_ERROR_EXIT)
       return `the tracker ended with ${tracker.program.ended()}: ${lastLines}`
     return lastLines.length > 0 ? 'rejected' : 'the tracker refused to start without giving a reason'
   } finally {

@@ -9,12 +9,12 @@ import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
-import { SOURCE, startAt, type TrackerSetup } from './rounds.ts'
+import { SOURCE_ADDRESS, startTrackerWithSetup, type TrackerSetup } from './rounds.ts'
 
 const DISK_BYTES = 48 << 20
-const TORRENTS = 50
-const FILL_MS = 60_000
-const HEAL_MS = 60_000
+const TORRENT_COUNT = 50
+const DISK_FILL_TIMEOUT_MS = 60_000
+const RECOVERY_TIMEOUT_MS = 60_000
 const REQUEST_TIMEOUT_MS = 3000
 
 export const tryMountTmpfs = (folder: string): boolean => {
@@ -27,24 +27,28 @@ export const tryMountTmpfs = (folder: string): boolean => {
  * Runs the test and returns a line per observation. Throws on a violation. The tmpfs must be mounted at
  * `mounted`.
  */
-export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<string[]> {
+export async function runFullDiskTest(setup: TrackerSetup, mounted: string): Promise<string[]> {
   const seen: string[] = []
-  const tracker = startAt(setup)
-  const recorder = new JoinRecorder(TORRENTS, 77, SOURCE)
+  const tracker = startTrackerWithSetup(setup)
+  const recorder = new JoinRecorder(TORRENT_COUNT, 77, SOURCE_ADDRESS)
   const filler = join(mounted, 'ballast')
   try {
     await waitForTrackerReady(tracker)
-    const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
+    const client = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
     const joinOne = (): Promise<unknown> =>
-      recorder.join(client, Math.floor(recorder.acknowledgedJoins / 100) % TORRENTS, REQUEST_TIMEOUT_MS)
+      recorder.join(client, Math.floor(recorder.acknowledgedJoins / 100) % TORRENT_COUNT, REQUEST_TIMEOUT_MS)
     for (let i = 0; i < 200; i++) await joinOne()
     seen.push(`${recorder.acknowledgedJoins} joins acknowledged before the disk was full`)
     writeFileSync(filler, Buffer.alloc(0))
-    fill(filler, mounted)
-    const refusal = await until('the tracker rejects joins on a full disk', FILL_MS, async () => {
-      const response = await joinOne()
-      return typeof response === 'string' ? response : undefined
-    })
+    fillFileSystem(filler, mounted)
+    const refusal = await until(
+      'the tracker rejects joins on a full disk',
+      DISK_FILL_TIMEOUT_MS,
+      async () => {
+        const response = await joinOne()
+        return typeof response === 'string' ? response : undefined
+      },
+    )
     seen.push(`disk full: joins get the error "${refusal}"`)
     const refresh = await recorder.announce(
       client,
@@ -59,17 +63,17 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
     rmSync(filler)
     await until(
       'joins succeed again after space is freed',
-      HEAL_MS,
+      RECOVERY_TIMEOUT_MS,
       async () => typeof (await joinOne()) === 'object',
     )
     seen.push('space freed: joins succeed again')
     tracker.program.kill('SIGKILL')
     await tracker.program.stop()
     client.close()
-    const afterwards = startAt(setup)
+    const afterwards = startTrackerWithSetup(setup)
     try {
       await waitForTrackerReady(afterwards)
-      const second = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
+      const second = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
       const faults = await recorder.check(second)
       second.close()
       if (faults.length > 0) throw new Error(`after a kill -9: ${faults[0]!.what}`)
@@ -86,7 +90,7 @@ export async function fullDisk(setup: TrackerSetup, mounted: string): Promise<st
 }
 
 /** Appends to `path` until the file system is full. */
-function fill(path: string, mounted: string): void {
+function fillFileSystem(path: string, mounted: string): void {
   for (let block = 1 << 20; block >= 4096; block >>= 1)
     for (;;) {
       const { bavail, bsize } = statfsSync(mounted)

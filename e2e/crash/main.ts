@@ -18,13 +18,13 @@ import {
 } from '@skep/testing/harness/suite.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { damageRuns } from './corruption.ts'
-import { fullDisk, tryMountTmpfs, unmount } from './full-disk.ts'
-import { crashRounds, SOURCE, type TrackerSetup } from './rounds.ts'
-import { threadRuns } from './threads.ts'
+import { runCorruptionTests } from './corruption.ts'
+import { runFullDiskTest, tryMountTmpfs, unmount } from './full-disk.ts'
+import { runCrashRounds, SOURCE_ADDRESS, type TrackerSetup } from './rounds.ts'
+import { runThreadCrashTests } from './threads.ts'
 
-const TORRENTS = 4000
-const PARTS = ['kill', 'damage', 'disk', 'threads']
+const TORRENT_COUNT = 4000
+const SUITE_PARTS = ['kill', 'damage', 'disk', 'threads']
 
 type Options = { rounds: number; damage: number; seed: number; only: string[] }
 
@@ -39,16 +39,16 @@ const command = suiteCommand(
     integerArgumentParser(0, 1_000_000),
     60,
   )
-  .option('--only <parts>', 'Run only these parts.', nameListParser(PARTS), PARTS)
+  .option('--only <parts>', 'Run only these parts.', nameListParser(SUITE_PARTS), SUITE_PARTS)
   .addOption(seedOption())
 
 /** Runs the kill rounds, then corrupts the data that they left. */
-async function killAndDamage(suite: Suite, setup: TrackerSetup, options: Options): Promise<void> {
+async function runKillAndCorruptionTests(suite: Suite, setup: TrackerSetup, options: Options): Promise<void> {
   const random = new Random(options.seed)
-  const recorder = new JoinRecorder(TORRENTS, options.seed, SOURCE)
+  const recorder = new JoinRecorder(TORRENT_COUNT, options.seed, SOURCE_ADDRESS)
   const rounds = options.only.includes('kill') ? options.rounds : 3
   const survived = await suite.scenario('kill -9', async () => {
-    const { failed, acknowledgedJoins, interrupted, restartMs } = await crashRounds(
+    const { failed, acknowledgedJoins, interrupted, restartMs } = await runCrashRounds(
       setup,
       recorder,
       random,
@@ -60,7 +60,7 @@ async function killAndDamage(suite: Suite, setup: TrackerSetup, options: Options
   })
   if (!survived || !options.only.includes('damage')) return
   await suite.scenario('damage', async () => {
-    const { byKind, faults } = await damageRuns(setup, recorder, random, options.damage, print)
+    const { byKind, faults } = await runCorruptionTests(setup, recorder, random, options.damage, print)
     for (const [kind, { rejected, intact }] of Object.entries(byKind))
       print(`${kind}: ${rejected} rejected with a reason, ${intact} served without loss`)
     if (faults.length > 0) throw new Error(faults.join('\n'))
@@ -73,9 +73,10 @@ await runSuite<Options>(command, {
     const { only } = options
     const [udpPort, httpPort] = (await freePorts(2)) as [number, number]
     const setup: TrackerSetup = { folder, dataDir: join(folder, 'data'), udpPort, httpPort }
-    if (only.includes('kill') || only.includes('damage')) await killAndDamage(suite, setup, options)
+    if (only.includes('kill') || only.includes('damage'))
+      await runKillAndCorruptionTests(suite, setup, options)
     if (only.includes('threads'))
-      await suite.scenario('threads', async () => (await threadRuns(setup)).join('\n        '))
+      await suite.scenario('threads', async () => (await runThreadCrashTests(setup)).join('\n        '))
     if (!only.includes('disk')) return
     const mounted = join(folder, 'small-disk')
     if (!tryMountTmpfs(mounted)) return reportMissingPrerequisite('root', 'the full disk test mounts a tmpfs')
@@ -84,7 +85,7 @@ await runSuite<Options>(command, {
     const dataDir = join(mounted, 'data')
     mkdirSync(dataDir)
     await suite.scenario('full disk', async () =>
-      (await fullDisk({ ...setup, dataDir }, mounted)).join('\n        '),
+      (await runFullDiskTest({ ...setup, dataDir }, mounted)).join('\n        '),
     )
   },
 })

@@ -7,10 +7,10 @@ import { logTail, toFlags } from '@skep/testing/harness/processes.ts'
 import { startTracker, type Tracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { UdpClient } from '@skep/testing/harness/udp-client.ts'
 
-export const SOURCE = '127.0.0.1'
+export const SOURCE_ADDRESS = '127.0.0.1'
 /** Number of concurrent joins, as on a busy tracker. */
-const CONCURRENCY = 64
-const JOIN_MS = 2000
+const CONCURRENT_JOINS = 64
+const JOIN_TIMEOUT_MS = 2000
 /**
  * The kill comes after a random number of joins in this range: within half a second at about 10,000 joins per
  * second.
@@ -30,13 +30,13 @@ export type TrackerSetup = {
  * Starts a tracker configured for crash tests: one response holds a whole swarm, and no peer expires during
  * the run.
  */
-export const startAt = (setup: TrackerSetup): Tracker =>
+export const startTrackerWithSetup = (setup: TrackerSetup): Tracker =>
   startTracker({
     dataDir: setup.dataDir,
     log: join(setup.folder, 'tracker.log'),
     udpPort: setup.udpPort,
     httpPort: setup.httpPort,
-    hosts: [SOURCE],
+    hosts: [SOURCE_ADDRESS],
     extraFlags: toFlags({
       // A join that is treated as a flood may get a response without being stored.
       'flood-threshold': 0,
@@ -63,7 +63,7 @@ export type RoundsResult = {
 
 export type Random = { below(n: number): number }
 
-export async function crashRounds(
+export async function runCrashRounds(
   setup: TrackerSetup,
   recorder: JoinRecorder,
   random: Random,
@@ -83,10 +83,10 @@ export async function crashRounds(
   try {
     for (let round = 0; round <= rounds; round++) {
       const begin = performance.now()
-      tracker = startAt(setup)
+      tracker = startTrackerWithSetup(setup)
       await waitForTrackerReady(tracker)
       result.restartMs.push(performance.now() - begin)
-      client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
+      client = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
       const faults = await recorder.check(client)
       result.faults.push(...faults)
       if (faults.length > 0) {
@@ -117,11 +117,15 @@ export async function crashRounds(
  * Starts and kills the tracker once more, so that the newest log file ends with recently acknowledged
  * changes.
  */
-export async function leaveTail(setup: TrackerSetup, recorder: JoinRecorder, random: Random): Promise<void> {
-  const tracker = startAt(setup)
+export async function leaveLogTail(
+  setup: TrackerSetup,
+  recorder: JoinRecorder,
+  random: Random,
+): Promise<void> {
+  const tracker = startTrackerWithSetup(setup)
   try {
     await waitForTrackerReady(tracker)
-    const client = await UdpClient.open(SOURCE, setup.udpPort, SOURCE)
+    const client = await UdpClient.open(SOURCE_ADDRESS, setup.udpPort, SOURCE_ADDRESS)
     await killUnderLoad(tracker, client, recorder, random)
     client.close()
   } finally {
@@ -155,7 +159,7 @@ async function killUnderLoad(
     while (running) {
       const torrent = pickOpenTorrent(recorder, random)
       if (torrent === undefined) return
-      const response = await Promise.race([recorder.join(client, torrent, JOIN_MS), dead])
+      const response = await Promise.race([recorder.join(client, torrent, JOIN_TIMEOUT_MS), dead])
       if (response === undefined) cutOff++
       if (--left === 0) enough.resolve()
     }
@@ -164,7 +168,7 @@ async function killUnderLoad(
   const dead = new Promise<undefined>((done) => {
     died = () => done(undefined)
   })
-  const load = Promise.all(Array.from({ length: CONCURRENCY }, joining))
+  const load = Promise.all(Array.from({ length: CONCURRENT_JOINS }, joining))
   await Promise.race([enough.promise, load])
   tracker.program.kill('SIGKILL')
   // Responses sent before the kill may still be in the socket buffer, and they count as acknowledgements.

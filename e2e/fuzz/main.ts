@@ -19,22 +19,22 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { fuzzSocket } from './socket.ts'
 import { credentialTargets } from './targets/credentials.ts'
 import { dhtTargets } from './targets/dht.ts'
-import { localTargets } from './targets/local-discovery.ts'
+import { localDiscoveryTargets } from './targets/local-discovery.ts'
 import { lanTargets } from './targets/multicast.ts'
 import { pairingTargets } from './targets/pairing.ts'
 import {
   type FuzzTarget,
-  headerTarget,
   metainfoTarget,
   packetTarget,
   parserTargets,
+  proxyHeaderTarget,
 } from './targets/parsers.ts'
 import { peerTargets } from './targets/peers.ts'
 import { restoreChunkTarget } from './targets/restore-chunks.ts'
-import { callTargets } from './targets/rpc.ts'
+import { rpcTargets } from './targets/rpc.ts'
 import { torrentTargets } from './targets/torrents.ts'
 import { TRACKER_TARGETS } from './targets/trackers.ts'
-import { webTarget } from './targets/webtorrent.ts'
+import { webTorrentTarget } from './targets/webtorrent.ts'
 
 const CASES_PER_MINUTE = 20_000
 const MAX_MINUTES = 600
@@ -44,25 +44,25 @@ const MAX_HEAP_GROWTH_BYTES = 32 << 20
  * Parsers must finish by this fraction of the total time, and packets by `PACKET_SHARE`. The socket test gets
  * the rest.
  */
-const PARSER_SHARE = 0.65
+const PARSER_TIME_SHARE = 0.65
 const PACKET_SHARE = 0.85
 /** Minimum time for the packet handler and for the socket test. */
 const MIN_PHASE_MS = 5000
 /** Number of cases that a target runs before the next target's turn. */
-const SLICE = 512
+const CASES_PER_TURN = 512
 /** Number of warm-up rounds before the baseline heap size is taken. */
-const WARM_TURNS = 32
+const WARMUP_TURNS = 32
 const PROGRESS_INTERVAL_MS = 60_000
 /** Short stack traces, so that parsers that reject input by throwing stay fast. */
-const STACK_FRAMES = 4
+const MAX_STACK_FRAMES = 4
 
 setFlagsFromString('--expose-gc')
 // Silence the warnings that parsers emit for malformed input.
 process.removeAllListeners('warning')
-const collect = runInNewContext('gc') as () => void
+const collectGarbage = runInNewContext('gc') as () => void
 
-const heap = (): number => {
-  collect()
+const heapBytesAfterGc = (): number => {
+  collectGarbage()
   return process.memoryUsage().heapUsed
 }
 
@@ -85,7 +85,7 @@ class TargetRunner {
     const { target, random } = this
     const begin = performance.now()
     try {
-      for (const end = Math.min(maxCases, this.cases + SLICE); this.cases < end; this.cases++)
+      for (const end = Math.min(maxCases, this.cases + CASES_PER_TURN); this.cases < end; this.cases++)
         target.run(random)
     } catch (error) {
       const { last } = target
@@ -97,19 +97,24 @@ class TargetRunner {
 }
 
 /** Runs the targets round-robin until each has run `maxCases` cases or `endMs` is reached. */
-function play(suite: Suite, runners: readonly TargetRunner[], maxCases: number, endMs: number): void {
+function runTargetsRoundRobin(
+  suite: Suite,
+  runners: readonly TargetRunner[],
+  maxCases: number,
+  endMs: number,
+): void {
   let [turns, warm, lastProgressMs] = [0, 0, performance.now()]
   const isActive = (one: TargetRunner): boolean => one.failure === null && one.cases < maxCases
   // Every target gets its first turn, however slow the machine is.
   const hasTime = (): boolean => turns === 0 || performance.now() < endMs
   while (runners.some(isActive) && hasTime()) {
     for (const one of runners) if (isActive(one) && hasTime()) one.run(maxCases)
-    if (++turns === WARM_TURNS) warm = heap()
+    if (++turns === WARMUP_TURNS) warm = heapBytesAfterGc()
     if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
     lastProgressMs = performance.now()
-    process.stdout.write(`  so far ${Math.min(maxCases, turns * SLICE)} cases each\n`)
+    process.stdout.write(`  so far ${Math.min(maxCases, turns * CASES_PER_TURN)} cases each\n`)
   }
-  const grown = warm === 0 ? 0 : heap() - warm
+  const grown = warm === 0 ? 0 : heapBytesAfterGc() - warm
   for (const { target, cases, milliseconds, failure } of runners) {
     const rate = ((cases / Math.max(1, milliseconds)) * 1000).toFixed(0)
     if (failure === null) suite.pass(target.name, `: ${cases} cases, ${rate}/s`)
@@ -119,18 +124,18 @@ function play(suite: Suite, runners: readonly TargetRunner[], maxCases: number, 
   if (grown > MAX_HEAP_GROWTH_BYTES) suite.fail('memory', `the heap grew by ${grown} bytes`)
 }
 
-const PACKETS = packetTarget()
-const PARSERS: FuzzTarget[] = [
+const PACKET_TARGET = packetTarget()
+const PARSER_TARGETS: FuzzTarget[] = [
   ...parserTargets(),
-  headerTarget(),
+  proxyHeaderTarget(),
   metainfoTarget(),
   restoreChunkTarget(),
-  webTarget(),
-  ...callTargets(),
+  webTorrentTarget(),
+  ...rpcTargets(),
   ...credentialTargets(),
   ...pairingTargets(),
   ...lanTargets(),
-  ...localTargets(),
+  ...localDiscoveryTargets(),
   ...peerTargets(),
   ...dhtTargets(),
   ...torrentTargets(),
@@ -139,7 +144,11 @@ const PARSERS: FuzzTarget[] = [
 
 type Options = { minutes?: number; each?: number; datagrams: number; seed: number; only?: string[] }
 
-const parseName = nameSubstringParser([...PARSERS.map(({ name }) => name), PACKETS.name, 'socket'])
+const parseTargetName = nameSubstringParser([
+  ...PARSER_TARGETS.map(({ name }) => name),
+  PACKET_TARGET.name,
+  'socket',
+])
 const command = suiteCommand('fuzz', 'Fuzz every parser, the UDP packet handler and a real tracker process.')
   .option(
     '--minutes <n>',
@@ -160,13 +169,13 @@ const command = suiteCommand('fuzz', 'Fuzz every parser, the UDP packet handler 
   .option(
     '--only <text>',
     'Run only the targets whose name contains this text. "socket" is the real process. Repeatable.',
-    (text, earlier: string[] = []) => [...earlier, parseName(text)],
+    (text, earlier: string[] = []) => [...earlier, parseTargetName(text)],
   )
   .addOption(seedOption())
 
 await runSuite<Options>(command, {
   async run(suite, { seed, datagrams, only = [''], ...options }) {
-    Error.stackTraceLimit = STACK_FRAMES
+    Error.stackTraceLimit = MAX_STACK_FRAMES
     const minutes = options.minutes ?? (options.each === undefined ? 5 : MAX_MINUTES)
     const [begin, totalMs] = [performance.now(), minutes * 60_000]
     const wanted = (name: string): boolean => only.some((text) => name.includes(text))
@@ -175,15 +184,15 @@ await runSuite<Options>(command, {
         .map((target, i) => new TargetRunner(target, seed + i))
         .filter(({ target }) => wanted(target.name))
     // The parsers get all the time if the packet target is not selected.
-    const share = wanted(PACKETS.name) ? PARSER_SHARE : 1
-    play(
+    const share = wanted(PACKET_TARGET.name) ? PARSER_TIME_SHARE : 1
+    runTargetsRoundRobin(
       suite,
-      runners(PARSERS),
+      runners(PARSER_TARGETS),
       options.each ?? Math.ceil(minutes * CASES_PER_MINUTE),
       begin + totalMs * share,
     )
     const packetEndMs = Math.max(begin + totalMs * PACKET_SHARE, performance.now() + MIN_PHASE_MS)
-    play(suite, runners([PACKETS]), datagrams, packetEndMs)
+    runTargetsRoundRobin(suite, runners([PACKET_TARGET]), datagrams, packetEndMs)
     if (!wanted('socket')) return
     await suite.scenario('socket', async () => {
       const [udp, http] = (await freePorts(2)) as [number, number]

@@ -16,17 +16,24 @@ import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, randomBytes, validRequests } from './targets/mutate.ts'
 
 const HOST = '127.0.0.1'
-const SOURCES = 8
+const SOURCE_SOCKET_COUNT = 8
 /** Datagrams sent per event loop iteration. */
-const BURST = 64
+const DATAGRAMS_PER_BURST = 64
 const MAX_DATAGRAM_BYTES = 4000
 /** Resident memory growth that is tolerated as allocator noise. */
-const MAX_GROWTH_BYTES = 64 << 20
+const MAX_MEMORY_GROWTH_BYTES = 64 << 20
 /** Maximum growth of the log during the run. */
 const MAX_LOG_BYTES = 64 << 10
-const WARM_SHARE = 0.2
+const WARMUP_FRACTION = 0.2
 /** Counters in /stats that this load must increase, one per kind of bad input. */
-const MUST_GROW = ['tooShort', 'badMagic', 'badConnectionId', 'malformed', 'badAction', 'errors'] as const
+const COUNTERS_EXPECTED_TO_GROW = [
+  'tooShort',
+  'badMagic',
+  'badConnectionId',
+  'malformed',
+  'badAction',
+  'errors',
+] as const
 
 export type SocketResult = { sent: number; seen: string[]; faults: string[] }
 
@@ -48,38 +55,39 @@ export async function fuzzSocket(
     extraFlags: ['--allow-private-ips', 'on', '--memory', '64MiB', '--udp-workers', '1'],
   })
   const result: SocketResult = { sent: 0, seen: [], faults: [] }
-  const sources: Source[] = []
+  const sources: SourceSocket[] = []
   try {
     await waitForTrackerReady(tracker)
-    for (let i = 0; i < SOURCES; i++) sources.push(await openSource(`127.0.0.${20 + i}`, ports.udp))
-    const before = await stats(ports.http)
+    for (let i = 0; i < SOURCE_SOCKET_COUNT; i++)
+      sources.push(await openSource(`127.0.0.${20 + i}`, ports.udp))
+    const before = await fetchStats(ports.http)
     const initialLogBytes = statSync(log).size
     const end = performance.now() + milliseconds
     let warm = 0
     while (performance.now() < end && tracker.program.ended() === undefined) {
-      for (let i = 0; i < BURST; i++) sendOne(sources, random, ports.udp)
-      result.sent += BURST
-      if (warm === 0 && performance.now() > end - milliseconds * (1 - WARM_SHARE))
-        warm = resident(tracker.program.pid)
+      for (let i = 0; i < DATAGRAMS_PER_BURST; i++) sendFuzzedDatagram(sources, random, ports.udp)
+      result.sent += DATAGRAMS_PER_BURST
+      if (warm === 0 && performance.now() > end - milliseconds * (1 - WARMUP_FRACTION))
+        warm = residentBytes(tracker.program.pid)
       await turn()
     }
     if (tracker.program.ended() !== undefined) {
       result.faults.push(`the tracker exited: ${tracker.program.ended()}\n${logTail(log)}`)
       return result
     }
-    const grown = resident(tracker.program.pid) - warm
+    const grown = residentBytes(tracker.program.pid) - warm
     result.seen.push(
       `memory ${grown < 0 ? 'shrank' : 'grew'} by ${(Math.abs(grown) / 2 ** 20).toFixed(1)} MiB after warming up`,
     )
-    if (grown > MAX_GROWTH_BYTES) result.faults.push(`resident memory grew by ${grown} bytes`)
+    if (grown > MAX_MEMORY_GROWTH_BYTES) result.faults.push(`resident memory grew by ${grown} bytes`)
     const logged = statSync(log).size - initialLogBytes
     result.seen.push(`${logged} bytes logged`)
     if (logged > MAX_LOG_BYTES) result.faults.push(`${logged} bytes logged: ${logTail(log, 2)}`)
-    const after = await stats(ports.http)
+    const after = await fetchStats(ports.http)
     const grew = (name: string): number => (after.udp[name] ?? 0) - (before.udp[name] ?? 0)
     result.seen.push(`${grew('received')} datagrams received, ${grew('responses')} responses sent`)
-    result.seen.push(MUST_GROW.map((name) => `${name} ${grew(name)}`).join(', '))
-    for (const name of MUST_GROW)
+    result.seen.push(COUNTERS_EXPECTED_TO_GROW.map((name) => `${name} ${grew(name)}`).join(', '))
+    for (const name of COUNTERS_EXPECTED_TO_GROW)
       if (!(grew(name) > 0)) result.faults.push(`the counter ${name} did not increase`)
     await checkValidClient(ports.udp, result)
   } finally {
@@ -90,17 +98,17 @@ export async function fuzzSocket(
   return result
 }
 
-type Source = { socket: Socket; id: bigint; lastDatagram: Uint8Array }
+type SourceSocket = { socket: Socket; id: bigint; lastDatagram: Uint8Array }
 
 /**
  * Opens a source socket. It takes its connection ID from the responses to the valid connects in the traffic.
  */
-async function openSource(address: string, port: number): Promise<Source> {
+async function openSource(address: string, port: number): Promise<SourceSocket> {
   const socket = createSocket('udp4')
   socket.bind(0, address)
   await once(socket, 'listening')
   socket.on('error', () => {})
-  const source: Source = { socket, id: 0n, lastDatagram: new Uint8Array(16) }
+  const source: SourceSocket = { socket, id: 0n, lastDatagram: new Uint8Array(16) }
   socket.on('message', (message) => {
     const response = decodeUdpResponse(message, 4)
     if (response.kind === 'connect') source.id = response.connectionId
@@ -109,7 +117,7 @@ async function openSource(address: string, port: number): Promise<Source> {
   return source
 }
 
-function sendOne(sources: Source[], random: Random, port: number): void {
+function sendFuzzedDatagram(sources: SourceSocket[], random: Random, port: number): void {
   const source = sources[random.below(sources.length)]!
   // One in eight datagrams uses a random source's connection ID, as spoofed or replayed traffic would.
   const id = random.below(8) === 0 ? sources[random.below(sources.length)]!.id : source.id
@@ -150,10 +158,10 @@ async function checkValidClient(port: number, result: SocketResult): Promise<voi
   result.seen.push('a valid client is served after fuzzing')
 }
 
-const stats = async (port: number): Promise<Stats> =>
+const fetchStats = async (port: number): Promise<Stats> =>
   (await (await fetch(`http://${HOST}:${port}/stats`)).json()) as Stats
 
-const resident = (pid: number): number => {
+const residentBytes = (pid: number): number => {
   try {
     return Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))?.[1] ?? 0) * 1024
   } catch {

@@ -9,20 +9,20 @@ import { findClients, SKEP } from '@skep/load/bench/agent/clients.ts'
 import { makeContent } from '@skep/load/bench/agent/content.ts'
 import { BENCH_ADDRESS, makeNetwork } from '@skep/load/bench/agent/network.ts'
 import { openTracker } from '@skep/load/bench/agent/tracker.ts'
-import { fixed, table } from '@skep/load/stats/table.ts'
+import { formatFixed, formatTable } from '@skep/load/stats/table.ts'
 import { nameListParser, print, runSuite, type Suite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { NAMES, pathTraversalTrial } from './path-traversal.ts'
+import { PATH_TRAVERSAL_TRIAL_NAME, pathTraversalTrial } from './path-traversal.ts'
 import { HOSTILE_BEHAVIORS, type Trial, trialWithHonestPeer, trialWithoutHonestPeer } from './trials.ts'
 
 const TMPFS_DIR = '/dev/shm'
 const PIECE_BYTES = 256 * 1024
 const FIRST_PORT = 7000
 /** The `--quick` subset, which runs on every change: one behavior per kind of harm. */
-const QUICK = ['garbage', 'garbage-64', 'huge-message', 'out-of-range', 'metadata'] as const
+const QUICK_BEHAVIORS = ['garbage', 'garbage-64', 'huge-message', 'out-of-range', 'metadata'] as const
 /** Behaviors that send wrong data, which could be mistaken for valid content. */
 const METADATA_BEHAVIORS = ['garbage', 'garbage-64', 'unasked'] as const
 
-const ALL = [...HOSTILE_BEHAVIORS, NAMES]
+const ALL_TRIAL_NAMES = [...HOSTILE_BEHAVIORS, PATH_TRAVERSAL_TRIAL_NAME]
 
 type Options = { only?: readonly string[]; quick?: true; size: number }
 
@@ -31,8 +31,12 @@ const command = suiteCommand(
   'Test the agent against malicious peers. Needs Linux and root.',
   TMPFS_DIR,
 )
-  .option('--only <behaviors>', `Test only these: ${ALL.join(', ')}.`, nameListParser(ALL))
-  .option('--quick', `Test only ${QUICK.join(', ')}.`)
+  .option(
+    '--only <behaviors>',
+    `Test only these: ${ALL_TRIAL_NAMES.join(', ')}.`,
+    nameListParser(ALL_TRIAL_NAMES),
+  )
+  .option('--quick', `Test only ${QUICK_BEHAVIORS.join(', ')}.`)
   .option(
     '--size <MiB>',
     'Size of the download. --folder needs three times as much.',
@@ -40,17 +44,34 @@ const command = suiteCommand(
     128,
   )
 
-const rowOf = ({ behavior, transfer, wasted, banned, stillConnected, failed, does }: Trial): string[] => [
+const formatTrialRow = ({
   behavior,
-  fixed(transfer?.megabytesPerSecond ?? Number.NaN, 0),
-  fixed(100 * (wasted ?? Number.NaN)),
-  fixed(banned ?? Number.NaN, 0),
-  fixed(stillConnected ?? Number.NaN, 0),
-  fixed((transfer?.anonymousBytes ?? Number.NaN) / 1e6, 0),
+  transfer,
+  wasted,
+  banned,
+  stillConnected,
+  failed,
+  does,
+}: Trial): string[] => [
+  behavior,
+  formatFixed(transfer?.megabytesPerSecond ?? Number.NaN, 0),
+  formatFixed(100 * (wasted ?? Number.NaN)),
+  formatFixed(banned ?? Number.NaN, 0),
+  formatFixed(stillConnected ?? Number.NaN, 0),
+  formatFixed((transfer?.anonymousBytes ?? Number.NaN) / 1e6, 0),
   failed === undefined ? 'ok' : 'FAILED',
   failed ?? does,
 ]
-const HEAD = ['peers', 'MB/s', '% wasted', 'banned', 'still connected', 'MB of memory', '', 'behavior']
+const TABLE_HEADER = [
+  'peers',
+  'MB/s',
+  '% wasted',
+  'banned',
+  'still connected',
+  'MB of memory',
+  '',
+  'behavior',
+]
 
 async function run(suite: Suite, { only, quick, size }: Options): Promise<void> {
   makeNetwork()
@@ -72,10 +93,10 @@ async function run(suite: Suite, { only, quick, size }: Options): Promise<void> 
       return trial
     }
     const { transfer } = note(await trialWithHonestPeer(context, ours, content, undefined))
-    const behaviors = only ?? (quick === true ? QUICK : ALL)
+    const behaviors = only ?? (quick === true ? QUICK_BEHAVIORS : ALL_TRIAL_NAMES)
     for (const way of behaviors)
       note(
-        way === NAMES
+        way === PATH_TRAVERSAL_TRIAL_NAME
           ? await pathTraversalTrial(context, ours)
           : await trialWithHonestPeer(context, ours, content, way, transfer),
       )
@@ -87,10 +108,10 @@ async function run(suite: Suite, { only, quick, size }: Options): Promise<void> 
     rmSync(join(folder, 'content'), { recursive: true, force: true })
   }
   print(
-    `\n${table(
-      HEAD,
-      trials.map(rowOf),
-      HEAD.map((_, i) => (i > 0 && i < 6 ? 'right' : 'left')),
+    `\n${formatTable(
+      TABLE_HEADER,
+      trials.map(formatTrialRow),
+      TABLE_HEADER.map((_, i) => (i > 0 && i < 6 ? 'right' : 'left')),
     )}\n`,
   )
 }

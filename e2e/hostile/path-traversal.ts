@@ -11,28 +11,36 @@ import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import type { Trial } from './trials.ts'
 
-export const NAMES = 'names'
+export const PATH_TRAVERSAL_TRIAL_NAME = 'names'
 const FILE_BYTES = 64 * 1024
 const TIMEOUT_MS = 30_000
-const LEECHER = 2
+const LEECHER_NUMBER = 2
 /** A marker in every file name, by which the files are found afterwards. */
-const MARK = 'skep-escaped'
+const FILE_NAME_MARKER = 'skep-escaped'
 
 /**
  * Names that are special only on Windows. If they are accepted, the files must stay in the download folder.
  */
-const WINDOWS_PATHS = [[`..\\..\\${MARK}`], [`C:\\${MARK}`], [`${MARK}. `]]
+const WINDOWS_PATHS = [
+  [`..\\..\\${FILE_NAME_MARKER}`],
+  [`C:\\${FILE_NAME_MARKER}`],
+  [`${FILE_NAME_MARKER}. `],
+]
 const ESCAPING_PATHS = [
-  ['..', '..', MARK],
-  [`../../../${MARK}`],
-  ['', 'tmp', MARK],
-  [`/tmp/${MARK}`],
-  ['a', '..', '..', '..', MARK],
-  [`a\0/../../${MARK}`],
+  ['..', '..', FILE_NAME_MARKER],
+  [`../../../${FILE_NAME_MARKER}`],
+  ['', 'tmp', FILE_NAME_MARKER],
+  [`/tmp/${FILE_NAME_MARKER}`],
+  ['a', '..', '..', '..', FILE_NAME_MARKER],
+  [`a\0/../../${FILE_NAME_MARKER}`],
 ]
 
 /** Creates a multi-file torrent with these paths and one piece per file. */
-function contentOf(folder: string, paths: readonly (readonly string[])[], announce: string): Content {
+function createContentWithPaths(
+  folder: string,
+  paths: readonly (readonly string[])[],
+  announce: string,
+): Content {
   mkdirSync(folder)
   const bytes = randomBytes(paths.length * FILE_BYTES)
   const pieceHashes = Buffer.concat(
@@ -42,7 +50,7 @@ function contentOf(folder: string, paths: readonly (readonly string[])[], announ
     }),
   )
   const files = paths.map((path) => ({ length: FILE_BYTES, path }))
-  const info = { files, name: NAMES, 'piece length': FILE_BYTES, pieces: pieceHashes }
+  const info = { files, name: PATH_TRAVERSAL_TRIAL_NAME, 'piece length': FILE_BYTES, pieces: pieceHashes }
   const torrent = join(folder, 'torrent')
   writeFileSync(torrent, encode({ announce, info }))
   writeFileSync(join(folder, 'content'), bytes)
@@ -52,9 +60,12 @@ function contentOf(folder: string, paths: readonly (readonly string[])[], announ
 }
 
 export async function pathTraversalTrial(context: TransferContext, ours: BenchClient): Promise<Trial> {
-  const result = { behavior: NAMES, does: 'torrents with files called ../../x, /tmp/x and the like' }
+  const result = {
+    behavior: PATH_TRAVERSAL_TRIAL_NAME,
+    does: 'torrents with files called ../../x, /tmp/x and the like',
+  }
   const { url } = context.tracker
-  const content = contentOf(join(context.folder, 'odd'), WINDOWS_PATHS, url)
+  const content = createContentWithPaths(join(context.folder, 'odd'), WINDOWS_PATHS, url)
   const [at, port] = [context.nextPort(), context.nextPort()]
   const seeder = await startSimulatedPeers(context, content, {
     behavior: 'honest',
@@ -63,16 +74,12 @@ export async function pathTraversalTrial(context: TransferContext, ours: BenchCl
     number: 1,
     port: at,
   })
-  const { server, setAddress } = await startClient(context, ours, [content], { number: LEECHER, port })
+  const { server, setup } = await startClient(context, ours, [content], { number: LEECHER_NUMBER, port })
   try {
-    const remote = await AgentClient.open(
-      setAddress.address,
-      port + CONTROL_PORT_OFFSET,
-      join(setAddress.home, 'data'),
-    )
+    const remote = await AgentClient.open(setup.address, port + CONTROL_PORT_OFFSET, join(setup.home, 'data'))
     const accepted: string[] = []
     for (const [i, path] of ESCAPING_PATHS.entries()) {
-      const { torrent } = contentOf(join(context.folder, `outside-${i}`), [path], url)
+      const { torrent } = createContentWithPaths(join(context.folder, `outside-${i}`), [path], url)
       await remote.addSource(torrent).then(
         () => accepted.push(path.join('/')),
         () => {},
@@ -86,10 +93,10 @@ export async function pathTraversalTrial(context: TransferContext, ours: BenchCl
     const ended = await Promise.race([context.tracker.complete(port, hash), server.exited, timeout])
     if (typeof ended === 'string') return { ...result, failed: ended }
     const written = readdirSync(context.folder, { recursive: true, encoding: 'utf8' })
-      .filter((path) => path.includes(MARK))
+      .filter((path) => path.includes(FILE_NAME_MARKER))
       .map((path) => join(context.folder, path))
-    const outside = written.filter((path) => relative(setAddress.folder, path).startsWith('..'))
-    if (existsSync(join('/tmp', MARK))) outside.push(join('/tmp', MARK))
+    const outside = written.filter((path) => relative(setup.folder, path).startsWith('..'))
+    if (existsSync(join('/tmp', FILE_NAME_MARKER))) outside.push(join('/tmp', FILE_NAME_MARKER))
     const bytes = readFileSync(join(content.folder, content.name))
     const right = written.filter((path) => bytes.includes(readFileSync(path))).length
     const faults = [

@@ -9,28 +9,28 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { type BenchClient, type ClientSetup, CONTROL_PORT_OFFSET } from '@skep/load/bench/agent/clients.ts'
 import type { Content } from '@skep/load/bench/agent/content.ts'
 import {
+  measureTransfer,
   startClient,
   startSimulatedPeers,
   type TransferContext,
   type TransferResult,
-  transfer,
 } from '@skep/load/bench/agent/transfer.ts'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
 import { BEHAVIORS } from '@skep/testing/harness/peers/behaviors.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
 
-const HONEST = 'honest'
+const HONEST_BEHAVIOR = 'honest'
 /**
  * Upload rate of the honest peer in bytes per second. It is limited so that the hostile peers have time to
  * act on any machine.
  */
-const HONEST_RATE = 40_000_000
+const HONEST_BYTES_PER_SECOND = 40_000_000
 const PEERS_PER_BEHAVIOR = 3
-const MAX_WASTED = 0.02
+const MAX_WASTED_FRACTION = 0.02
 /** Maximum increase in peak memory over a run without hostile peers, in bytes. */
-const MAX_EXTRA_MEMORY = 48e6
+const MAX_EXTRA_MEMORY_BYTES = 48e6
 const WITHOUT_HONEST_PEER_MS = 4000
-const LEECHER = 2
+const LEECHER_NUMBER = 2
 
 export type Trial = {
   readonly behavior: string
@@ -44,11 +44,11 @@ export type Trial = {
   readonly stillConnected?: number
 }
 
-export const HOSTILE_BEHAVIORS = Object.keys(BEHAVIORS).filter((way) => way !== HONEST)
+export const HOSTILE_BEHAVIORS = Object.keys(BEHAVIORS).filter((way) => way !== HONEST_BEHAVIOR)
 
 type AgentStats = { wasted: number; banned: number; stillConnected: number }
 
-const remoteOf = ({ address, port, home }: ClientSetup): Promise<AgentClient> =>
+const openAgentClient = ({ address, port, home }: ClientSetup): Promise<AgentClient> =>
   AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
 
 async function readAgentStats(place: ClientSetup, content: Content): Promise<AgentStats> {
@@ -56,7 +56,7 @@ async function readAgentStats(place: ClientSetup, content: Content): Promise<Age
   const text = await response.text()
   const value = (name: string): number =>
     Number(new RegExp(`^skep_agent_${name} (\\S+)`, 'm').exec(text)?.[1])
-  const remote = await remoteOf(place)
+  const remote = await openAgentClient(place)
   const torrent = Buffer.from(content.infoHash).toString('hex')
   const { peers = [] } = await remote.request({ command: 'show', torrent, parts: ['peers'] })
   remote.close()
@@ -80,31 +80,33 @@ export async function trialWithHonestPeer(
   undisturbed?: TransferResult,
 ): Promise<Trial> {
   const { description, mustDisconnect, mustBan, magnet, dht } =
-    behavior === undefined ? { description: 'no hostile peers' } : BEHAVIORS[behavior]!(HONEST_RATE)
+    behavior === undefined
+      ? { description: 'no hostile peers' }
+      : BEHAVIORS[behavior]!(HONEST_BYTES_PER_SECOND)
   const client =
     dht === true ? { ...ours, command: (p: ClientSetup) => [...ours.command(p), '--dht', 'on'] } : ours
   const link = magnetLink({ infoHashV1: whole.infoHash, infoHashV2: null, trackers: [context.tracker.url] })
   const content = magnet === true ? { ...whole, magnet: link } : whole
   const simulatedPeers = [
-    { behavior: HONEST, count: 1, rate: HONEST_RATE },
+    { behavior: HONEST_BEHAVIOR, count: 1, rate: HONEST_BYTES_PER_SECOND },
     ...(behavior === undefined ? [] : [{ behavior, count: PEERS_PER_BEHAVIOR }]),
   ]
   const result = { behavior: behavior ?? 'none', does: description }
   let seen: AgentStats | undefined
   try {
     const shape = { seeders: 0, leechers: 1, simulatedPeers }
-    const moved = await transfer(context, client, content, shape, async (place) => {
+    const moved = await measureTransfer(context, client, content, shape, async (place) => {
       seen = await readAgentStats(place, content)
     })
     const { wasted, stillConnected } = seen!
     const extraMemory = moved.anonymousBytes - (undisturbed ?? moved).anonymousBytes
     const faults = [
-      wasted > MAX_WASTED && `${(100 * wasted).toFixed(1)} % wasted`,
+      wasted > MAX_WASTED_FRACTION && `${(100 * wasted).toFixed(1)} % wasted`,
       mustDisconnect === true && stillConnected > 0 && `${stillConnected} hostile peers are still connected`,
       mustBan === true &&
         seen!.banned < PEERS_PER_BEHAVIOR &&
         `only ${seen!.banned} of ${PEERS_PER_BEHAVIOR} banned`,
-      extraMemory > MAX_EXTRA_MEMORY && `${(extraMemory / 1e6).toFixed(0)} MB more memory`,
+      extraMemory > MAX_EXTRA_MEMORY_BYTES && `${(extraMemory / 1e6).toFixed(0)} MB more memory`,
     ].filter((fault) => fault !== false)
     return {
       ...result,
@@ -124,10 +126,13 @@ export async function trialWithoutHonestPeer(
   content: Content,
   behavior: string,
 ): Promise<Trial> {
-  const result = { behavior: `only ${behavior}`, does: BEHAVIORS[behavior]!(HONEST_RATE).description }
+  const result = {
+    behavior: `only ${behavior}`,
+    does: BEHAVIORS[behavior]!(HONEST_BYTES_PER_SECOND).description,
+  }
   context.tracker.forget()
   const [at, port] = [context.nextPort(), context.nextPort()]
-  const dial = `10.99.0.${LEECHER}:${port}`
+  const dial = `10.99.0.${LEECHER_NUMBER}:${port}`
   const bad = await startSimulatedPeers(context, content, {
     behavior,
     count: PEERS_PER_BEHAVIOR,
@@ -135,15 +140,15 @@ export async function trialWithoutHonestPeer(
     number: 1,
     port: at,
   })
-  const { server, setAddress } = await startClient(context, ours, [content], { number: LEECHER, port })
+  const { server, setup } = await startClient(context, ours, [content], { number: LEECHER_NUMBER, port })
   try {
     await sleep(WITHOUT_HONEST_PEER_MS)
     if (!server.alive()) return { ...result, failed: await server.exited }
-    const remote = await remoteOf(setAddress)
+    const remote = await openAgentClient(setup)
     const torrent = Buffer.from(content.infoHash).toString('hex')
     const { pieces } = await remote.request({ command: 'show', torrent, parts: ['pieces'] })
-    const wrong = wrongPieces(content, setAddress.folder, Buffer.from(pieces?.have ?? '', 'base64'))
-    const seen = await readAgentStats(setAddress, content)
+    const wrong = countCorruptPieces(content, setup.folder, Buffer.from(pieces?.have ?? '', 'base64'))
+    const seen = await readAgentStats(setup, content)
     remote.close()
     return { ...result, ...seen, failed: wrong === 0 ? undefined : `${wrong} corrupt pieces were accepted` }
   } catch (error) {
@@ -154,7 +159,7 @@ export async function trialWithoutHonestPeer(
 }
 
 /** Returns the number of pieces in the bitfield `have` (high bit first) that fail their hash check. */
-function wrongPieces(content: Content, folder: string, have: Uint8Array): number {
+function countCorruptPieces(content: Content, folder: string, have: Uint8Array): number {
   const path = join(folder, content.name)
   let wrong = 0
   if (!existsSync(path)) return have.some((byte) => byte !== 0) ? 1 : 0

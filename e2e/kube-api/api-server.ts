@@ -23,8 +23,8 @@ import { until } from '@skep/testing/harness/wait.ts'
 import { type KubeTools, requireKubeTools } from '@skep/testing/tools/kube.ts'
 import { serversFolder } from '../kube/cluster/servers.ts'
 
-const run = promisify(execFile)
-const START_MS = 180_000
+const execFileAsync = promisify(execFile)
+const START_TIMEOUT_MS = 180_000
 
 export type ApiServer = {
   readonly kubeconfig: string
@@ -52,7 +52,7 @@ export async function startApiServer(): Promise<ApiServer> {
     throw new Error('the API server is not installed; npm run e2e -- kube-api installs it')
   const folder = mkdtempSync(join(tmpdir(), 'skep-api-'))
   const [client, peer, secure] = (await freePorts(3)) as [number, number, number]
-  await certificates(folder)
+  await generateCertificates(folder)
   const url = (port: number): string => `http://127.0.0.1:${port}`
   const start = (program: string, flags: Flags): Program =>
     startProgram([join(bin, program), ...toFlags(flags)], { log: join(folder, 'log') })
@@ -84,7 +84,7 @@ export async function startApiServer(): Promise<ApiServer> {
     for (const program of programs) program.kill('SIGKILL')
     rmSync(folder, { recursive: true, force: true, maxRetries: 5 })
   }
-  const kubeconfig = writeConfig(folder, secure)
+  const kubeconfig = writeKubeconfig(folder, secure)
   const kubectl: ApiServer['kubectl'] = async (args, input) => {
     return runProgram([tools.kubectl, '--kubeconfig', kubeconfig, ...args], { input: input ?? '' })
   }
@@ -102,7 +102,7 @@ export async function startApiServer(): Promise<ApiServer> {
     return { code: response.statusCode ?? 0, response: JSON.parse(text) }
   }
   try {
-    await until('the API server is ready', START_MS, async () => {
+    await until('the API server is ready', START_TIMEOUT_MS, async () => {
       for (const program of programs) if (!program.alive()) throw new Error(logTail(program.log, 20))
       return (await kubectl(['get', '--raw', '/readyz'])).code === 0
     })
@@ -113,7 +113,7 @@ export async function startApiServer(): Promise<ApiServer> {
   return { kubeconfig, tools, request: ask, kubectl, stop }
 }
 
-async function certificates(folder: string): Promise<void> {
+async function generateCertificates(folder: string): Promise<void> {
   const key = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
   for (const args of [
     `req -x509 ${key} -days 2 -subj /CN=ca -keyout ca.key -out ca.crt`,
@@ -122,10 +122,10 @@ async function certificates(folder: string): Promise<void> {
     `req -new ${key} -subj /O=system:masters/CN=admin -keyout admin.key -out admin.csr`,
     'x509 -req -in admin.csr -CA ca.crt -CAkey ca.key -CAcreateserial -days 2 -out admin.crt',
   ])
-    await run('openssl', args.split(' '), { cwd: folder })
+    await execFileAsync('openssl', args.split(' '), { cwd: folder })
 }
 
-function writeConfig(folder: string, port: number): string {
+function writeKubeconfig(folder: string, port: number): string {
   const path = join(folder, 'admin.conf')
   const user = { 'client-certificate': join(folder, 'admin.crt'), 'client-key': join(folder, 'admin.key') }
   const config = {

@@ -9,7 +9,7 @@ import { CHART_DIR, ROOT } from '../../tools/chart/generate.ts'
 import { renderChart } from '../../tools/chart/manifests.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
-const KINDS: Readonly<Record<string, { kind: string; plural: string }>> = {
+const CUSTOM_RESOURCE_KINDS: Readonly<Record<string, { kind: string; plural: string }>> = {
   cluster: { kind: 'TrackerCluster', plural: 'trackerclusters' },
   policy: { kind: 'TorrentPolicy', plural: 'torrentpolicies' },
   backup: { kind: 'TrackerBackup', plural: 'trackerbackups' },
@@ -24,7 +24,7 @@ async function describeResult(pending: ReturnType<ApiServer['request']>): Promis
   return lines.length > 0 ? lines.join('\n') : String(response.message)
 }
 
-const at = (object: unknown, path: string): unknown =>
+const valueAtPath = (object: unknown, path: string): unknown =>
   path.split('.').reduce<unknown>((o, name) => (o as Record<string, unknown> | undefined)?.[name], object)
 
 describe('a real API server', async () => {
@@ -33,7 +33,7 @@ describe('a real API server', async () => {
     server = await startApiServer()
     const done = await server.kubectl(['apply', '--server-side', '-k', join(ROOT, 'manifests/crd')])
     assert.equal(done.code, 0, done.err)
-    const names = Object.values(KINDS).map(({ plural }) => `crd/${plural}.skep.dev`)
+    const names = Object.values(CUSTOM_RESOURCE_KINDS).map(({ plural }) => `crd/${plural}.skep.dev`)
     const held = await server.kubectl(['wait', '--for=condition=Established', '--timeout=30s', ...names])
     assert.equal(held.code, 0, held.err)
   })
@@ -45,7 +45,7 @@ describe('a real API server', async () => {
       const name = options.get('name') ?? 't'
       const own = '/apis/skep.dev/v1alpha1/namespaces/default'
       const dry = args.includes('keep') ? '' : '&dryRun=All'
-      const kind = KINDS[command]
+      const kind = CUSTOM_RESOURCE_KINDS[command]
       if (kind !== undefined)
         return describeResult(
           request(
@@ -65,7 +65,7 @@ describe('a real API server', async () => {
         return describeResult(request('PATCH', `${cluster}/scale`, `{"spec":{"replicas":${args[0]}}}`, merge))
       assert.equal(command, 'get')
       return request('GET', cluster, '', merge).then(({ response }) =>
-        args.map((path) => `${path} ${JSON.stringify(at(response, path))}`).join('\n'),
+        args.map((path) => `${path} ${JSON.stringify(valueAtPath(response, path))}`).join('\n'),
       )
     })
   })

@@ -65,7 +65,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     const done = await server.kubectl(['apply', '--server-side', '-k', crds])
     assert.equal(done.code, 0, done.err)
     await server.kubectl(['wait', '--for=condition=Established', '--timeout=60s', 'crd', '--all'])
-    process.env.KUBECONFIG = await asOperator(server)
+    process.env.KUBECONFIG = await operatorKubeconfig(server)
     api = liveApi(openKube(), REAL_CLOCK, {
       namespaces: [],
       instance: 'test',
@@ -99,7 +99,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     })
     const done = await server.kubectl(['create', '-f', '-'], text)
     assert.equal(done.code, 0, done.err)
-    return (await until(() => api.cached('TrackerCluster', 'default', name))) as unknown as TrackerCluster
+    return (await waitUntil(() => api.cached('TrackerCluster', 'default', name))) as unknown as TrackerCluster
   }
 
   for (const [name, spec] of [
@@ -115,7 +115,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       const first = await reconcile(context, 'default', name)
       assert.equal(first?.plan.step.kind, 'apply')
       assert.equal(first?.wroteStatus, true)
-      const seen = await until(async () => {
+      const seen = await waitUntil(async () => {
         const now = await observe(
           context,
           api.cached('TrackerCluster', 'default', name) as unknown as TrackerCluster,
@@ -216,11 +216,11 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
       return { end, done }
     }
     const a = run('a')
-    await until(() => holders.length > 0)
+    await waitUntil(() => holders.length > 0)
     const b = run('b')
     a.end.abort()
     assert.equal(await a.done, 'stopped')
-    await until(() => holders.length > 1)
+    await waitUntil(() => holders.length > 1)
     assert.deepEqual(holders, ['a', 'b'])
     b.end.abort()
     await b.done
@@ -232,7 +232,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     const change = () => ({ type: 'put' as const, object: api.cached('TrackerCluster', 'default', 'woken')! })
     assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
     await server.kubectl(['patch', 'tc', 'woken', '--type=merge', '-p', '{"spec":{"replicas":5}}'])
-    await until(() => api.cached('TrackerCluster', 'default', 'woken')?.metadata.generation === 2)
+    await waitUntil(() => api.cached('TrackerCluster', 'default', 'woken')?.metadata.generation === 2)
     assert.equal(keysToReconcile('TrackerCluster', change(), marks).length, 1)
     // Just after a CRD is created, the server returns 429 until its storage is initialized. The operator
     // retries.
@@ -247,7 +247,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
  * Returns a kubeconfig for the operator's ServiceAccount, so that requests outside the chart's RBAC rules
  * fail.
  */
-async function asOperator(server: ApiServer): Promise<string> {
+async function operatorKubeconfig(server: ApiServer): Promise<string> {
   const values = ['--namespace', 'default', '--set', 'image.repository=x,cluster.create=false']
   const all = parseYamlDocuments(await renderChart(server.tools.helm4, CHART_DIR, values))
   const rbac = all.filter((o) => /^(ServiceAccount|(Cluster)?Role(Binding)?)$/.test(o.kind))
@@ -266,18 +266,18 @@ async function asOperator(server: ApiServer): Promise<string> {
   return own
 }
 
-let next = Promise.withResolvers<void>()
+let nextChange = Promise.withResolvers<void>()
 
 /** Wakes `until` after a watched object or the Lease holder has changed. */
 function notifyChange(): void {
-  next.resolve()
-  next = Promise.withResolvers()
+  nextChange.resolve()
+  nextChange = Promise.withResolvers()
 }
 
 /** Re-evaluates `check` after every change until it returns something other than null, undefined or false. */
-async function until<T>(check: () => T | Promise<T>): Promise<NonNullable<T>> {
+async function waitUntil<T>(check: () => T | Promise<T>): Promise<NonNullable<T>> {
   for (;;) {
-    const { promise } = next
+    const { promise } = nextChange
     const found = await check()
     if (found !== null && found !== undefined && found !== false) return found as NonNullable<T>
     await promise

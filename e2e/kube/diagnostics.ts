@@ -10,7 +10,7 @@ import { NAMESPACE } from './scenarios/context.ts'
 const COMMAND_TIMEOUT_MS = 20_000
 
 /** Writes the diagnostics into `folder` and returns its path. */
-export async function dump(
+export async function writeDiagnostics(
   target: Target,
   folder: string,
   reason: string,

@@ -5,7 +5,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { integerArgumentParser } from '@skep/cli/command.ts'
-import { table } from '@skep/load/stats/table.ts'
+import { formatTable } from '@skep/load/stats/table.ts'
 import { LATEST_RELEASE } from '@skep/testing/harness/release.ts'
 import {
   nameListParser,
@@ -20,11 +20,17 @@ import { withTimeout } from '@skep/testing/harness/wait.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { openTarget, type Target } from './cluster/target.ts'
-import { dump } from './diagnostics.ts'
-import { addresses } from './scenarios/addresses.ts'
-import { agents } from './scenarios/agents.ts'
-import { certificates, denied } from './scenarios/certificates.ts'
-import { k6, lint, release, test, uninstall } from './scenarios/chart.ts'
+import { writeDiagnostics } from './diagnostics.ts'
+import { addressesScenario } from './scenarios/addresses.ts'
+import { agentsScenario } from './scenarios/agents.ts'
+import { certificatesScenario, deniedScenario } from './scenarios/certificates.ts'
+import {
+  helmTestScenario,
+  k6Scenario,
+  lintScenario,
+  releaseScenario,
+  uninstallScenario,
+} from './scenarios/chart.ts'
 import {
   type EventRow,
   type Scenario,
@@ -33,55 +39,72 @@ import {
   setTimeoutFactor,
   waitUntilHealthy,
 } from './scenarios/context.ts'
-import { backup, deletion, quorum, wrong } from './scenarios/data.ts'
-import { crashes, cut, disk, key, operator, pods, power, two } from './scenarios/faults.ts'
-import { autoscale, create, scale } from './scenarios/lifecycle.ts'
-import { multicast } from './scenarios/multicast.ts'
-import { rollback, rollout, upgrade } from './scenarios/upgrade.ts'
-import { page } from './scenarios/web-ui.ts'
-import { xdp } from './scenarios/xdp.ts'
+import { backupScenario, deletionScenario, invalidSpecScenario, quorumScenario } from './scenarios/data.ts'
+import {
+  crashScenario,
+  keyRotationScenario,
+  operatorFailureScenario,
+  partitionScenario,
+  podDeletionScenario,
+  powerLossScenario,
+  twoCrashesScenario,
+  volumeLossScenario,
+} from './scenarios/faults.ts'
+import { autoscaleScenario, createScenario, scaleScenario } from './scenarios/lifecycle.ts'
+import { multicastScenario } from './scenarios/multicast.ts'
+import { rollbackScenario, rolloutScenario, upgradeScenario } from './scenarios/upgrade.ts'
+import { webUiScenario } from './scenarios/web-ui.ts'
+import { xdpScenario } from './scenarios/xdp.ts'
 
 /**
  * Scenarios in execution order. Those that install their own cluster come first, then `create`, and
  * `uninstall` is last. After `operator`, the running image differs from the one in the Helm release.
  */
 const SCENARIOS: readonly Scenario[] = [
-  upgrade,
-  rollback,
-  create,
-  page,
-  denied,
-  lint,
-  test,
-  k6,
-  agents,
-  wrong,
-  pods,
-  crashes,
-  scale,
-  rollout,
-  multicast,
-  xdp,
-  release,
-  disk,
-  two,
-  operator,
-  autoscale,
-  power,
-  addresses,
-  cut,
-  key,
-  certificates,
-  deletion,
-  backup,
-  quorum,
-  uninstall,
+  upgradeScenario,
+  rollbackScenario,
+  createScenario,
+  webUiScenario,
+  deniedScenario,
+  lintScenario,
+  helmTestScenario,
+  k6Scenario,
+  agentsScenario,
+  invalidSpecScenario,
+  podDeletionScenario,
+  crashScenario,
+  scaleScenario,
+  rolloutScenario,
+  multicastScenario,
+  xdpScenario,
+  releaseScenario,
+  volumeLossScenario,
+  twoCrashesScenario,
+  operatorFailureScenario,
+  autoscaleScenario,
+  powerLossScenario,
+  addressesScenario,
+  partitionScenario,
+  keyRotationScenario,
+  certificatesScenario,
+  deletionScenario,
+  backupScenario,
+  quorumScenario,
+  uninstallScenario,
 ]
 
 /** Scenarios that start from a released version. */
-const UPGRADE_SCENARIOS: readonly Scenario[] = [upgrade, rollback]
+const UPGRADE_SCENARIOS: readonly Scenario[] = [upgradeScenario, rollbackScenario]
 
-const EVENT_HEAD = ['scenario', 'event', 'seconds', 'longest gap ms', 'max latency ms', 'unanswered', '']
+const EVENT_TABLE_HEADER = [
+  'scenario',
+  'event',
+  'seconds',
+  'longest gap ms',
+  'max latency ms',
+  'unanswered',
+  '',
+]
 
 type Options = {
   full?: true
@@ -96,15 +119,19 @@ type Options = {
   image?: string
   nextImage?: string
 }
-type Result = { scenario: string; outcome: 'passed' | 'failed' | 'skipped' }
+type ScenarioResult = { scenario: string; outcome: 'passed' | 'failed' | 'skipped' }
 
-const NAMES = SCENARIOS.map(({ name }) => name)
+const SCENARIO_NAMES = SCENARIOS.map(({ name }) => name)
 const command = suiteCommand(
   'kube',
   'Test the operator, chart and image on a local test cluster (needs Linux, root and micromamba), or on the cluster in KUBECONFIG. --keep leaves the test cluster running.',
 )
   .option('--full', 'Also run the long and repetitive scenarios.')
-  .option('--only <names>', `Run only these scenarios: ${NAMES.join(', ')}.`, nameListParser(NAMES))
+  .option(
+    '--only <names>',
+    `Run only these scenarios: ${SCENARIO_NAMES.join(', ')}.`,
+    nameListParser(SCENARIO_NAMES),
+  )
   .option('--nodes <n>', 'Number of nodes in the test cluster.', integerArgumentParser(1, 9), 3)
   .option('--from <version>', 'Release, tag or commit that the upgrade scenarios start from.', LATEST_RELEASE)
   .option('--state <directory>', 'Use the test cluster that --keep left, and leave it running.')
@@ -115,13 +142,13 @@ const command = suiteCommand(
   .addOption(seedOption())
 
 /** Adds `create` to the selection unless every selected scenario installs its own cluster (`alone`). */
-const withCluster = (chosen: readonly Scenario[]): readonly Scenario[] => {
+const withCreateScenario = (chosen: readonly Scenario[]): readonly Scenario[] => {
   const needed = chosen.some(({ installsOwnCluster }) => installsOwnCluster !== true)
-  return SCENARIOS.filter((one) => chosen.includes(one) || (one === create && needed))
+  return SCENARIOS.filter((one) => chosen.includes(one) || (one === createScenario && needed))
 }
 
 /** Runs one scenario. On failure it dumps diagnostics and gives the cluster time to recover. */
-async function runOne(suite: Suite, scenario: Scenario, context: ScenarioContext): Promise<boolean> {
+async function runScenario(suite: Suite, scenario: Scenario, context: ScenarioContext): Promise<boolean> {
   const { name } = scenario
   context.scenario = name
   print(`--- ${name}: ${scenario.what}`)
@@ -131,7 +158,7 @@ async function runOne(suite: Suite, scenario: Scenario, context: ScenarioContext
   }
   const passed = await suite.scenario(name, run, async (error) => {
     const report = await context.externalClients?.report().catch(() => undefined)
-    return `see ${await dump(context.target, join(suite.folder, name), error.stack ?? error.message, report)}`
+    return `see ${await writeDiagnostics(context.target, join(suite.folder, name), error.stack ?? error.message, report)}`
   })
   if (passed) return true
   if (scenario.end !== undefined) await scenario.end(context).catch((error: Error) => print(error.message))
@@ -140,10 +167,10 @@ async function runOne(suite: Suite, scenario: Scenario, context: ScenarioContext
 }
 
 /** Returns true, and prints the reason, if the scenario cannot run. */
-function skip(suite: Suite, scenario: Scenario, target: Target, keep: boolean): boolean {
+function skipIfUnsupported(suite: Suite, scenario: Scenario, target: Target, keep: boolean): boolean {
   const { name } = scenario
-  if (suite.failed.includes(create.name)) print(`skipped ${name}: the cluster could not be created`)
-  else if (scenario === uninstall && keep) print(`skipped ${name}: the cluster is kept`)
+  if (suite.failed.includes(createScenario.name)) print(`skipped ${name}: the cluster could not be created`)
+  else if (scenario === uninstallScenario && keep) print(`skipped ${name}: the cluster is kept`)
   else if (scenario.needsTestCluster && target.lab === undefined)
     reportMissingPrerequisite('test-cluster', `${name} needs control of the nodes`)
   else return false
@@ -181,9 +208,11 @@ async function run(suite: Suite, options: Options): Promise<'skipped' | undefine
     externalClients: undefined,
     scenario: '',
   }
-  const results: Result[] = []
-  for (const scenario of withCluster(chosen)) {
-    const passed = skip(suite, scenario, target, keep) ? undefined : await runOne(suite, scenario, context)
+  const results: ScenarioResult[] = []
+  for (const scenario of withCreateScenario(chosen)) {
+    const passed = skipIfUnsupported(suite, scenario, target, keep)
+      ? undefined
+      : await runScenario(suite, scenario, context)
     results.push({
       scenario: scenario.name,
       outcome: passed === undefined ? 'skipped' : passed ? 'passed' : 'failed',
@@ -210,8 +239,8 @@ function printEvents(rows: readonly EventRow[]): void {
     ...[longestGapMs, maxLatencyMs, unanswered].map((n) => n.toFixed(0)),
     note,
   ])
-  const align = EVENT_HEAD.map((_, i) => (i >= 2 && i <= 5 ? 'right' : 'left'))
-  if (rows.length > 0) print(`\n${table(EVENT_HEAD, cells, align)}\n`)
+  const align = EVENT_TABLE_HEADER.map((_, i) => (i >= 2 && i <= 5 ? 'right' : 'left'))
+  if (rows.length > 0) print(`\n${formatTable(EVENT_TABLE_HEADER, cells, align)}\n`)
 }
 
 await runSuite<Options>(command, { run })

@@ -15,15 +15,15 @@ import { startTracker } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from './multicast-client.ts'
 
-const GROUP_4 = '239.192.69.69:5556'
-const GROUP_6 = '[ff15::efc0:4545]:5556'
+const IPV4_MULTICAST_GROUP = '239.192.69.69:5556'
+const IPV6_MULTICAST_GROUP = '[ff15::efc0:4545]:5556'
 const TIMEOUT_MS = 90_000
 /** Delay between a replica becoming leader and starting to respond. */
 const LEADER_WARMUP_MS = 200
 /** Length of a fault-free observation period. */
-const QUIET_MS = 2000
+const FAULT_FREE_PERIOD_MS = 2000
 
-type Cluster = {
+type DiscoveredCluster = {
   readonly cluster: string
   readonly leader: string
   readonly members: readonly string[]
@@ -34,28 +34,28 @@ const ensure = (holds: boolean, what: string): void => {
   if (!holds) throw new Error(what)
 }
 
-class Lan {
+class LanFixture {
   readonly replicas: Replicas
   readonly clients: readonly GroupClientProcess[]
   /** Sidecar processes by name. Also holds the replica with the wrong key. */
   private readonly sidecars = new Map<string, Program>()
   private readonly folder: string
-  private readonly client: Host
+  private readonly clientHost: Host
   readonly wrongKeyHost: Host
 
   constructor(folder: string, hosts: readonly Host[]) {
     const [client, wrongKeyHost, ...slots] = hosts as [Host, Host, ...Host[]]
     this.folder = folder
-    this.client = client
+    this.clientHost = client
     this.wrongKeyHost = wrongKeyHost
     this.replicas = new Replicas(folder, slots, false, ['--prefer-highest', 'off'])
     this.clients = [
       startGroupClient(client.enter, client.address4),
-      startGroupClient(client.enter, client.address6, { group: GROUP_6 }),
+      startGroupClient(client.enter, client.address6, { group: IPV6_MULTICAST_GROUP }),
     ]
   }
 
-  begin(): void {
+  start(): void {
     this.replicas.bootstrap(3)
     for (const { name, slot } of this.replicas.all) this.startSidecar(name, slot.host, this.replicas.keyFile)
   }
@@ -81,8 +81,8 @@ class Lan {
   startReplicaWithKey(keyFile: string, join: string): void {
     const { address4, enter } = this.wrongKeyHost
     const { program } = startTracker({
-      dataDir: this.file('wrong-key'),
-      log: this.file('wrong-key.log'),
+      dataDir: this.prepareFile('wrong-key'),
+      log: this.prepareFile('wrong-key.log'),
       commandPrefix: enter,
       hosts: [address4],
       udpPort: 6969,
@@ -96,40 +96,43 @@ class Lan {
   }
 
   /** Returns a path in the run's folder, and writes `text` to it if given. */
-  file(name: string, text?: string): string {
+  prepareFile(name: string, text?: string): string {
     const path = join(this.folder, name)
     if (text !== undefined) writeFileSync(path, text, { mode: 0o600 })
     return path
   }
 
   /** Returns the body of the sidecar's /readyz, or '' if it is unreachable. */
-  async ready(host: Host): Promise<string> {
+  async fetchReadiness(host: Host): Promise<string> {
     const response = await fetch(`http://${host.address4}:8170/readyz`).catch(() => undefined)
     return (await response?.text())?.trim() ?? ''
   }
 
-  discover(...more: readonly string[]): { readonly code: number | null; readonly found: readonly Cluster[] } {
-    const { status, stdout } = this.command('discover', '--json', ...more)
-    return { code: status, found: JSON.parse(stdout || '[]') as Cluster[] }
+  discover(...more: readonly string[]): {
+    readonly code: number | null
+    readonly found: readonly DiscoveredCluster[]
+  } {
+    const { status, stdout } = this.runSkep('discover', '--json', ...more)
+    return { code: status, found: JSON.parse(stdout || '[]') as DiscoveredCluster[] }
   }
 
   /** Runs `skep` with these arguments on the client host. */
-  command(...words: readonly string[]): { readonly status: number | null; readonly stdout: string } {
-    const [first = '', ...args] = skepCommand(words, { commandPrefix: this.client.enter })
+  runSkep(...words: readonly string[]): { readonly status: number | null; readonly stdout: string } {
+    const [first = '', ...args] = skepCommand(words, { commandPrefix: this.clientHost.enter })
     return spawnSync(first, args, { encoding: 'utf8' })
   }
 
   /** Observes a fault-free period. Every request must get exactly one response, from the leader's sidecar. */
   async checkFaultFree(): Promise<void> {
-    const leader = await this.leader()
+    const leader = await this.waitForLeader()
     // Excuse the requests that were sent while there was no leader.
-    await Promise.all(this.clients.map((client) => reportOf(client, 'excused')))
-    await sleep(QUIET_MS)
+    await Promise.all(this.clients.map((client) => getCheckedReport(client, 'excused')))
+    await sleep(FAULT_FREE_PERIOD_MS)
     for (const [i, client] of this.clients.entries()) {
-      const report = await reportOf(client)
+      const report = await getCheckedReport(client)
       const { host } = leader.slot
       const by = Object.keys(report.responsesBySource).join(', ')
-      ensure(report.requested >= QUIET_MS / 400, `only ${report.requested} requests were sent`)
+      ensure(report.requested >= FAULT_FREE_PERIOD_MS / 400, `only ${report.requested} requests were sent`)
       ensure(report.lost === 0, `requests without a response: ${JSON.stringify(report)}`)
       ensure(
         by === (i === 0 ? host.address4 : host.address6),
@@ -139,7 +142,7 @@ class Lan {
   }
 
   /** Waits until the leader is connected to all members, and returns it. */
-  leader(): Promise<Replica> {
+  waitForLeader(): Promise<Replica> {
     return until('all replicas have a leader', TIMEOUT_MS, async () => {
       const leader = await this.replicas.leader()
       const members = leader && (await this.replicas.status(leader))?.raft?.members
@@ -153,13 +156,13 @@ class Lan {
    * Returns the outage times as text.
    */
   async checkWithFault(what: () => unknown, accept: (by: string) => boolean): Promise<string> {
-    await Promise.all(this.clients.map((client) => reportOf(client)))
+    await Promise.all(this.clients.map((client) => getCheckedReport(client)))
     await what()
     const silences = await Promise.all(this.clients.map((client) => waitForResponse(client, accept)))
     return `response gap ${silences.map((ms) => `${(ms / 1000).toFixed(2)} s`).join(' over IPv4, ')} over IPv6`
   }
 
-  async end(): Promise<void> {
+  async stop(): Promise<void> {
     for (const client of this.clients) client.stop()
     await Promise.all([...this.sidecars.values()].map((program) => program.stop()))
     await this.replicas.killAll()
@@ -167,7 +170,7 @@ class Lan {
 }
 
 /** Returns the client's report, and throws if any request got two responses. */
-async function reportOf(client: GroupClientProcess, excused?: 'excused'): Promise<GroupReport> {
+async function getCheckedReport(client: GroupClientProcess, excused?: 'excused'): Promise<GroupReport> {
   const report = await client.report(excused)
   ensure(report.duplicated === 0, `requests got two responses: ${JSON.stringify(report)}`)
   return report
@@ -179,7 +182,7 @@ async function reportOf(client: GroupClientProcess, excused?: 'excused'): Promis
 async function waitForResponse(client: GroupClientProcess, accept: (by: string) => boolean): Promise<number> {
   let silenceMs = 0
   await until('responses resume', TIMEOUT_MS, async () => {
-    const report = await reportOf(client)
+    const report = await getCheckedReport(client)
     silenceMs = Math.max(silenceMs, report.longestGapMs)
     return Object.keys(report.responsesBySource).some(accept)
   })
@@ -187,25 +190,25 @@ async function waitForResponse(client: GroupClientProcess, accept: (by: string) 
 }
 
 /** The checks in execution order. Each may return a measurement to print. */
-const CHECKS: readonly (readonly [string, (lan: Lan) => Promise<string | undefined>])[] = [
-  ['skep discover finds the cluster, with the URLs of every replica', discovered],
+const CHECKS: readonly (readonly [string, (lan: LanFixture) => Promise<string | undefined>])[] = [
+  ['skep discover finds the cluster, with the URLs of every replica', checkDiscovery],
   [
     'a multicast request gets exactly one response, over IPv4 and IPv6',
     async (lan) => void (await lan.checkFaultFree()),
   ],
-  ['skep announce works with a multicast group as the tracker address', announced],
-  ['another replica responds after the leader is killed', leaderKilled],
-  ['leadership moves to a replica whose sidecar was frozen', leadershipMoved],
-  ['the leader responds again after its killed sidecar is restarted', sidecarKilled],
-  ["the leader's interface is removed and added again", interfaceVanished],
-  ['the leader and its sidecar are frozen, and resume after another leader is elected', frozen],
-  ['a replica and a sidecar with a wrong network key are rejected', wrongKeyRejected],
+  ['skep announce works with a multicast group as the tracker address', checkMulticastAnnounce],
+  ['another replica responds after the leader is killed', checkLeaderKill],
+  ['leadership moves to a replica whose sidecar was frozen', checkLeadershipTransfer],
+  ['the leader responds again after its killed sidecar is restarted', checkSidecarKill],
+  ["the leader's interface is removed and added again", checkInterfaceLoss],
+  ['the leader and its sidecar are frozen, and resume after another leader is elected', checkFrozenLeader],
+  ['a replica and a sidecar with a wrong network key are rejected', checkWrongKeyRejected],
 ]
 
-async function discovered(lan: Lan): Promise<undefined> {
-  const leader = await lan.leader()
+async function checkDiscovery(lan: LanFixture): Promise<undefined> {
+  const leader = await lan.waitForLeader()
   // The sidecars need a moment to discover each other.
-  const urlsOf = (found: readonly Cluster[]): number => found[0]?.announceList.length ?? 0
+  const urlsOf = (found: readonly DiscoveredCluster[]): number => found[0]?.announceList.length ?? 0
   const { code, found } = await until('URLs of all replicas', TIMEOUT_MS, () => {
     const result = lan.discover()
     return urlsOf(result.found) === 3 * lan.replicas.all.length ? result : undefined
@@ -222,31 +225,35 @@ async function discovered(lan: Lan): Promise<undefined> {
   ensure(elsewhere.code === 69, `exit code ${elsewhere.code} on a network without a tracker`)
 }
 
-async function announced(lan: Lan): Promise<undefined> {
-  const { status, stdout } = lan.command('announce', `udp://${GROUP_4}`, `udp://${GROUP_6}`)
+async function checkMulticastAnnounce(lan: LanFixture): Promise<undefined> {
+  const { status, stdout } = lan.runSkep(
+    'announce',
+    `udp://${IPV4_MULTICAST_GROUP}`,
+    `udp://${IPV6_MULTICAST_GROUP}`,
+  )
   ensure(status === 0, stdout)
 }
 
-async function leaderKilled(lan: Lan): Promise<string> {
-  const leader = await lan.leader()
+async function checkLeaderKill(lan: LanFixture): Promise<string> {
+  const leader = await lan.waitForLeader()
   const measurement = await lan.checkWithFault(() => lan.replicas.kill(leader), isNotFrom(leader))
   await until('the sidecar logs that its replica is down', TIMEOUT_MS, async () =>
-    (await lan.ready(leader.slot.host)).includes('no response from --replica'),
+    (await lan.fetchReadiness(leader.slot.host)).includes('no response from --replica'),
   )
   lan.replicas.restart(leader)
   await lan.checkFaultFree()
   return measurement
 }
 
-async function leadershipMoved(lan: Lan): Promise<string> {
-  const leader = await lan.leader()
+async function checkLeadershipTransfer(lan: LanFixture): Promise<string> {
+  const leader = await lan.waitForLeader()
   const other = lan.replicas.all.find((replica) => replica !== leader)!
   // The paused sidecar queues requests that the old leader responds to. It must not respond to them again.
   const move = async (): Promise<void> => {
     lan.sidecarOf(other.name).kill('SIGSTOP')
-    await sleep(QUIET_MS)
+    await sleep(FAULT_FREE_PERIOD_MS)
     await lan.replicas.callControlApi(leader, 'TransferLeadership', { member: other.name })
-    await until('the replica becomes leader', TIMEOUT_MS, async () => (await lan.leader()) === other)
+    await until('the replica becomes leader', TIMEOUT_MS, async () => (await lan.waitForLeader()) === other)
     await sleep(LEADER_WARMUP_MS)
     lan.sidecarOf(other.name).kill('SIGCONT')
   }
@@ -255,14 +262,14 @@ async function leadershipMoved(lan: Lan): Promise<string> {
   return measurement
 }
 
-async function sidecarKilled(lan: Lan): Promise<string> {
-  const { name, slot } = await lan.leader()
+async function checkSidecarKill(lan: LanFixture): Promise<string> {
+  const { name, slot } = await lan.waitForLeader()
   const program = lan.sidecarOf(name)
   const measurement = await lan.checkWithFault(
     async () => {
       program.kill('SIGKILL')
       await program.stop()
-      await Promise.all(lan.clients.map((client) => reportOf(client)))
+      await Promise.all(lan.clients.map((client) => getCheckedReport(client)))
       lan.startSidecar(name, slot.host, lan.replicas.keyFile)
     },
     () => true,
@@ -271,18 +278,18 @@ async function sidecarKilled(lan: Lan): Promise<string> {
   return measurement
 }
 
-async function interfaceVanished(lan: Lan): Promise<string> {
-  const leader = await lan.leader()
+async function checkInterfaceLoss(lan: LanFixture): Promise<string> {
+  const leader = await lan.waitForLeader()
   const { host } = leader.slot
   const measurement = await lan.checkWithFault(() => disconnectHost(host), isNotFrom(leader))
   connectHost(host)
-  await until('the sidecar is back', TIMEOUT_MS, async () => (await lan.ready(host)) === 'ok')
+  await until('the sidecar is back', TIMEOUT_MS, async () => (await lan.fetchReadiness(host)) === 'ok')
   await lan.checkFaultFree()
   return measurement
 }
 
-async function frozen(lan: Lan): Promise<string> {
-  const leader = await lan.leader()
+async function checkFrozenLeader(lan: LanFixture): Promise<string> {
+  const leader = await lan.waitForLeader()
   const both = [leader.program, lan.sidecarOf(leader.name)]
   const measurement = await lan.checkWithFault(
     () => both.map((program) => program.kill('SIGSTOP')),
@@ -294,20 +301,20 @@ async function frozen(lan: Lan): Promise<string> {
   return measurement
 }
 
-async function wrongKeyRejected(lan: Lan): Promise<undefined> {
+async function checkWrongKeyRejected(lan: LanFixture): Promise<undefined> {
   const { wrongKeyHost, replicas } = lan
   const [first] = replicas.all
-  const keyFile = lan.file('wrong.key', `${'0123456789abcdef'.repeat(4)}\n`)
+  const keyFile = lan.prepareFile('wrong.key', `${'0123456789abcdef'.repeat(4)}\n`)
   lan.startReplicaWithKey(keyFile, `${first!.slot.address}:5560`)
   lan.startSidecar('wrong-key', wrongKeyHost, keyFile)
   await until('the replica with the wrong key is rejected', TIMEOUT_MS, async () =>
-    (await lan.ready(wrongKeyHost)).includes('not a cluster member'),
+    (await lan.fetchReadiness(wrongKeyHost)).includes('not a cluster member'),
   )
   await lan.sidecarOf('wrong-key').stop()
   // A sidecar with the wrong key is also rejected when it is pointed at a cluster member.
   lan.startSidecar('wrong-key', wrongKeyHost, keyFile, first!.slot.address)
   await until('the sidecar with the wrong key is rejected', TIMEOUT_MS, async () =>
-    (await lan.ready(wrongKeyHost)).includes('different network key'),
+    (await lan.fetchReadiness(wrongKeyHost)).includes('different network key'),
   )
   await lan.checkFaultFree()
   const { found } = lan.discover()
@@ -327,13 +334,13 @@ const command = suiteCommand(
 await runSuite(command, {
   namespaces: 'required',
   async run(suite) {
-    const lan = new Lan(
+    const lan = new LanFixture(
       suite.folder,
       await buildNetwork(['client', 'wrong-key', 'host 0', 'host 1', 'host 2']),
     )
-    lan.begin()
+    lan.start()
     // Each check needs the healthy cluster that the previous one leaves.
     for (const [name, check] of CHECKS) if (!(await suite.scenario(name, () => check(lan)))) break
-    await lan.end()
+    await lan.stop()
   },
 })

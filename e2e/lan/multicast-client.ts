@@ -11,12 +11,12 @@ import { startJsonProcess } from '@skep/testing/harness/processes.ts'
 import { announceRequest, hashFromNumber } from '@skep/testing/harness/udp-client.ts'
 import { decodeUdpResponse, EVENT_NONE, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
-const GROUP = '239.192.69.69:5556'
-const INTERVAL_MS = 200
+const MULTICAST_GROUP = '239.192.69.69:5556'
+const REQUEST_INTERVAL_MS = 200
 /** Age at which the connection ID is renewed. Trackers accept one for two minutes. */
-const ID_MS = 30_000
+const CONNECTION_ID_RENEW_MS = 30_000
 /** A request without a response for this long counts as lost. */
-const LOST_MS = 5000
+const RESPONSE_TIMEOUT_MS = 5000
 
 export type GroupReport = {
   /** Number of requests that got a response or timed out. */
@@ -30,18 +30,18 @@ export type GroupReport = {
   readonly responsesBySource: Readonly<Record<string, number>>
 }
 
-type Request = { readonly atMs: number; responses: number; lossAllowed?: true }
+type SentRequest = { readonly atMs: number; responses: number; lossAllowed?: true }
 
-class Client {
+class MulticastClient {
   private readonly socket: Socket
   private readonly port: number
   private readonly group: string
   private readonly family: 4 | 6
-  private requests = new Map<number, Request>()
+  private requests = new Map<number, SentRequest>()
   private responsesBySource: Record<string, number> = {}
-  private id: { readonly value: bigint; readonly atMs: number } | null = null
-  private transaction = 0
-  private lastMs = performance.now()
+  private connectionId: { readonly value: bigint; readonly atMs: number } | null = null
+  private lastTransactionId = 0
+  private lastResponseAtMs = performance.now()
   private longestGapMs = 0
   private unexpectedResponses = 0
 
@@ -53,22 +53,22 @@ class Client {
     this.socket = createSocket(this.family === 6 ? 'udp6' : 'udp4')
     this.socket.on('message', (bytes, { address }) => this.onResponse(bytes, address))
     this.socket.bind(0, from, () => {
-      this.socket.setMulticastInterface(this.family === 6 ? `::%${nameOf(from)}` : from)
+      this.socket.setMulticastInterface(this.family === 6 ? `::%${interfaceNameOf(from)}` : from)
       this.socket.setMulticastTTL(1)
-      setInterval(() => this.sendRequest(), INTERVAL_MS)
+      setInterval(() => this.sendRequest(), REQUEST_INTERVAL_MS)
     })
   }
 
   private sendRequest(): void {
     const nowMs = performance.now()
-    const transactionId = ++this.transaction
-    const old = this.id === null || nowMs - this.id.atMs > ID_MS
+    const transactionId = ++this.lastTransactionId
+    const old = this.connectionId === null || nowMs - this.connectionId.atMs > CONNECTION_ID_RENEW_MS
     const request = old
       ? encodeRequest({ kind: 'connect', transactionId })
       : encodeRequest(
           announceRequest({
             transactionId,
-            connectionId: this.id!.value,
+            connectionId: this.connectionId!.value,
             infoHash: hashFromNumber(1),
             event: EVENT_NONE,
           }),
@@ -85,11 +85,11 @@ class Client {
     // The request was already reported, so count this response as a duplicate.
     if (request === undefined) this.unexpectedResponses++
     else request.responses++
-    if (response.kind === 'connect') this.id = { value: response.connectionId, atMs: nowMs }
+    if (response.kind === 'connect') this.connectionId = { value: response.connectionId, atMs: nowMs }
     if (response.kind !== 'announce') return
     this.responsesBySource[address] = (this.responsesBySource[address] ?? 0) + 1
-    this.longestGapMs = Math.max(this.longestGapMs, nowMs - this.lastMs)
-    this.lastMs = nowMs
+    this.longestGapMs = Math.max(this.longestGapMs, nowMs - this.lastResponseAtMs)
+    this.lastResponseAtMs = nowMs
   }
 
   /**
@@ -100,14 +100,14 @@ class Client {
     const nowMs = performance.now()
     if (excused) for (const request of this.requests.values()) request.lossAllowed = true
     const done = [...this.requests].filter(
-      ([, { atMs, responses }]) => responses > 0 || nowMs - atMs > LOST_MS,
+      ([, { atMs, responses }]) => responses > 0 || nowMs - atMs > RESPONSE_TIMEOUT_MS,
     )
     const report = {
       requested: done.length,
       lost: done.filter(([, { responses, lossAllowed }]) => responses === 0 && lossAllowed === undefined)
         .length,
       duplicated: done.filter(([, { responses }]) => responses > 1).length + this.unexpectedResponses,
-      longestGapMs: Math.round(Math.max(this.longestGapMs, nowMs - this.lastMs)),
+      longestGapMs: Math.round(Math.max(this.longestGapMs, nowMs - this.lastResponseAtMs)),
       responsesBySource: this.responsesBySource,
     }
     for (const [transaction] of done) this.requests.delete(transaction)
@@ -132,7 +132,7 @@ export type GroupClientProcess = {
 export function startGroupClient(
   enter: readonly string[],
   from: string,
-  { group = GROUP, env = process.env } = {},
+  { group = MULTICAST_GROUP, env = process.env } = {},
 ): GroupClientProcess {
   const command = [...enter, process.execPath, import.meta.filename, '--from', from, '--group', group]
   const { request, stop } = startJsonProcess<GroupReport>(command, env)
@@ -140,19 +140,19 @@ export function startGroupClient(
 }
 
 /** Returns the name of the interface that has this address. */
-const nameOf = (address: string): string =>
+const interfaceNameOf = (address: string): string =>
   Object.entries(networkInterfaces()).find(([, all]) => all?.some((one) => one.address === address))?.[0] ??
   ''
 
 if (import.meta.main) {
   const { values } = parseArgs({
     options: {
-      group: { type: 'string', default: GROUP },
+      group: { type: 'string', default: MULTICAST_GROUP },
       /** Address of the outgoing interface. */
       from: { type: 'string', default: '127.0.0.1' },
     },
   })
-  const client = new Client(values.group, values.from)
+  const client = new MulticastClient(values.group, values.from)
   for await (const line of createInterface({ input: process.stdin }))
     process.stdout.write(`${JSON.stringify(client.report(line === 'excused'))}\n`)
   process.exit(0)

@@ -6,8 +6,8 @@ import { readFileSync } from 'node:fs'
 import { stripTypeScriptTypes } from 'node:module'
 import { join } from 'node:path'
 import { fileURLToPath, pathToFileURL } from 'node:url'
-import type { Step } from './conformance.ts'
-import { chromium, npmPackages } from './install.ts'
+import type { StepResult } from './conformance.ts'
+import { findChromium, installNpmPackages } from './install.ts'
 
 /** The subset of Playwright's types that is used here. Playwright is not a dependency of this repository. */
 type Route = {
@@ -41,19 +41,22 @@ const BROWSER_FLAGS = ['--disable-gpu', '--disable-quic', '--no-first-run', '--d
 const MORE_BROWSER_FLAGS = ['--disable-component-update', '--disable-sync']
 
 export async function openBrowser(): Promise<Browser> {
-  const driver = join(await npmPackages(), 'node_modules/playwright-core/index.mjs')
+  const driver = join(await installNpmPackages(), 'node_modules/playwright-core/index.mjs')
   const { chromium: kind } = (await import(pathToFileURL(driver).href)) as {
     chromium: { launch(options: object): Promise<Browser> }
   }
-  return await kind.launch({ executablePath: chromium(), args: [...BROWSER_FLAGS, ...MORE_BROWSER_FLAGS] })
+  return await kind.launch({
+    executablePath: findChromium(),
+    args: [...BROWSER_FLAGS, ...MORE_BROWSER_FLAGS],
+  })
 }
 
 /** Returns the URL path at which the test page loads a module: `/e2e` followed by its file path. */
-const served = (specifier: string, from?: string): string =>
+const moduleUrlPath = (specifier: string, from?: string): string =>
   `/e2e${fileURLToPath(import.meta.resolve(specifier, from))}`
 
 async function importMap(): Promise<string> {
-  const web = join(await npmPackages(), 'node_modules/@connectrpc/connect-web/dist/esm/index.js')
+  const web = join(await installNpmPackages(), 'node_modules/@connectrpc/connect-web/dist/esm/index.js')
   const names = [
     ...['@bufbuild/protobuf', '@bufbuild/protobuf/codegenv2', '@bufbuild/protobuf/wkt'],
     ...['@bufbuild/protobuf/wire', '@bufbuild/protobuf/reflect'],
@@ -62,11 +65,11 @@ async function importMap(): Promise<string> {
     ...['@connectrpc/connect/protocol-grpc', '@connectrpc/connect/protocol-grpc-web'],
     '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js',
   ]
-  const imports = Object.fromEntries(names.map((name) => [name, served(name)]))
+  const imports = Object.fromEntries(names.map((name) => [name, moduleUrlPath(name)]))
   return JSON.stringify({ imports: { ...imports, '@connectrpc/connect-web': `/e2e${web}` } })
 }
 
-const program = (token: string, transport: string, number: number): string => `
+const pageScript = (token: string, transport: string, number: number): string => `
   import { Code, ConnectError, createClient } from '@connectrpc/connect'
   import { ${transport} } from '@connectrpc/connect-web'
   import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
@@ -86,7 +89,7 @@ export async function testApiInBrowser(
   token: string,
   transport: 'createConnectTransport' | 'createGrpcWebTransport',
   number: number,
-): Promise<Step[]> {
+): Promise<StepResult[]> {
   const context = await browser.newContext()
   const map = await importMap()
   await context.route(`${url}/e2e/**`, async (route) => {
@@ -97,7 +100,7 @@ export async function testApiInBrowser(
       path === '/'
         ? {
             contentType: 'text/html',
-            body: `<script type="importmap">${map}</script><script type="module">${program(token, transport, number)}</script>`,
+            body: `<script type="importmap">${map}</script><script type="module">${pageScript(token, transport, number)}</script>`,
           }
         : { contentType: 'text/javascript', body: script },
     )
@@ -106,7 +109,7 @@ export async function testApiInBrowser(
   const pageErrors: string[] = []
   page.on('pageerror', (error) => pageErrors.push(error.message))
   await page.goto(`${url}/e2e/`)
-  const steps = await page.evaluate<Step[] | undefined>('window.played')
+  const steps = await page.evaluate<StepResult[] | undefined>('window.played')
   await page.close()
   if (steps === undefined) throw new Error(`the script in the browser did not run: ${pageErrors.join(' ')}`)
   return steps

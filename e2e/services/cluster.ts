@@ -5,18 +5,18 @@ import { join } from 'node:path'
 import { Code, ConnectError, createClient } from '@connectrpc/connect'
 import { createGrpcTransport } from '@connectrpc/connect-node'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { ensure, skep } from './commands.ts'
-import { runStep, type Step } from './conformance.ts'
-import { type RunningTracker, serveCluster } from './trackers.ts'
+import { ensure, spawnSkep } from './commands.ts'
+import { runStep, type StepResult } from './conformance.ts'
+import { type RunningTracker, startCluster } from './trackers.ts'
 
-const HASH = new Uint8Array(20).fill(80)
-const clientOf = (port: number) =>
+const INFO_HASH = new Uint8Array(20).fill(80)
+const createGrpcClient = (port: number) =>
   createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
 
-export async function testClusterApi(_: RunningTracker, folder: string): Promise<Step[]> {
-  const cluster = await serveCluster(join(folder, 'cluster'))
+export async function testClusterApi(_: RunningTracker, folder: string): Promise<StepResult[]> {
+  const cluster = await startCluster(join(folder, 'cluster'))
   const { replicas, dataDir } = cluster
-  const steps: Step[] = []
+  const steps: StepResult[] = []
   const step = async (name: string, run: () => Promise<unknown>): Promise<void> => {
     steps.push(await runStep(name, run))
   }
@@ -26,12 +26,12 @@ export async function testClusterApi(_: RunningTracker, folder: string): Promise
     (typeof replicas)[0],
   ]
   const endpoints = [first, second, third].map(({ http }) => `127.0.0.1:${http}`).join(',')
-  const publication = { infoHash: HASH, name: 'of three', sizeBytes: 7n, peerId: HASH, port: 5001 }
-  const watcher = skep('swarms', 'list', '--watch', '--json', '--http', endpoints, '--data-dir', dataDir)
+  const publication = { infoHash: INFO_HASH, name: 'of three', sizeBytes: 7n, peerId: INFO_HASH, port: 5001 }
+  const watcher = spawnSkep('swarms', 'list', '--watch', '--json', '--http', endpoints, '--data-dir', dataDir)
   const next = async () => JSON.parse(await watcher.nextLine())
   try {
     await step('a torrent published at one replica is visible at another', async () => {
-      const { known } = await clientOf(second.http).publish(publication)
+      const { known } = await createGrpcClient(second.http).publish(publication)
       for (;;) {
         const { change, name } = await next()
         if (change === 'swarm') return ensure(name === 'of three' && !known, { name, known })
@@ -45,7 +45,7 @@ export async function testClusterApi(_: RunningTracker, folder: string): Promise
     })
     await step('without a quorum, a call ends at its deadline and changes nothing', async () => {
       third.kill()
-      const call = clientOf(second.http).announce(
+      const call = createGrpcClient(second.http).announce(
         { ...publication, port: 5002, event: 1 },
         { timeoutMs: 700 },
       )
@@ -53,7 +53,10 @@ export async function testClusterApi(_: RunningTracker, folder: string): Promise
         () => undefined,
         (error: unknown) => ConnectError.from(error).code,
       )
-      ensure(code === Code.DeadlineExceeded, `the call ended with ${code === undefined ? 'a response' : Code[code]}`)
+      ensure(
+        code === Code.DeadlineExceeded,
+        `the call ended with ${code === undefined ? 'a response' : Code[code]}`,
+      )
     })
   } finally {
     watcher.child.kill('SIGKILL')

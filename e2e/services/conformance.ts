@@ -17,10 +17,10 @@ type StepContext = {
   readonly ConnectError: typeof ConnectError
   readonly Code: typeof Code
 }
-export type Step = { readonly name: string; readonly failure: string | null }
+export type StepResult = { readonly name: string; readonly failure: string | null }
 type TestStep = (context: StepContext) => Promise<void>
 
-const bytes = (byte: number, last = byte): Uint8Array<ArrayBuffer> => {
+const filled20Bytes = (byte: number, last = byte): Uint8Array<ArrayBuffer> => {
   const result = new Uint8Array(20).fill(byte)
   result[19] = last
   return result
@@ -33,29 +33,29 @@ function assertEqual(got: unknown, wanted: unknown): void {
   if (a !== b) throw new Error(`${a} instead of ${b}`)
 }
 
-const published = (number: number, name = `number ${number}`, peer = 1) => ({
-  infoHash: bytes(number),
+const publishRequest = (number: number, name = `number ${number}`, peer = 1) => ({
+  infoHash: filled20Bytes(number),
   name,
   sizeBytes: 5_000_000_000n,
-  peerId: bytes(peer),
+  peerId: filled20Bytes(peer),
   port: 1000 + number,
   filesCount: 2,
 })
 
-const publish: TestStep = async ({ client, number }) => {
-  const first = await client.publish(published(number))
+const testPublish: TestStep = async ({ client, number }) => {
+  const first = await client.publish(publishRequest(number))
   assertEqual(
     [first.publication?.name, first.publication?.sizeBytes, first.known],
     [`number ${number}`, 5_000_000_000n, false],
   )
   assertEqual([first.seeders, first.leechers], [1, 0])
-  const second = await client.publish(published(number, 'another name'))
+  const second = await client.publish(publishRequest(number, 'another name'))
   assertEqual([second.publication?.name, second.known], [`number ${number}`, true])
 }
 
-const announce: TestStep = async ({ client, number }) => {
-  const infoHash = bytes(number)
-  const peerInfo = { infoHash, peerId: bytes(2), port: 2000 + number, leftBytes: 7n }
+const testAnnounce: TestStep = async ({ client, number }) => {
+  const infoHash = filled20Bytes(number)
+  const peerInfo = { infoHash, peerId: filled20Bytes(2), port: 2000 + number, leftBytes: 7n }
   const started = await client.announce({ ...peerInfo, event: 1 })
   assertEqual(
     started.peers.map(({ port }) => port),
@@ -63,7 +63,7 @@ const announce: TestStep = async ({ client, number }) => {
   )
   assertEqual([started.seeders, started.leechers, started.externalAddress], [1, 1, '127.0.0.1'])
   assertEqual((await client.announce({ ...peerInfo, leftBytes: 0n, event: 3 })).completed, 1)
-  const { swarms } = await client.scrape({ infoHashes: [bytes(0), infoHash] })
+  const { swarms } = await client.scrape({ infoHashes: [filled20Bytes(0), infoHash] })
   assertEqual(
     swarms.map(({ seeders, leechers, completed }) => [seeders, leechers, completed]),
     [
@@ -76,7 +76,7 @@ const announce: TestStep = async ({ client, number }) => {
 }
 
 /** Returns the error with which `call` rejects. Throws if the call succeeds. */
-async function errorOf({ ConnectError }: StepContext, call: Promise<unknown>): Promise<ConnectError> {
+async function expectRejection({ ConnectError }: StepContext, call: Promise<unknown>): Promise<ConnectError> {
   try {
     await call
   } catch (error) {
@@ -85,28 +85,28 @@ async function errorOf({ ConnectError }: StepContext, call: Promise<unknown>): P
   throw new Error('no error')
 }
 
-const invalidArguments: TestStep = async (context) => {
+const testInvalidArguments: TestStep = async (context) => {
   const { client, Code, number } = context
-  const short = await errorOf(
+  const short = await expectRejection(
     context,
-    client.announce({ infoHash: new Uint8Array(5), peerId: bytes(1), port: 1 }),
+    client.announce({ infoHash: new Uint8Array(5), peerId: filled20Bytes(1), port: 1 }),
   )
   assertEqual([Code[short.code], /^info_hash: /.test(short.rawMessage)], ['InvalidArgument', true])
   // The detail is a `buf.validate.Violations` message, whose encoded bytes contain the field name.
   const [detail] = short.details as { type?: string; value?: Uint8Array }[]
   assertEqual(detail?.type, 'buf.validate.Violations')
   assertEqual(new TextDecoder().decode(detail?.value).includes('info_hash'), true)
-  const name = await errorOf(context, client.publish(published(number, 'two\nlines')))
+  const name = await expectRejection(context, client.publish(publishRequest(number, 'two\nlines')))
   assertEqual([Code[name.code], /^name: /.test(name.rawMessage)], ['InvalidArgument', true])
 }
 
-const lists: TestStep = async (context) => {
+const testListing: TestStep = async (context) => {
   const { client, reader, Code, number } = context
-  assertEqual(Code[(await errorOf(context, client.listSwarms({}))).code], 'Unauthenticated')
+  assertEqual(Code[(await expectRejection(context, client.listSwarms({}))).code], 'Unauthenticated')
   for (const i of [1, 2, 3])
     await client.publish({
-      ...published(number, `list ${number} ${'cab'[i - 1]}`),
-      infoHash: bytes(number, i),
+      ...publishRequest(number, `list ${number} ${'cab'[i - 1]}`),
+      infoHash: filled20Bytes(number, i),
     })
   const found: ListedSwarm[] = []
   let pageToken = ''
@@ -126,13 +126,13 @@ const lists: TestStep = async (context) => {
   )
 }
 
-const readsOnly: TestStep = async ({ reader, number }) => {
-  const { publication, known } = await reader.publish(published(number, 'changed by a reader'))
+const testReadOnlyCalls: TestStep = async ({ reader, number }) => {
+  const { publication, known } = await reader.publish(publishRequest(number, 'changed by a reader'))
   assertEqual([publication?.name, known], [`number ${number}`, true])
 }
 
-const watches: TestStep = async ({ client, reader, number }) => {
-  const infoHash = bytes(number)
+const testWatch: TestStep = async ({ client, reader, number }) => {
+  const infoHash = filled20Bytes(number)
   const end = new AbortController()
   const request = { infoHashes: [infoHash], peers: true, periodMs: 100 }
   const stream = reader.watchSwarms(request, { signal: end.signal, timeoutMs: 0 })[Symbol.asyncIterator]()
@@ -143,40 +143,40 @@ const watches: TestStep = async ({ client, reader, number }) => {
     first.peers[0]?.peers.map(({ address, port, seeder }) => [address, port, seeder]),
     [['127.0.0.1', 1000 + number, true]],
   )
-  await client.announce({ infoHash, peerId: bytes(3), port: 3000 + number, leftBytes: 9n, event: 1 })
+  await client.announce({ infoHash, peerId: filled20Bytes(3), port: 3000 + number, leftBytes: 9n, event: 1 })
   const second = await next()
   assertEqual([second.reset, second.swarms[0]?.leechers, second.peers[0]?.peers.length], [false, 1, 2])
   end.abort()
   await stream.next().catch(() => {})
 }
 
-const deadlines: TestStep = async (context) => {
+const testDeadlines: TestStep = async (context) => {
   const { reader, Code } = context
   const waits = async () => {
     for await (const _ of reader.watchSwarms({ filter: 'unknown token' }, { timeoutMs: 300 }));
   }
-  assertEqual(Code[(await errorOf(context, waits())).code], 'DeadlineExceeded')
+  assertEqual(Code[(await expectRejection(context, waits())).code], 'DeadlineExceeded')
 }
 
 const STEPS: readonly (readonly [string, TestStep])[] = [
-  ['publishes, and the first registration wins', publish],
-  ['announces, completes, scrapes and stops', announce],
-  ['gets an error that names the invalid field', invalidArguments],
-  ['lists swarms page by page, and only with a token', lists],
-  ['cannot change anything with a reader token', readsOnly],
-  ['watches a swarm and its peers', watches],
-  ['gets an error when its deadline passes', deadlines],
+  ['publishes, and the first registration wins', testPublish],
+  ['announces, completes, scrapes and stops', testAnnounce],
+  ['gets an error that names the invalid field', testInvalidArguments],
+  ['lists swarms page by page, and only with a token', testListing],
+  ['cannot change anything with a reader token', testReadOnlyCalls],
+  ['watches a swarm and its peers', testWatch],
+  ['gets an error when its deadline passes', testDeadlines],
 ]
 
 /** Runs all steps in order. Later steps depend on earlier ones. */
-export async function play(context: StepContext): Promise<Step[]> {
-  const steps: Step[] = []
+export async function runConformanceSteps(context: StepContext): Promise<StepResult[]> {
+  const steps: StepResult[] = []
   for (const [name, run] of STEPS) steps.push(await runStep(name, () => run(context)))
   return steps
 }
 
 /** Runs one step and returns its result. A rejection becomes the step's failure. */
-export const runStep = (name: string, run: () => Promise<unknown>): Promise<Step> =>
+export const runStep = (name: string, run: () => Promise<unknown>): Promise<StepResult> =>
   run().then(
     () => ({ name, failure: null }),
     (error: unknown) => ({ name, failure: String(error) }),

@@ -9,42 +9,54 @@ import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
 import { installPackages } from '../clients/drivers/install.ts'
 
-const NPM = ['@connectrpc/connect-web@2.2.0', 'playwright-core@1.64.1']
-const PYPI = ['grpcio==1.86.0', 'grpcio-status==1.86.0', 'grpcio-tools==1.86.0']
+const PINNED_NPM_PACKAGES = ['@connectrpc/connect-web@2.2.0', 'playwright-core@1.64.1']
+const PINNED_PYPI_PACKAGES = ['grpcio==1.86.0', 'grpcio-status==1.86.0', 'grpcio-tools==1.86.0']
 /** Timeout for an installation, in case the registry is unreachable. */
-const INSTALL_MS = 180_000
+const INSTALL_TIMEOUT_MS = 180_000
 
-const run = (command: string, ...args: string[]): string => {
-  const done = spawnSync(command, args, { encoding: 'utf8', timeout: INSTALL_MS })
+const runCommand = (command: string, ...args: string[]): string => {
+  const done = spawnSync(command, args, { encoding: 'utf8', timeout: INSTALL_TIMEOUT_MS })
   if (done.error !== undefined) throw done.error
   if (done.status !== 0) throw new Error(`${command}: ${done.stderr.trim().split('\n').at(-1)}`)
   return done.stdout.trim()
 }
 
 /** Installs the npm packages and returns the directory that contains `node_modules`. */
-export const npmPackages = (): Promise<string> =>
-  getOrCreateCachedFolder(`services-npm-${keyOf(NPM)}`, async (folder) => {
+export const installNpmPackages = (): Promise<string> =>
+  getOrCreateCachedFolder(`services-npm-${keyOf(PINNED_NPM_PACKAGES)}`, async (folder) => {
     writeFileSync(join(folder, 'package.json'), '{ "private": true, "type": "module" }')
-    run('npm', 'install', '--prefix', folder, '--ignore-scripts', '--no-fund', '--no-audit', ...NPM)
+    runCommand(
+      'npm',
+      'install',
+      '--prefix',
+      folder,
+      '--ignore-scripts',
+      '--no-fund',
+      '--no-audit',
+      ...PINNED_NPM_PACKAGES,
+    )
   })
 
 /** Returns the Python executable of a virtual environment that has grpcio. */
-export async function python(): Promise<string> {
+export async function preparePython(): Promise<string> {
   if (!hasProgram('python3')) throw new Error('python3 is not installed')
-  const version = run('python3', '-c', 'import sys; print("%d.%d" % sys.version_info[:2])')
-  const folder = await getOrCreateCachedFolder(`services-python${version}-${keyOf(PYPI)}`, async (venv) => {
-    run('python3', '-m', 'venv', '--symlinks', venv)
-    const quiet = ['--quiet', '--disable-pip-version-check', '--only-binary', ':all:']
-    run(join(venv, 'bin/python'), '-m', 'pip', 'install', ...quiet, ...PYPI)
-  })
+  const version = runCommand('python3', '-c', 'import sys; print("%d.%d" % sys.version_info[:2])')
+  const folder = await getOrCreateCachedFolder(
+    `services-python${version}-${keyOf(PINNED_PYPI_PACKAGES)}`,
+    async (venv) => {
+      runCommand('python3', '-m', 'venv', '--symlinks', venv)
+      const quiet = ['--quiet', '--disable-pip-version-check', '--only-binary', ':all:']
+      runCommand(join(venv, 'bin/python'), '-m', 'pip', 'install', ...quiet, ...PINNED_PYPI_PACKAGES)
+    },
+  )
   return join(folder, 'bin/python')
 }
 
 /** Returns the path of Chromium, from `SKEP_E2E_CHROMIUM` or else from the PATH. */
-export function chromium(): string {
+export function findChromium(): string {
   const named = process.env.SKEP_E2E_CHROMIUM
   if (named !== undefined) return named
   if (!hasProgram('chromium')) installPackages(['chromium'], console.log)
   if (!hasProgram('chromium')) throw new Error('Chromium was not found; set SKEP_E2E_CHROMIUM to its path')
-  return run('sh', '-c', 'command -v chromium')
+  return runCommand('sh', '-c', 'command -v chromium')
 }

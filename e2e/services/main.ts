@@ -10,15 +10,15 @@ import { nameSubstringParser, runSuite, suiteCommand } from '@skep/testing/harne
 import { openBrowser, testApiInBrowser, testCrossOrigin, testStartPage } from './browser.ts'
 import { testClusterApi } from './cluster.ts'
 import { testCommands } from './commands.ts'
-import { runStep, type Step } from './conformance.ts'
-import { chromium, npmPackages, python } from './install.ts'
+import { runStep, type StepResult } from './conformance.ts'
+import { findChromium, installNpmPackages, preparePython } from './install.ts'
 import { testApiInNode } from './node.ts'
-import { type RunningTracker, serve } from './trackers.ts'
+import { type RunningTracker, startSingleTracker } from './trackers.ts'
 
-const PYTHON_MS = 60_000
+const PYTHON_TIMEOUT_MS = 60_000
 
-type Part = (served: RunningTracker, folder: string) => Promise<Step[]>
-const inBrowser: Part = async ({ url, token }) => {
+type SuitePart = (served: RunningTracker, folder: string) => Promise<StepResult[]>
+const runBrowserTests: SuitePart = async ({ url, token }) => {
   const browser = await openBrowser()
   try {
     const connect = await testApiInBrowser(browser, url, token, 'createConnectTransport', 60)
@@ -37,14 +37,14 @@ const inBrowser: Part = async ({ url, token }) => {
   }
 }
 
-const inPython: Part = async ({ url, token }, folder) => {
-  const program = await python()
+const runPythonTests: SuitePart = async ({ url, token }, folder) => {
+  const program = await preparePython()
   const stubs = join(folder, 'stubs')
   mkdirSync(stubs)
   const root = join(import.meta.dirname, '../../wire/proto')
   const files = ['skep/tracker/v1/tracker.proto', 'buf/validate/validate.proto']
   const run = async (...args: string[]): Promise<string> =>
-    (await promisify(execFile)(program, args, { timeout: PYTHON_MS })).stdout
+    (await promisify(execFile)(program, args, { timeout: PYTHON_TIMEOUT_MS })).stdout
   await run(
     '-m',
     'grpc_tools.protoc',
@@ -55,13 +55,13 @@ const inPython: Part = async ({ url, token }, folder) => {
   )
   const client = join(import.meta.dirname, 'grpc-client.py')
   const lines = (await run(client, stubs, new URL(url).host, token)).trim().split('\n')
-  return lines.map((line) => JSON.parse(line) as Step)
+  return lines.map((line) => JSON.parse(line) as StepResult)
 }
 
-const PARTS: readonly (readonly [string, Part])[] = [
+const SUITE_PARTS: readonly (readonly [string, SuitePart])[] = [
   ['node', testApiInNode],
-  ['browser', inBrowser],
-  ['python', inPython],
+  ['browser', runBrowserTests],
+  ['python', runPythonTests],
   ['cluster', testClusterApi],
 ]
 /**
@@ -69,12 +69,12 @@ const PARTS: readonly (readonly [string, Part])[] = [
  * later.
  */
 const PREREQUISITES: readonly (readonly [string, () => unknown])[] = [
-  ['browser', chromium],
-  ['browser', npmPackages],
-  ['python', python],
+  ['browser', findChromium],
+  ['browser', installNpmPackages],
+  ['python', preparePython],
 ]
 /** This part changes who may publish, so it runs after the others. */
-const LAST = ['commands', testCommands] as const
+const LAST_SUITE_PART = ['commands', testCommands] as const
 
 const command = suiteCommand(
   'services',
@@ -82,7 +82,7 @@ const command = suiteCommand(
 ).option(
   '--only <text>',
   'Run only the parts whose name contains this text.',
-  nameSubstringParser([...PARTS, LAST].map(([name]) => name)),
+  nameSubstringParser([...SUITE_PARTS, LAST_SUITE_PART].map(([name]) => name)),
 )
 
 await runSuite<{ only?: string }>(command, {
@@ -90,18 +90,18 @@ await runSuite<{ only?: string }>(command, {
     for (const [part, get] of PREREQUISITES) if (part.includes(only)) await Promise.try(get).catch(() => {})
   },
   async run(suite, { only = '' }) {
-    const served = await serve(join(suite.folder, 'tracker'))
-    const runPart = async ([part, run]: readonly [string, Part]): Promise<void> => {
+    const served = await startSingleTracker(join(suite.folder, 'tracker'))
+    const runPart = async ([part, run]: readonly [string, SuitePart]): Promise<void> => {
       if (!part.includes(only)) return
-      const steps = await run(served, suite.folder).catch((error: Error): Step[] => [
+      const steps = await run(served, suite.folder).catch((error: Error): StepResult[] => [
         { name: 'setup', failure: error.stack ?? error.message },
       ])
       for (const { name, failure } of steps)
         if (failure === null) suite.pass(`${part}: ${name}`)
         else suite.fail(`${part}: ${name}`, failure)
     }
-    await Promise.all(PARTS.map(runPart))
-    await runPart(LAST)
+    await Promise.all(SUITE_PARTS.map(runPart))
+    await runPart(LAST_SUITE_PART)
     await served.stop()
   },
 })

@@ -4,17 +4,17 @@
 import { Code, ConnectError, createClient, type Interceptor, type Transport } from '@connectrpc/connect'
 import { createConnectTransport, createGrpcTransport } from '@connectrpc/connect-node'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { play, type Step } from './conformance.ts'
+import { runConformanceSteps, type StepResult } from './conformance.ts'
 import type { RunningTracker } from './trackers.ts'
 
-type Open = (interceptors: Interceptor[]) => Transport
+type TransportFactory = (interceptors: Interceptor[]) => Transport
 
-export async function testApiInNode({ url, token }: RunningTracker): Promise<Step[]> {
+export async function testApiInNode({ url, token }: RunningTracker): Promise<StepResult[]> {
   const withToken: Interceptor = (next) => (request) => {
     request.header.set('authorization', `Bearer ${token}`)
     return next(request)
   }
-  const transports: readonly (readonly [string, number, Open])[] = [
+  const transports: readonly (readonly [string, number, TransportFactory])[] = [
     [
       'JSON over HTTP/1.1',
       10,
@@ -28,18 +28,18 @@ export async function testApiInNode({ url, token }: RunningTracker): Promise<Ste
     ],
     ['gRPC', 30, (interceptors) => createGrpcTransport({ baseUrl: url, interceptors })],
   ]
-  const steps: Step[] = []
+  const steps: StepResult[] = []
   for (const [label, number, open] of transports) {
     const client = createClient(Tracker, open([]))
     const reader = createClient(Tracker, open([withToken]))
-    for (const { name, failure } of await play({ client, reader, number, Code, ConnectError }))
+    for (const { name, failure } of await runConformanceSteps({ client, reader, number, Code, ConnectError }))
       steps.push({ name: `${label}: ${name}`, failure })
   }
   return [...steps, await testPlainJson(url)]
 }
 
 /** Checks the JSON field names and encodings that clients such as curl depend on. */
-async function testPlainJson(url: string): Promise<Step> {
+async function testPlainJson(url: string): Promise<StepResult> {
   const name = 'hand-written JSON with hex hashes, and byte counts as strings or numbers'
   const post = async (call: string, body: object): Promise<Record<string, unknown>> => {
     const response = await fetch(`${url}/skep.tracker.v1.Tracker/${call}`, {

@@ -11,7 +11,7 @@ import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { listingToken } from '@skep/tracker/admin/keys/network-key.ts'
 
-const READY_MS = 60_000
+const READY_TIMEOUT_MS = 60_000
 
 export type RunningTracker = {
   readonly url: string
@@ -22,25 +22,25 @@ export type RunningTracker = {
   stop(): Promise<void>
 }
 
-function start(folder: string, ...args: readonly string[]): Program {
+function startSkep(folder: string, ...args: readonly string[]): Program {
   mkdirSync(folder, { recursive: true })
   const command = skepCommand([...args, `--data-dir=${folder}/data`, ...LOCAL_FLAGS, '--memory=32MiB'])
   return startProgram(command, { log: join(folder, 'log'), env: bareEnvironment() })
 }
 
-const tokenOf = (dataDir: string): string =>
+const readListingToken = (dataDir: string): string =>
   listingToken(readFileSync(join(dataDir, 'network.key'), 'utf8').trim())
 
-export async function serve(folder: string): Promise<RunningTracker> {
-  const program = start(folder, 'tracker', '--log-format=json', '--peer-details=on')
-  const found = await program.waitForLog(/^.*"msg":"serving".*$/m, READY_MS)
+export async function startSingleTracker(folder: string): Promise<RunningTracker> {
+  const program = startSkep(folder, 'tracker', '--log-format=json', '--peer-details=on')
+  const found = await program.waitForLog(/^.*"msg":"serving".*$/m, READY_TIMEOUT_MS)
   const { http, control } = JSON.parse(found[0]) as { http: number; control: number }
   const dataDir = join(folder, 'data')
   return {
     url: `http://127.0.0.1:${http}`,
     controlPort: control,
     dataDir,
-    token: tokenOf(dataDir),
+    token: readListingToken(dataDir),
     stop: () => program.stop(),
   }
 }
@@ -52,21 +52,21 @@ export type Replica = {
 }
 
 /** Runs `skep start --replicas 3`. The replicas are its child processes and exit with it. */
-export async function serveCluster(folder: string) {
+export async function startCluster(folder: string) {
   const own = [`--replica-port=${await freePortSeries()}`, '--keepalive=300ms', '--prefer-highest=off']
-  const program = start(folder, 'start', '--replicas=3', ...own)
-  const { input } = await program.waitForLog(/Ctrl-C to stop all replicas/, READY_MS)
-  const replicas = rowsOf(input).map((row): Replica => {
+  const program = startSkep(folder, 'start', '--replicas=3', ...own)
+  const { input } = await program.waitForLog(/Ctrl-C to stop all replicas/, READY_TIMEOUT_MS)
+  const replicas = parseReplicaTable(input).map((row): Replica => {
     const pid = Number(row.get('process'))
     return { http: Number(row.get('HTTP')), kill: () => killChild(program.pid, pid) }
   })
   const dataDir = join(folder, 'data')
   if (replicas.length !== 3) throw new Error(`expected three replicas in: ${input}`)
-  return { replicas, dataDir, token: tokenOf(dataDir), stop: () => program.stop() }
+  return { replicas, dataDir, token: readListingToken(dataDir), stop: () => program.stop() }
 }
 
 /** Parses the replica table in the command's output into one map per row, keyed by column title. */
-function rowsOf(text: string): ReadonlyMap<string, string>[] {
+function parseReplicaTable(text: string): ReadonlyMap<string, string>[] {
   const cells = (line: string): string[] => line.trim().split(/\s+/)
   const lines = text.split('\n')
   const titles = cells(lines.find((line) => /^ +replica +.*process/.test(line)) ?? '')

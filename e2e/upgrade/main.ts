@@ -1,17 +1,17 @@
 // Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from an older version to this one, one replica
 // at a time and under client load, and tests rollback for as long as it is supported.
 
-import { table } from '@skep/load/stats/table.ts'
+import { formatTable } from '@skep/load/stats/table.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { LATEST_RELEASE, prepareOlderTree } from '@skep/testing/harness/release.ts'
 import { numberRangeParser, print, runSuite, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { runUpgrade } from './steps.ts'
 
 /** Two extra hosts: one for a replica that joins and leaves, and one for restoring backups. */
-const SPARE = 2
-const SOURCES = 4
+const SPARE_HOST_COUNT = 2
+const SOURCE_ADDRESS_COUNT = 4
 
-const HEAD = ['step', 'seconds', 'longest gap ms', 'max latency ms', 'responses', 'unanswered']
+const TABLE_HEADER = ['step', 'seconds', 'longest gap ms', 'max latency ms', 'responses', 'unanswered']
 
 type Options = { from: string; seed: number; rate: number; keep?: true }
 
@@ -32,7 +32,7 @@ await runSuite<Options>(command, {
   prepare: ({ from }) => prepareOlderTree(from, print),
   async run(suite, { from, seed, rate, keep }) {
     const { rows, faults, notes } = await runUpgrade({
-      ...(await setUpTestNetwork(suite.isolated, 3 + SPARE, SOURCES)),
+      ...(await setUpTestNetwork(suite.isolated, 3 + SPARE_HOST_COUNT, SOURCE_ADDRESS_COUNT)),
       older: await prepareOlderTree(from, () => {}),
       seed,
       rate,
@@ -48,7 +48,7 @@ await runSuite<Options>(command, {
         ...[longestGapMs, maxLatencyMs, responses, unanswered].map((n) => n.toFixed(0)),
       ],
     )
-    print(`\n${table(HEAD, cells)}\n\n${notes.join('\n')}`)
+    print(`\n${formatTable(TABLE_HEADER, cells)}\n\n${notes.join('\n')}`)
     if (faults.length > 0) suite.fail(`upgrade from ${from}`, faults.join('\n'))
     else suite.pass(`upgrade from ${from}`, `: ${rows.length} steps`)
   },

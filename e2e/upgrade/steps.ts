@@ -21,14 +21,14 @@ import { startTracker, trackerStats, waitForTrackerReady } from '@skep/testing/h
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
-import { memberReady, remove } from '../cluster/faults.ts'
+import { removeMember, waitForMemberReady } from '../cluster/faults.ts'
 
-const TORRENTS = 200
+const TORRENT_COUNT = 200
 /** Number of announces acknowledged before each step, so that the step has new data to lose. */
 const ACKS_BETWEEN_STEPS = 150
 // Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
-const HEAL_MS = 180_000
-const STOP_MS = 60_000
+const RECOVERY_TIMEOUT_MS = 180_000
+const STOP_TIMEOUT_MS = 60_000
 const KEEPALIVE_MS = 1000
 /** How long a replica keeps serving after it reports not ready. */
 const DRAIN_MS = 500
@@ -54,7 +54,7 @@ export type UpgradeOptions = {
 const clusterVersionOf = (status: Status | undefined): number | undefined =>
   status?.raft?.clusterVersion ?? status?.raft?.level
 
-export type Row = {
+export type StepRow = {
   readonly description: string
   readonly durationMs: number
   /** Longest period without any response. */
@@ -66,7 +66,7 @@ export type Row = {
 }
 
 export type UpgradeResult = {
-  readonly rows: readonly Row[]
+  readonly rows: readonly StepRow[]
   readonly faults: readonly string[]
   readonly notes: readonly string[]
 }
@@ -75,7 +75,7 @@ export type UpgradeResult = {
 class StepFailure extends Error {}
 
 export async function runUpgrade(options: UpgradeOptions): Promise<UpgradeResult> {
-  const upgrade = new Upgrade(options)
+  const upgrade = new UpgradeRun(options)
   const faults: string[] = []
   try {
     await upgrade.runSteps()
@@ -86,35 +86,35 @@ export async function runUpgrade(options: UpgradeOptions): Promise<UpgradeResult
   return { rows: upgrade.rows, faults, notes: upgrade.notes }
 }
 
-class Upgrade {
-  readonly rows: Row[] = []
+class UpgradeRun {
+  readonly rows: StepRow[] = []
   readonly notes: string[] = []
   private readonly options: UpgradeOptions
-  private readonly history = new History(TORRENTS, leaseDurationMs(KEEPALIVE_MS))
+  private readonly history = new History(TORRENT_COUNT, leaseDurationMs(KEEPALIVE_MS))
   private readonly client: ClusterClient
   private readonly replicas: Replicas
   private readonly users: Users
-  private readonly draining = new Set<Replica>()
-  private spare: Host | undefined
+  private readonly drainingReplicas = new Set<Replica>()
+  private spareHost: Host | undefined
 
   constructor(options: UpgradeOptions) {
     this.options = options
     this.client = new ClusterClient(this.history, options.seed)
     // Reserve the last host for standalone trackers that restore a backup.
-    this.spare = options.hosts.at(-1)
+    this.spareHost = options.hosts.at(-1)
     const hosts = options.hosts.slice(0, -1)
     this.replicas = new Replicas(options.folder, hosts, options.onLoopback, [
       '--keepalive',
       `${KEEPALIVE_MS}ms`,
     ])
-    this.users = new Users(this.client, () => this.ready(), new Random(options.seed), options.rate)
+    this.users = new Users(this.client, () => this.readyEndpoints(), new Random(options.seed), options.rate)
   }
 
   /** Returns the replicas that a load balancer would route to. */
-  private ready(): ReplicaEndpoint[] {
+  private readyEndpoints(): ReplicaEndpoint[] {
     return this.replicas.targets().filter(({ name, faultInjected }) => {
       const replica = this.replicas.getByName(name)
-      return !faultInjected && !this.draining.has(replica)
+      return !faultInjected && !this.drainingReplicas.has(replica)
     })
   }
 
@@ -128,40 +128,40 @@ class Upgrade {
     replicas.bootstrap(3)
     await replicas.waitUntilServing()
     this.users.start()
-    await this.step('three replicas of the older version', async () => {})
+    await this.runStep('three replicas of the older version', async () => {})
     const originalVersion = clusterVersionOf(await replicas.status(replicas.all[0]!)) ?? FIRST_CLUSTER_VERSION
 
     // Upgrade all replicas but one. New features must stay off while an old replica remains.
     const saved = await this.takeBackup(older, 'older.skep')
-    await this.restore(THIS_TREE, saved, 'this version restores a backup of the older version')
+    await this.restoreBackup(THIS_TREE, saved, 'this version restores a backup of the older version')
     const [first, second] = await this.followers()
     await this.restartWithVersion(first!, THIS_TREE)
-    await first!.program.waitForLog(/--allow-private is deprecated/, HEAL_MS)
-    await this.join(THIS_TREE, 'a new replica of this version catches up from an older leader')
+    await first!.program.waitForLog(/--allow-private is deprecated/, RECOVERY_TIMEOUT_MS)
+    await this.addReplica(THIS_TREE, 'a new replica of this version catches up from an older leader')
     await this.restartWithVersion(second!, THIS_TREE, 'killed')
-    const last = (await this.leader())!
-    await this.transfer(second!)
+    const last = (await this.waitForLeader())!
+    await this.transferLeadership(second!)
     await this.wipeAndRejoin(
       last,
       'an older replica that lost its disk catches up from a leader of this version',
     )
     const later = await this.takeBackup(THIS_TREE, 'mixed.skep')
-    await this.restore(
+    await this.restoreBackup(
       older,
       later,
       'the older version restores a backup that this version took in a mixed cluster',
     )
 
     // Roll back.
-    await this.transfer(last)
+    await this.transferLeadership(last)
     await this.restartWithVersion(first!, older, 'killed')
     await this.restartWithVersion(second!, older)
 
     // Upgrade all replicas. Rollback remains possible while the cluster version is unchanged.
-    for (const replica of [...(await this.followers()), (await this.leader())!])
+    for (const replica of [...(await this.followers()), (await this.waitForLeader())!])
       await this.restartWithVersion(replica, THIS_TREE)
     const returns = (await this.followers())[0]!
-    await this.step('three replicas of this version keep the old cluster version', () =>
+    await this.runStep('three replicas of this version keep the old cluster version', () =>
       this.waitForClusterVersion(originalVersion),
     )
     await this.restartWithVersion(returns, older)
@@ -173,15 +173,15 @@ class Upgrade {
     if (originalVersion < MAX_CLUSTER_VERSION) {
       for (const replica of replicas.all.filter((each) => each !== returns))
         await this.restartWithVersion(replica, THIS_TREE)
-      await this.step('the cluster version rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
+      await this.runStep('the cluster version rises', () => this.waitForClusterVersion(MAX_CLUSTER_VERSION))
       await this.assertDowngradeRejected((await this.followers())[0]!)
     } else
       this.notes.push(`both versions use cluster version ${originalVersion}, so no downgrade is rejected`)
-    await this.transfer((await this.followers())[0]!)
+    await this.transferLeadership((await this.followers())[0]!)
   }
 
   private async waitForClusterVersion(clusterVersion: number): Promise<void> {
-    await until(`all replicas reach cluster version ${clusterVersion}`, HEAL_MS, async () => {
+    await until(`all replicas reach cluster version ${clusterVersion}`, RECOVERY_TIMEOUT_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
       return all.every((status) => clusterVersionOf(status) === clusterVersion)
     })
@@ -191,25 +191,27 @@ class Upgrade {
    * Starts the older version on data of the new cluster version. It must exit with an error and lose nothing.
    */
   private async assertDowngradeRejected(replica: Replica): Promise<void> {
-    const { replicas, draining } = this
+    const { replicas, drainingReplicas } = this
     const { older, folder } = this.options
     const what = `the older version refuses to start as ${replica.name}`
-    await this.step(what, async () => {
-      draining.add(replica)
+    await this.runStep(what, async () => {
+      drainingReplicas.add(replica)
       await replicas.callControlApi(replica, 'Drain', { forMs: DRAIN_MS })
       await this.client.waitForOutstanding([replica.name])
       replica.fault = 'killed'
-      await this.stop(replica)
+      await this.stopReplica(replica)
       replica.tree = older
       replicas.restart(replica)
       replica.fault = 'killed'
-      const end = await until(`${what}: the process exits`, HEAL_MS, () => replica.program.ended())
+      const end = await until(`${what}: the process exits`, RECOVERY_TIMEOUT_MS, () =>
+        replica.program.ended(),
+      )
       if (end === 'exit code 0')
         throw new Error(`${what}: the process exited with code 0 instead of an error`)
       this.notes.push(`${what}, ${end}: ${logMessage(logTail(join(folder, `${replica.name}.log`), 1))}`)
       replica.tree = THIS_TREE
       replicas.restart(replica)
-      draining.delete(replica)
+      drainingReplicas.delete(replica)
     })
   }
 
@@ -235,7 +237,7 @@ class Upgrade {
     return faults
   }
 
-  private print(row: Row): void {
+  private printRow(row: StepRow): void {
     const silence = (row.longestGapMs / 1000).toFixed(2)
     this.options.print(
       `  ${row.description}: ${(row.durationMs / 1000).toFixed(1)} s, longest response gap ${silence} s, ${row.unanswered} requests without a response`,
@@ -246,9 +248,13 @@ class Upgrade {
    * Runs `act`, waits for a healthy cluster and checks that nothing was lost. `allowUnanswered` is for steps
    * that kill a replica.
    */
-  private async step(description: string, act: () => Promise<void>, allowUnanswered = false): Promise<void> {
+  private async runStep(
+    description: string,
+    act: () => Promise<void>,
+    allowUnanswered = false,
+  ): Promise<void> {
     const { users, history, client } = this
-    await client.acknowledged(ACKS_BETWEEN_STEPS, HEAL_MS)
+    await client.acknowledged(ACKS_BETWEEN_STEPS, RECOVERY_TIMEOUT_MS)
     users.startMeasurement()
     client.appendToLog({ step: description })
     const startMs = performance.now()
@@ -264,23 +270,23 @@ class Upgrade {
     await users.check()
     const { unanswered } = users.report()
     const row = { description, durationMs, longestGapMs, maxLatencyMs, responses, unanswered }
-    this.print(row)
+    this.printRow(row)
     if (history.faultCount > 0) throw new StepFailure(`${description}: some responses were wrong`)
     if (unanswered > 0 && !allowUnanswered)
       throw new StepFailure(`${description}: ${unanswered} requests never got a response`)
     this.rows.push(row)
   }
 
-  private leader(): Promise<Replica> {
-    return until('a leader', HEAL_MS, () => this.replicas.leader())
+  private waitForLeader(): Promise<Replica> {
+    return until('a leader', RECOVERY_TIMEOUT_MS, () => this.replicas.leader())
   }
 
   private async followers(): Promise<Replica[]> {
-    const leader = await this.leader()
+    const leader = await this.waitForLeader()
     return this.replicas.all.filter((replica) => replica !== leader)
   }
 
-  private versionOf(tree: Tree): string {
+  private describeVersion(tree: Tree): string {
     return tree === THIS_TREE ? 'this version' : 'the older version'
   }
 
@@ -290,51 +296,51 @@ class Upgrade {
     tree: Tree,
     how: 'drained' | 'killed' = 'drained',
   ): Promise<void> {
-    const { replicas, draining } = this
-    const role = replica === (await this.leader()) ? 'leader' : 'follower'
-    const what = `${role} ${replica.name} is ${how} and restarts with ${this.versionOf(tree)}`
+    const { replicas, drainingReplicas } = this
+    const role = replica === (await this.waitForLeader()) ? 'leader' : 'follower'
+    const what = `${role} ${replica.name} is ${how} and restarts with ${this.describeVersion(tree)}`
     const act = async (): Promise<void> => {
       if (how === 'killed') await replicas.kill(replica)
       else {
-        draining.add(replica)
+        drainingReplicas.add(replica)
         await replicas.callControlApi(replica, 'Drain', { forMs: DRAIN_MS })
         await this.client.waitForOutstanding([replica.name])
         replica.fault = 'killed'
-        await this.stop(replica)
+        await this.stopReplica(replica)
       }
       replica.tree = tree
       replicas.restart(replica)
-      draining.delete(replica)
+      drainingReplicas.delete(replica)
     }
-    await this.step(what, act, how === 'killed')
+    await this.runStep(what, act, how === 'killed')
   }
 
-  private async stop({ name, program }: Replica): Promise<void> {
+  private async stopReplica({ name, program }: Replica): Promise<void> {
     program.kill('SIGTERM')
-    const end = await until(`${name} stops`, STOP_MS, () => program.ended())
+    const end = await until(`${name} stops`, STOP_TIMEOUT_MS, () => program.ended())
     if (end !== 'exit code 0') throw new Error(`${name} did not shut down cleanly: ${end}`)
   }
 
-  private transfer(to: Replica): Promise<void> {
-    return this.step(`leadership moves to ${to.name}, ${this.versionOf(to.tree)}`, () =>
+  private transferLeadership(to: Replica): Promise<void> {
+    return this.runStep(`leadership moves to ${to.name}, ${this.describeVersion(to.tree)}`, () =>
       this.replicas.transferLeadershipTo(to),
     )
   }
 
-  private async join(tree: Tree, what: string): Promise<void> {
+  private async addReplica(tree: Tree, what: string): Promise<void> {
     const { replicas } = this
-    await this.step(what, async () => {
+    await this.runStep(what, async () => {
       replicas.tree = tree
       const joined = replicas.join(`n${++replicas.joinedCount}`)
       if (joined === undefined) throw new Error('no host is free for a new replica')
       joined.fault = 'starting'
-      await memberReady({ replicas }, joined, '')
+      await waitForMemberReady({ replicas }, joined, '')
       await this.users.check()
-      this.draining.add(joined)
+      this.drainingReplicas.add(joined)
       await this.client.waitForOutstanding([joined.name])
-      await remove({ replicas }, joined)
+      await removeMember({ replicas }, joined)
       await replicas.destroy(joined)
-      this.draining.delete(joined)
+      this.drainingReplicas.delete(joined)
     })
   }
 
@@ -345,9 +351,9 @@ class Upgrade {
       const before = (await replicas.status(replica))?.raft?.memberId ?? ''
       await replicas.kill(replica)
       replicas.restartEmpty(replica)
-      await memberReady({ replicas }, replica, before)
+      await waitForMemberReady({ replicas }, replica, before)
     }
-    await this.step(what, act, true)
+    await this.runStep(what, act, true)
   }
 
   /** Saves a backup from the leader. Returns the file and the numbers of torrents and peers in it. */
@@ -356,7 +362,7 @@ class Upgrade {
     name: string,
   ): Promise<{ file: string; torrents: number; peers: number }> {
     const file = join(this.options.folder, name)
-    const leader = await this.leader()
+    const leader = await this.waitForLeader()
     return await this.users.withLoadPaused(async () => {
       const { address } = leader.slot
       const connectionFlags = ['--control-host', address, '--network-key-file', this.replicas.keyFile]
@@ -367,14 +373,14 @@ class Upgrade {
   }
 
   /** Restores a backup into a new single-replica cluster and checks its torrent and peer counts. */
-  private async restore(
+  private async restoreBackup(
     tree: Tree,
     saved: { file: string; torrents: number; peers: number },
     what: string,
   ): Promise<void> {
     const dataDir = `${saved.file}.data`
-    const host = this.spare!
-    await this.step(what, async () => {
+    const host = this.spareHost!
+    await this.runStep(what, async () => {
       await runSkep(['ctl', 'snapshot', 'restore', saved.file, '--data-dir', dataDir, '--name', 's0'], {
         tree,
       })

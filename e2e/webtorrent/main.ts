@@ -12,8 +12,14 @@ import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
-import { chromium } from '../services/install.ts'
-import { chromiumPages, type Pages, sha256Of, startNodePeer, type WebTorrentPeer } from './peers.ts'
+import { findChromium } from '../services/install.ts'
+import {
+  type BrowserPeerFactory,
+  launchChromium,
+  sha256Of,
+  startNodePeer,
+  type WebTorrentPeer,
+} from './peers.ts'
 import { testTrackerClients } from './tracker-clients.ts'
 
 /** Timeout per step. Connecting takes 1 to 10 seconds, because WebRTC waits for ICE candidate gathering. */
@@ -21,7 +27,7 @@ const STEP_TIMEOUT_MS = 45_000
 
 type Step = { readonly name: string; readonly run: () => Promise<unknown> }
 
-async function transfer(
+async function transferFile(
   from: WebTorrentPeer,
   at: readonly string[],
   to: WebTorrentPeer,
@@ -35,7 +41,7 @@ async function transfer(
 }
 
 /** Returns a replica's WebSocket counters, or its log tail if it does not respond. */
-async function describe({ name, slot, program }: Replica): Promise<string> {
+async function describeReplica({ name, slot, program }: Replica): Promise<string> {
   const stats = await trackerStats({ httpPort: 8168 }, slot.address)
   if (stats === undefined) return `${name}: ${logTail(program.log)}`
   const { seeders, leechers, webSocket } = stats
@@ -43,7 +49,12 @@ async function describe({ name, slot, program }: Replica): Promise<string> {
   return `${name}: seeders ${seeders}, leechers ${leechers}, ${counted.map((one) => one.join(' ')).join(', ')}`
 }
 
-function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages: Pages | undefined): Step[] {
+function buildSteps(
+  replicas: Replicas,
+  packages: string,
+  node: WebTorrentPeer,
+  pages: BrowserPeerFactory | undefined,
+): Step[] {
   const [first, second, third] = replicas.all.map(({ slot }) => `ws://${slot.address}:8168/announce`) as [
     string,
     string,
@@ -61,13 +72,13 @@ function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages
     ...all,
     {
       name: 'Node.js seeds and a browser downloads, on different replicas',
-      run: async () => transfer(node, [first], (await open)[1]!, [second], 3),
+      run: async () => transferFile(node, [first], (await open)[1]!, [second], 3),
     },
     {
       name: 'one browser seeds and another downloads, on different replicas; UDP scrapes count them',
       run: async () => {
         const [a, b] = await open
-        const infoHash = await transfer(a!, [first, third], b!, [second], 5)
+        const infoHash = await transferFile(a!, [first, third], b!, [second], 5)
         const { address } = replicas.all[2]!.slot
         await until(
           'a UDP scrape counts two seeders',
@@ -81,7 +92,7 @@ function steps(replicas: Replicas, packages: string, node: WebTorrentPeer, pages
       run: async () => {
         const [a, , c] = await open
         await replicas.kill(replicas.all[0]!)
-        await transfer(a!, [first, third], c!, [second], 7)
+        await transferFile(a!, [first, third], c!, [second], 7)
       },
     },
   ]
@@ -97,7 +108,7 @@ await runSuite(command, {
   async prepare() {
     await webTorrentPackages()
     try {
-      process.env.SKEP_E2E_CHROMIUM = chromium()
+      process.env.SKEP_E2E_CHROMIUM = findChromium()
     } catch (error) {
       reportMissingPrerequisite('chromium', (error as Error).message)
     }
@@ -109,11 +120,11 @@ await runSuite(command, {
     spawnSync('ip', ['route', 'add', 'default', 'dev', 'hub'])
     replicas.bootstrap(3)
     const program = process.env.SKEP_E2E_CHROMIUM
-    const pages = program === undefined ? undefined : await chromiumPages(packages, program)
+    const pages = program === undefined ? undefined : await launchChromium(packages, program)
     const node = await startNodePeer(packages, suite.folder)
     await replicas.waitUntilServing()
-    const diagnose = async () => (await Promise.all(replicas.all.map(describe))).join('\n')
-    for (const { name, run } of steps(replicas, packages, node, pages))
+    const diagnose = async () => (await Promise.all(replicas.all.map(describeReplica))).join('\n')
+    for (const { name, run } of buildSteps(replicas, packages, node, pages))
       await suite.scenario(
         name,
         async () => void (await withTimeout('the scenario', STEP_TIMEOUT_MS, run())),

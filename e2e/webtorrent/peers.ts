@@ -18,12 +18,20 @@ export type WebTorrentPeer = {
 }
 
 const FILE_BYTES = 300_000
-const fileOf = (salt: number): Uint8Array<ArrayBuffer> =>
+const generateFileBytes = (salt: number): Uint8Array<ArrayBuffer> =>
   Uint8Array.from({ length: FILE_BYTES }, (_, i) => (i * salt) ^ (i >>> 8))
-export const sha256Of = (salt: number): string => createHash('sha256').update(fileOf(salt)).digest('hex')
+export const sha256Of = (salt: number): string =>
+  createHash('sha256').update(generateFileBytes(salt)).digest('hex')
 
-const TRACKER_ONLY = { dht: false, lsd: false, utPex: false, utp: false, natUpnp: false, natPmp: false }
-const CLIENT = { ...TRACKER_ONLY, tracker: { rtcConfig: { iceServers: [] } } }
+const TRACKER_ONLY_OPTIONS = {
+  dht: false,
+  lsd: false,
+  utPex: false,
+  utp: false,
+  natUpnp: false,
+  natPmp: false,
+}
+const CLIENT_OPTIONS = { ...TRACKER_ONLY_OPTIONS, tracker: { rtcConfig: { iceServers: [] } } }
 
 /** The subset of the `webtorrent` API that is used here. The package ships no types. */
 type Torrent = {
@@ -44,14 +52,14 @@ export async function startNodePeer(packages: string, folder: string): Promise<W
   const { default: WebTorrent } = (await import(pathToFileURL(file).href)) as {
     default: new (options: object) => Client
   }
-  const client = new WebTorrent(CLIENT)
+  const client = new WebTorrent(CLIENT_OPTIONS)
   client.on('error', (error) => process.stderr.write(`webtorrent: ${error.message}\n`))
   const path = mkdtempSync(join(folder, 'node-'))
   return {
     name: 'Node',
     seed: (salt, announce) =>
       new Promise((resolve) => {
-        const bytes = Object.assign(Buffer.from(fileOf(salt)), { name: `file-${salt}` })
+        const bytes = Object.assign(Buffer.from(generateFileBytes(salt)), { name: `file-${salt}` })
         client.seed(bytes, { announce, path }, ({ infoHash }) => resolve(infoHash))
       }),
     load: (infoHash, announce) =>
@@ -71,9 +79,9 @@ export async function startNodePeer(packages: string, folder: string): Promise<W
 }
 
 /** The test page. It is a string because this project is compiled without DOM types. */
-const PAGE = `<!doctype html><meta charset="utf-8"><title>WebTorrent</title><script type="module">
+const PAGE_HTML = `<!doctype html><meta charset="utf-8"><title>WebTorrent</title><script type="module">
 import WebTorrent from '/webtorrent.min.js'
-const client = new WebTorrent(${JSON.stringify(CLIENT)})
+const client = new WebTorrent(${JSON.stringify(CLIENT_OPTIONS)})
 client.on('error', (error) => console.error(error.message))
 window.seed = (salt, announce) => new Promise((resolve) => {
   const bytes = Uint8Array.from({ length: ${FILE_BYTES} }, (_, i) => (i * salt) ^ (i >>> 8))
@@ -98,10 +106,10 @@ type Page = {
 }
 type Browser = { newPage(): Promise<Page>; close(): Promise<void> }
 
-export type Pages = { open(name: string): Promise<WebTorrentPeer>; close(): Promise<void> }
+export type BrowserPeerFactory = { open(name: string): Promise<WebTorrentPeer>; close(): Promise<void> }
 
 /** Launches Chromium from the path `program`. Each opened page is a separate WebTorrent peer. */
-export async function chromiumPages(packages: string, program: string): Promise<Pages> {
+export async function launchChromium(packages: string, program: string): Promise<BrowserPeerFactory> {
   const modules = join(packages, 'node_modules')
   const { chromium } = (await import(pathToFileURL(join(modules, 'playwright-core', 'index.mjs')).href)) as {
     chromium: { launch(options: object): Promise<Browser> }
@@ -110,7 +118,7 @@ export async function chromiumPages(packages: string, program: string): Promise<
   const server = createServer((request, response) => {
     const isScript = request.url === '/webtorrent.min.js'
     response.setHeader('content-type', isScript ? 'text/javascript' : 'text/html')
-    response.end(isScript ? script : PAGE)
+    response.end(isScript ? script : PAGE_HTML)
   })
   await new Promise<void>((done) => server.listen(0, '127.0.0.1', done))
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`

@@ -44,11 +44,11 @@ export type UdpAnnouncer = {
 }
 
 /** Retry interval. BEP 15's 15 seconds are too long for a health check. */
-const RETRY_MS = 1000
+const RETRY_INTERVAL_MS = 1000
 /** A closed port fails at once. A caller that waits for a tracker to start must retry. */
-const CLOSED = 'the port is closed'
+const PORT_CLOSED_MESSAGE = 'the port is closed'
 /** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
-const ID_RENEW_MS = 45_000
+const CONNECTION_ID_RENEW_MS = 45_000
 const NUMWANT = 50
 const MULTICAST_RANGES = new BlockList()
 MULTICAST_RANGES.addSubnet('224.0.0.0', 4, 'ipv4')
@@ -58,7 +58,7 @@ MULTICAST_RANGES.addSubnet('ff00::', 8, 'ipv6')
  * Opens a socket for one tracker. `target` is the path and query of its URL, sent as BEP 41 URL data. Throws
  * if the host name does not resolve.
  */
-export async function openUdp(host: string, port: number, target = ''): Promise<UdpAnnouncer> {
+export async function openUdpAnnouncer(host: string, port: number, target = ''): Promise<UdpAnnouncer> {
   const { address, family } = await lookup(host)
   const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
   let onResponse: (response: UdpResponse) => void = () => {}
@@ -79,7 +79,7 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
   let closed = ''
   let failed = (): void => {}
   socket.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-    closed = code === 'ECONNREFUSED' ? CLOSED : message
+    closed = code === 'ECONNREFUSED' ? PORT_CLOSED_MESSAGE : message
     failed()
   })
   let connection: { id: bigint; at: number } | undefined
@@ -88,7 +88,7 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
     new Promise((resolve) => {
       const send = (): void =>
         group ? socket.send(encodeRequest(request), port, address) : socket.send(encodeRequest(request))
-      const retryTimer = setInterval(send, RETRY_MS)
+      const retryTimer = setInterval(send, RETRY_INTERVAL_MS)
       const finish = (response?: UdpResponse): void => {
         clearInterval(retryTimer)
         clearTimeout(timeoutTimer)
@@ -109,12 +109,12 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
         ? { kind: 'refused', reason: closed }
         : { kind: 'timeout', reason: `no response in ${Math.round(timeoutMs / 100) / 10} s` }
     closed = ''
-    if (connection === undefined || performance.now() - connection.at > ID_RENEW_MS) {
+    if (connection === undefined || performance.now() - connection.at > CONNECTION_ID_RENEW_MS) {
       const response = await exchange({ kind: 'connect', transactionId: randomInt(2 ** 32) }, end)
       if (response?.kind !== 'connect') return silent()
       connection = { id: response.connectionId, at: performance.now() }
     }
-    const response = await exchange(request(announce, connection.id, target), end)
+    const response = await exchange(buildAnnounceRequest(announce, connection.id, target), end)
     if (response === undefined) return silent()
     if (response.kind === 'error') return { kind: 'refused', reason: `rejected: ${response.message}` }
     if (response.kind !== 'announce')
@@ -128,7 +128,7 @@ export async function openUdp(host: string, port: number, target = ''): Promise<
   return { family, request: ask, close: () => socket.close() }
 }
 
-function request(announce: Announce, connectionId: bigint, target: string): Request {
+function buildAnnounceRequest(announce: Announce, connectionId: bigint, target: string): Request {
   const { infoHash, peerId, port, key, event } = announce
   return {
     kind: 'announce',
@@ -173,8 +173,8 @@ export async function announceHttp(
   for (;;) {
     const reason = await tryHttpAnnounce(full, Math.max(1, end - performance.now()))
     if (typeof reason !== 'string') return reason
-    if (performance.now() + RETRY_MS >= end) return { kind: 'timeout', reason }
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+    if (performance.now() + RETRY_INTERVAL_MS >= end) return { kind: 'timeout', reason }
+    await new Promise((resolve) => setTimeout(resolve, RETRY_INTERVAL_MS))
   }
 }
 
@@ -205,7 +205,7 @@ async function tryHttpAnnounce(url: string, timeoutMs: number): Promise<Announce
   } catch (error) {
     const cause = (error as Error).cause
     if ((cause as NodeJS.ErrnoException | undefined)?.code === 'ECONNREFUSED')
-      return { kind: 'refused', reason: CLOSED }
+      return { kind: 'refused', reason: PORT_CLOSED_MESSAGE }
     return cause instanceof Error ? cause.message : (error as Error).message
   }
 }

@@ -30,7 +30,7 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
     `udp://${host}:${udpPort}`,
     `http://${host}:${httpPort}/announce`,
   ])
-  const outcome = await announceTo(urls, LONG_MS)
+  const outcome = await announceTo(urls, LONG_TIMEOUT_MS)
   assert.equal(outcome.kind, 'responded', JSON.stringify(outcome))
   assert.deepEqual(
     outcome.results.map(({ url, leechers }) => ({ url, leechers })),
@@ -44,10 +44,10 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
 })
 
 /** A timeout that a responding tracker never reaches, even on a slow machine. */
-const LONG_MS = 30_000
+const LONG_TIMEOUT_MS = 30_000
 for (const [lie, timeoutMs, reason] of [
   ['silence', 300, /no response/],
-  ['error', LONG_MS, /rejected/],
+  ['error', LONG_TIMEOUT_MS, /rejected/],
 ] as const satisfies readonly (readonly [Misbehavior, number, RegExp])[])
   test(`fails with a reason when the tracker's behavior is ${lie}`, async () => {
     const tracker = await openTracker(lie, '127.0.0.1')
@@ -60,7 +60,7 @@ for (const [lie, timeoutMs, reason] of [
 test('fails when a tracker does not return the peer announced at another URL', async () => {
   const [one, other] = [await openTracker('none', '127.0.0.1'), await openTracker('none', '127.0.0.1')]
   const urls = [one, other].map(({ port }) => `udp://127.0.0.1:${port}`)
-  const outcome = await announceTo(urls, LONG_MS, 3)
+  const outcome = await announceTo(urls, LONG_TIMEOUT_MS, 3)
   await one.close()
   await other.close()
   assert.match(outcome.kind === 'failed' ? outcome.reason : '', /does not return the peer/)
@@ -71,7 +71,7 @@ test("reports each URL's result as it arrives, and fails immediately on a closed
   const [closedUdp, closedHttp] = (await freePorts(2)) as [number, number]
   const dead = [`udp://127.0.0.1:${closedUdp}`, `http://127.0.0.1:${closedHttp}/announce`]
   const lines: string[] = []
-  const outcome = await announceTo([...dead, `udp://127.0.0.1:${tracker.port}`], LONG_MS, 3, (line) =>
+  const outcome = await announceTo([...dead, `udp://127.0.0.1:${tracker.port}`], LONG_TIMEOUT_MS, 3, (line) =>
     lines.push(line),
   )
   await tracker.close()

@@ -9,22 +9,34 @@ import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { ALIASES, addFlagAliases, flagWarnings } from '@skep/cli/options/aliases.ts'
 import { formatCount, formatRounded } from '@skep/wire/format.ts'
-import { type Announce, type AnnounceResult, announceHttp, openUdp, type UdpAnnouncer } from './client.ts'
+import {
+  type Announce,
+  type AnnounceResult,
+  announceHttp,
+  openUdpAnnouncer,
+  type UdpAnnouncer,
+} from './client.ts'
 
 /** Maximum number of URLs. */
 const MAX_URLS = 16
 const MAX_TIMEOUT_SECONDS = 600
 /** Retry delay. A replica may learn of a peer shortly after another replica has acknowledged it. */
-const RETRY_MS = 100
+const RETRY_DELAY_MS = 100
 /** Timeout for `stopped` announces. If one is lost, the tracker expires the peer later. */
 const STOP_TIMEOUT_MS = 1000
-const PEER_MISSING = 'the tracker responds, but does not return the peer that was announced before'
+const PEER_MISSING_MESSAGE = 'the tracker responds, but does not return the peer that was announced before'
 
 type UrlResult = { url: string; ms: number; intervalSeconds: number; seeders: number; leechers: number }
-type Failed = { url: string; reason: string }
+type UrlFailure = { url: string; reason: string }
 export type Outcome =
   | { kind: 'responded'; results: readonly UrlResult[] }
-  | { kind: 'failed'; url: string; reason: string; failed: readonly Failed[]; results: readonly UrlResult[] }
+  | {
+      kind: 'failed'
+      url: string
+      reason: string
+      failed: readonly UrlFailure[]
+      results: readonly UrlResult[]
+    }
 type Endpoint = {
   readonly url: string
   /** Address family, 4 or 6. UDP responses list only peers of the requester's family. */
@@ -70,9 +82,9 @@ export async function announceTo(
   print: (line: string) => void = () => {},
 ): Promise<Outcome> {
   const infoHash = randomBytes(20)
-  const first = peer(infoHash)
+  const first = newPeerAnnounce(infoHash)
   const results: UrlResult[] = []
-  const failed: Failed[] = []
+  const failed: UrlFailure[] = []
   const opened: UdpAnnouncer[] = []
   const fails = (url: string, reason: string): void => {
     failed.push({ url, reason })
@@ -82,7 +94,7 @@ export async function announceTo(
   const firstPeerEndpoints = new Map<number, Endpoint>()
   try {
     for (const url of urls)
-      await open(url, opened).then(
+      await openEndpoint(url, opened).then(
         (ask) => endpoints.push(ask),
         (error: Error) => fails(url, error.message),
       )
@@ -95,8 +107,8 @@ export async function announceTo(
     }
     for (const { url, request } of endpoints) {
       if (failed.some((one) => one.url === url)) continue
-      const second = peer(infoHash)
-      const seen = await untilSeen(request, second, first.port, { timeoutMs, maxAttempts })
+      const second = newPeerAnnounce(infoHash)
+      const seen = await announceUntilPeerSeen(request, second, first.port, { timeoutMs, maxAttempts })
       if (seen.kind === 'failed') fails(url, seen.reason)
       else {
         results.push({ url, ...seen.result })
@@ -114,33 +126,35 @@ export async function announceTo(
   }
 }
 
-type Seen = { kind: 'seen'; result: Omit<UrlResult, 'url'> } | { kind: 'failed'; reason: string }
+type PeerVisibilityResult =
+  | { kind: 'seen'; result: Omit<UrlResult, 'url'> }
+  | { kind: 'failed'; reason: string }
 
-type Bounds = { readonly timeoutMs: number; readonly maxAttempts: number }
+type RetryLimits = { readonly timeoutMs: number; readonly maxAttempts: number }
 
-async function untilSeen(
+async function announceUntilPeerSeen(
   ask: Endpoint['request'],
   who: Announce,
   port: number,
-  { timeoutMs, maxAttempts }: Bounds,
-): Promise<Seen> {
+  { timeoutMs, maxAttempts }: RetryLimits,
+): Promise<PeerVisibilityResult> {
   const end = performance.now() + timeoutMs
   for (let attempt = 0; ; attempt++) {
     const from = performance.now()
     const response = await ask({ ...who, event: 'started' }, Math.max(1, end - from))
-    if (response.kind === 'timeout' && attempt > 0) return { kind: 'failed', reason: PEER_MISSING }
+    if (response.kind === 'timeout' && attempt > 0) return { kind: 'failed', reason: PEER_MISSING_MESSAGE }
     if (response.kind !== 'response') return { kind: 'failed', reason: response.reason }
     if (response.ports.includes(port)) {
       const { intervalSeconds, seeders, leechers } = response
       return { kind: 'seen', result: { ms: performance.now() - from, intervalSeconds, seeders, leechers } }
     }
     if (performance.now() >= end || attempt + 1 >= maxAttempts)
-      return { kind: 'failed', reason: PEER_MISSING }
-    await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
+      return { kind: 'failed', reason: PEER_MISSING_MESSAGE }
+    await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS))
   }
 }
 
-async function open(url: string, opened: UdpAnnouncer[]): Promise<Endpoint> {
+async function openEndpoint(url: string, opened: UdpAnnouncer[]): Promise<Endpoint> {
   const { protocol, hostname, port, pathname, search } = new URL(url)
   const host = hostname.replace(/^\[|\]$/g, '')
   if (protocol !== 'udp:') {
@@ -148,12 +162,12 @@ async function open(url: string, opened: UdpAnnouncer[]): Promise<Endpoint> {
     const { family } = await lookup(host).catch(() => ({ family: 4 }))
     return { url, family, request: (announce, ms) => announceHttp(url, announce, ms) }
   }
-  const client = await openUdp(host, Number(port), pathname + search)
+  const client = await openUdpAnnouncer(host, Number(port), pathname + search)
   opened.push(client)
   return { url, family: client.family, request: client.request }
 }
 
-const peer = (infoHash: Uint8Array): Announce => ({
+const newPeerAnnounce = (infoHash: Uint8Array): Announce => ({
   infoHash,
   peerId: Buffer.concat([Buffer.from('-SK0100-'), randomBytes(12)]),
   port: randomInt(1024, 65_535),

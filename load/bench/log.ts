@@ -10,12 +10,12 @@ import { levelDisk } from '@skep/tracker/replica/log/leveldb.ts'
 import { openLog } from '@skep/tracker/replica/log/store.ts'
 import { median } from '../stats/statistics.ts'
 
-const SIZES = [4, 16, 64].map((kib) => kib * 1024)
+const ENTRY_SIZES_BYTES = [4, 16, 64].map((kib) => kib * 1024)
 const ROUND_MS = 400
 
-type BenchClient = { readonly name: string; append(data: Uint8Array): Promise<void>; close(): Promise<void> }
+type Appender = { readonly name: string; append(data: Uint8Array): Promise<void>; close(): Promise<void> }
 
-const logOf = async (name: string, disk: ReturnType<typeof levelDisk>): Promise<BenchClient> => {
+const openLogAppender = async (name: string, disk: ReturnType<typeof levelDisk>): Promise<Appender> => {
   const log = await openLog(disk, { group: 0, allowUnsyncedWrites: false })
   let index = 0
   return {
@@ -29,7 +29,7 @@ const logOf = async (name: string, disk: ReturnType<typeof levelDisk>): Promise<
   }
 }
 
-const bareFile = (path: string): BenchClient => {
+const openPlainFileAppender = (path: string): Appender => {
   const fd = openSync(path, 'a')
   return {
     name: 'bare file',
@@ -41,7 +41,7 @@ const bareFile = (path: string): BenchClient => {
   }
 }
 
-const round = async (c: BenchClient, data: Uint8Array): Promise<{ rate: number; cpuUs: number }> => {
+const measureRound = async (c: Appender, data: Uint8Array): Promise<{ rate: number; cpuUs: number }> => {
   const cpu = process.cpuUsage()
   const startedAt = performance.now()
   let n = 0
@@ -53,20 +53,20 @@ const round = async (c: BenchClient, data: Uint8Array): Promise<{ rate: number; 
   return { rate: (n * 1000) / (performance.now() - startedAt), cpuUs: (used.user + used.system) / n }
 }
 
-const rounds = Number(process.argv[2] ?? 7)
+const roundCount = Number(process.argv[2] ?? 7)
 const dir = await mkdtemp(join(process.argv[3] ?? tmpdir(), 'skep-bench-log-'))
 try {
-  for (const size of SIZES) {
+  for (const size of ENTRY_SIZES_BYTES) {
     const data = Uint8Array.from({ length: size }, (_, i) => (i * 31) & 255)
     const clients = [
-      bareFile(join(dir, `bare-${size}`)),
-      await logOf('classic-level', levelDisk(join(dir, `level-${size}`))),
+      openPlainFileAppender(join(dir, `bare-${size}`)),
+      await openLogAppender('classic-level', levelDisk(join(dir, `level-${size}`))),
     ]
     const seen = new Map(clients.map((c) => [c.name, { rates: [] as number[], cpu: [] as number[] }]))
-    for (const c of clients) await round(c, data)
-    for (let i = 0; i < rounds; i++)
+    for (const c of clients) await measureRound(c, data)
+    for (let i = 0; i < roundCount; i++)
       for (const c of clients) {
-        const { rate, cpuUs } = await round(c, data)
+        const { rate, cpuUs } = await measureRound(c, data)
         seen.get(c.name)!.rates.push(rate)
         seen.get(c.name)!.cpu.push(cpuUs)
       }

@@ -9,41 +9,43 @@ import { LocalReplica } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { packetBench } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
 import { UdpPasskeys } from '@skep/tracker/frontend/udp/protocol/passkeys.ts'
 import { Inbox } from '@skep/tracker/frontend/udp/socket/slots.ts'
-import { addEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
-import { credentialKeys, credentialNamed } from '@skep/tracker/swarm/credentials/credentials.ts'
+import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
+import { credentialKeys, findCredentialByName } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 
 const PASSKEY_COUNT = 1000
 /** Verifications per timed block, and the number of blocks per case. */
-const BLOCK = 1000
-const ROUNDS = 2000
+const VERIFICATIONS_PER_BLOCK = 1000
+const BLOCKS_PER_CASE = 2000
 /**
  * Maximum relative timing difference between valid and invalid passkeys, in addition to the noise between two
  * valid ones.
  */
 const MAX_TIMING_DIFFERENCE = 0.1
 
-const forged = Number(process.argv[2] ?? 10_000_000)
+const forgedCount = Number(process.argv[2] ?? 10_000_000)
 
 /** Buffer of random numbers, refilled in bulk. */
-const drawn = new Uint32Array(1 << 16)
-let next = drawn.length
-function below(limit: number): number {
-  if (next === drawn.length) {
-    randomFillSync(drawn)
-    next = 0
+const randomWords = new Uint32Array(1 << 16)
+let nextRandomIndex = randomWords.length
+function randomBelow(limit: number): number {
+  if (nextRandomIndex === randomWords.length) {
+    randomFillSync(randomWords)
+    nextRandomIndex = 0
   }
-  return drawn[next++]! % limit
+  return randomWords[nextRandomIndex++]! % limit
 }
 
 const replica = new LocalReplica()
 const { store } = replica
 const passkeys = Array.from({ length: PASSKEY_COUNT }, (_, i) => {
   const name = `client ${i}`
-  replica.propose(addEntry({ kind: 'passkey', name, madeSeconds: 1, mark: i, spare: randomBytes(64) }))
+  replica.propose(
+    addCredentialEntry({ kind: 'passkey', name, madeSeconds: 1, mark: i, spare: randomBytes(64) }),
+  )
   const { generation, passkeyKey } = credentialKeys(store)
-  const { number } = credentialNamed(store, 'passkey', name)!
+  const { number } = findCredentialByName(store, 'passkey', name)!
   return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null })
 })
 replica.propose(settingsEntry({ passkeys: 'required' }))
@@ -53,7 +55,7 @@ const ADDRESS = Uint8Array.of(8, 8, 8, 8)
 bench.ids.generate(new Int32Array(ADDRESS.buffer)[0]!, 0, 0, 0)
 const connectionId = new DataView(Int32Array.of(bench.ids.lo, bench.ids.hi).buffer).getBigUint64(0)
 
-const datagram = (passkey: string): Uint8Array =>
+const announceDatagram = (passkey: string): Uint8Array =>
   encodeRequest({
     kind: 'announce',
     connectionId,
@@ -75,21 +77,21 @@ const datagram = (passkey: string): Uint8Array =>
  * Returns a forged passkey: fully random, a valid number with a random MAC, or a valid passkey with one bit
  * flipped.
  */
-function forge(): Buffer {
-  const passkey = Buffer.from(passkeys[below(PASSKEY_COUNT)]!, 'base64url')
-  const sort = below(3)
-  if (sort === 2) passkey[below(20)]! ^= 1 << below(8)
-  else for (let i = sort * 4; i < 20; i++) passkey[i] = below(256)
+function forgePasskey(): Buffer {
+  const passkey = Buffer.from(passkeys[randomBelow(PASSKEY_COUNT)]!, 'base64url')
+  const sort = randomBelow(3)
+  if (sort === 2) passkey[randomBelow(20)]! ^= 1 << randomBelow(8)
+  else for (let i = sort * 4; i < 20; i++) passkey[i] = randomBelow(256)
   return passkey
 }
 
 /** Returns how many forged passkeys did not get an error response. */
-function tryForged(): number {
-  const request = datagram(passkeys[0]!)
+function countAcceptedForgeries(): number {
+  const request = announceDatagram(passkeys[0]!)
   const at = request.length - 1 - passkeys[0]!.length
   let accepted = 0
-  for (let i = 0; i < forged; i++) {
-    request.set(Buffer.from(forge().toString('base64url')), at)
+  for (let i = 0; i < forgedCount; i++) {
+    request.set(Buffer.from(forgePasskey().toString('base64url')), at)
     const response = bench.handle(request, ADDRESS, 6881)
     if (response === null || response[3] !== 3) accepted++
   }
@@ -97,7 +99,7 @@ function tryForged(): number {
 }
 
 /** Returns the median verification time in nanoseconds for each case. */
-function times(): Map<string, number> {
+function measureVerificationNs(): Map<string, number> {
   const wrong = (offset: number): string => {
     const passkey = Buffer.from(passkeys[7]!, 'base64url')
     passkey[offset]! ^= 1
@@ -112,35 +114,38 @@ function times(): Map<string, number> {
     'unknown passkey number': wrong(2),
   }).map(([name, passkey]) => {
     const inbox = new Inbox(4, 1)
-    const made = datagram(passkey)
+    const made = announceDatagram(passkey)
     inbox.bytes.set(made)
     inbox.lengths[14] = made.length
     return { name, inbox, seen: [] as number[] }
   })
-  for (let round = 0; round < ROUNDS; round++)
-    for (const { inbox, seen } of cases.toSorted(() => below(3) - 1)) {
+  for (let round = 0; round < BLOCKS_PER_CASE; round++)
+    for (const { inbox, seen } of cases.toSorted(() => randomBelow(3) - 1)) {
       const startedAt = process.hrtime.bigint()
-      for (let i = 0; i < BLOCK; i++) judge.authenticate(inbox, 0)
-      if (round > ROUNDS / 10) seen.push(Number(process.hrtime.bigint() - startedAt) / BLOCK)
+      for (let i = 0; i < VERIFICATIONS_PER_BLOCK; i++) judge.authenticate(inbox, 0)
+      if (round > BLOCKS_PER_CASE / 10)
+        seen.push(Number(process.hrtime.bigint() - startedAt) / VERIFICATIONS_PER_BLOCK)
     }
   return new Map(cases.map(({ name, seen }) => [name, seen.sort((a, b) => a - b)[seen.length >> 1]!]))
 }
 
 const print = (line: string): void => void process.stdout.write(`${line}\n`)
 const startedAt = performance.now()
-const accepted = tryForged()
-const seconds = (performance.now() - startedAt) / 1000
-const stored = store.peerCount + bench.pendingCount
-print(`${forged} forged passkeys in ${seconds.toFixed(1)} s: ${accepted} accepted, ${stored} peers stored`)
-const found = times()
-const right = found.get('right')!
-for (const [name, ns] of found)
-  print(`${name}: ${ns.toFixed(0)} ns, ${(ns / right).toFixed(3)} times a valid passkey`)
-const noise = Math.abs(found.get('another valid passkey')! / right - 1)
-const apart = Math.max(...[...found.values()].map((ns) => Math.abs(ns / right - 1)))
-const equal = apart <= MAX_TIMING_DIFFERENCE + noise
+const acceptedCount = countAcceptedForgeries()
+const elapsedSeconds = (performance.now() - startedAt) / 1000
+const storedPeerCount = store.peerCount + bench.pendingCount
 print(
-  `valid and invalid passkeys differ by ${(apart * 100).toFixed(1)} %, two valid ones by ${(noise * 100).toFixed(1)} %`,
+  `${forgedCount} forged passkeys in ${elapsedSeconds.toFixed(1)} s: ${acceptedCount} accepted, ${storedPeerCount} peers stored`,
+)
+const nsByCase = measureVerificationNs()
+const validPasskeyNs = nsByCase.get('right')!
+for (const [name, ns] of nsByCase)
+  print(`${name}: ${ns.toFixed(0)} ns, ${(ns / validPasskeyNs).toFixed(3)} times a valid passkey`)
+const timingNoise = Math.abs(nsByCase.get('another valid passkey')! / validPasskeyNs - 1)
+const maxTimingDifference = Math.max(...[...nsByCase.values()].map((ns) => Math.abs(ns / validPasskeyNs - 1)))
+const isConstantTime = maxTimingDifference <= MAX_TIMING_DIFFERENCE + timingNoise
+print(
+  `valid and invalid passkeys differ by ${(maxTimingDifference * 100).toFixed(1)} %, two valid ones by ${(timingNoise * 100).toFixed(1)} %`,
 )
 await replica.stop()
-process.exit(accepted === 0 && stored === 0 && equal ? 0 : 1)
+process.exit(acceptedCount === 0 && storedPeerCount === 0 && isConstantTime ? 0 : 1)

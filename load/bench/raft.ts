@@ -5,11 +5,11 @@
 import { type Core, type CoreOptions, loadCore } from '@skep/raft'
 import type { GroupOptions } from '@skep/raft/types.ts'
 
-const SECONDS = Number(process.argv[2] ?? 2)
-const none = new Uint8Array()
+const MEASURE_SECONDS = Number(process.argv[2] ?? 2)
+const EMPTY_BYTES = new Uint8Array()
 const confState = { voters: [1, 2, 3], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
 
-type Row = {
+type BenchCase = {
   readonly name: string
   readonly bytes: number
   readonly batch: number
@@ -20,7 +20,7 @@ type Row = {
 }
 
 const MIB = 1024 * 1024
-const ROWS: readonly Row[] = [
+const BENCH_CASES: readonly BenchCase[] = [
   { name: '16 KiB x 4', bytes: 16384, batch: 4 },
   { name: 'the same, kept objects', bytes: 16384, batch: 4, slots: true },
   { name: 'the same, nothing reserved', bytes: 16384, batch: 4, core: { reserveBytes: 0 } },
@@ -34,7 +34,7 @@ const ROWS: readonly Row[] = [
   { name: '256 B x 1, kept objects', bytes: 256, batch: 1, slots: true },
 ]
 
-const member = (id: number, keepBytes: number): GroupOptions => ({
+const memberOptions = (id: number, keepBytes: number): GroupOptions => ({
   id,
   electionTicks: 10,
   heartbeatTicks: 1,
@@ -43,7 +43,7 @@ const member = (id: number, keepBytes: number): GroupOptions => ({
   maxInflightMessages: 256,
   maxInflightBytes: 64 * MIB,
   hardState: null,
-  snapshot: { index: 1, term: 1, confState, data: none },
+  snapshot: { index: 1, term: 1, confState, data: EMPTY_BYTES },
   entries: [],
   applied: 1,
   keepBytes,
@@ -52,7 +52,7 @@ const member = (id: number, keepBytes: number): GroupOptions => ({
 type Envelope = { readonly to: number; readonly slot: number; readonly data: Uint8Array }
 
 /** Delivers messages until no member has work left. Drops all messages to and from the `isolated` member. */
-const pump = (core: Core, handles: readonly number[], slots: boolean, isolated: number): void => {
+const deliverMessages = (core: Core, handles: readonly number[], slots: boolean, isolated: number): void => {
   for (let busy = true; busy; ) {
     busy = false
     for (let i = 0; i < handles.length; i++) {
@@ -63,7 +63,7 @@ const pump = (core: Core, handles: readonly number[], slots: boolean, isolated: 
       const envelopes: Envelope[] = r.messages.map((m) => ({
         to: m.to,
         slot: m.slot,
-        data: slots ? none : m.data.slice(),
+        data: slots ? EMPTY_BYTES : m.data.slice(),
       }))
       core.advance(handle)
       for (const p of envelopes) {
@@ -77,19 +77,19 @@ const pump = (core: Core, handles: readonly number[], slots: boolean, isolated: 
   }
 }
 
-const measure = async (
-  row: Row,
+const measureCase = async (
+  row: BenchCase,
 ): Promise<{ rate: number; linear: number; collections: number; longest: number }> => {
   const core = await loadCore(row.core)
-  const handles = [1, 2, 3].map((id) => core.create(member(id, row.keepBytes ?? 4 * MIB)))
+  const handles = [1, 2, 3].map((id) => core.create(memberOptions(id, row.keepBytes ?? 4 * MIB)))
   const slots = row.slots === true
   core.campaign(handles[0]!)
-  pump(core, handles, slots, 0)
+  deliverMessages(core, handles, slots, 0)
   const data = new Uint8Array(row.bytes).fill(7)
   const isolated = row.deaf === true ? 3 : 0
   const round = (): void => {
     for (let k = 0; k < row.batch; k++) core.propose(handles[0]!, data)
-    pump(core, handles, slots, isolated)
+    deliverMessages(core, handles, slots, isolated)
   }
   for (let k = 0; k < 500; k++) round()
   const first = core.memory()
@@ -97,7 +97,7 @@ const measure = async (
   let longest = 0
   const start = performance.now()
   let last = start
-  while (last - start < SECONDS * 1000) {
+  while (last - start < MEASURE_SECONDS * 1000) {
     round()
     entries += row.batch
     const now = performance.now()
@@ -109,17 +109,17 @@ const measure = async (
   return { rate, linear: memory.linear, collections: memory.collections - first.collections, longest }
 }
 
-const TICKS = 2000
+const SIMULATION_TICKS = 2000
 
 /**
  * Simulates three members with delays of 1-3 ticks, 5 % loss and a proposal every third tick. Returns the
  * number of entries applied.
  */
-const simulate = (core: Core, random: () => number, slots: boolean): number => {
-  const handles = [1, 2, 3].map((id) => core.create(member(id, MIB)))
+const simulateCluster = (core: Core, random: () => number, slots: boolean): number => {
+  const handles = [1, 2, 3].map((id) => core.create(memberOptions(id, MIB)))
   let waiting: (Envelope & { readonly due: number })[] = []
   let applied = 0
-  for (let t = 0; t < TICKS; t++) {
+  for (let t = 0; t < SIMULATION_TICKS; t++) {
     for (const h of handles) core.tick(h)
     const due = waiting.filter((p) => p.due <= t)
     waiting = waiting.filter((p) => p.due > t)
@@ -134,7 +134,11 @@ const simulate = (core: Core, random: () => number, slots: boolean): number => {
     for (const h of handles) {
       for (let r = core.ready(h, slots); r !== null; r = core.ready(h, slots)) {
         applied += r.committed.length
-        const sent = r.messages.map((m) => ({ to: m.to, slot: m.slot, data: slots ? none : m.data.slice() }))
+        const sent = r.messages.map((m) => ({
+          to: m.to,
+          slot: m.slot,
+          data: slots ? EMPTY_BYTES : m.data.slice(),
+        }))
         core.advance(h)
         for (const p of sent) {
           if (random() >= 0.05) waiting.push({ ...p, due: t + 1 + Math.floor(random() * 3) })
@@ -160,20 +164,21 @@ const simulateAll = async (slots: boolean): Promise<void> => {
   let runs = 0
   let applied = 0
   const start = performance.now()
-  for (; performance.now() - start < SECONDS * 1000; runs++) applied += simulate(core, random, slots)
+  for (; performance.now() - start < MEASURE_SECONDS * 1000; runs++)
+    applied += simulateCluster(core, random, slots)
   const rate = (runs * 1000) / (performance.now() - start)
   const how = slots ? 'kept objects' : 'bytes'
   console.log(`${how}: ${rate.toFixed(1)} runs/s, ${(applied / runs).toFixed(0)} entries applied in each`)
 }
 
 const main = async (): Promise<void> => {
-  console.log(`three members in one instance, ${SECONDS} s per row, no I/O`)
+  console.log(`three members in one instance, ${MEASURE_SECONDS} s per row, no I/O`)
   console.log(
     'row                            entries/s  ratio   MB/s  memory MB  collections  longest round ms',
   )
   let base = 0
-  for (const row of ROWS) {
-    const { rate, linear, collections, longest } = await measure(row)
+  for (const row of BENCH_CASES) {
+    const { rate, linear, collections, longest } = await measureCase(row)
     base ||= rate
     const columns = [
       row.name.padEnd(30),
@@ -186,7 +191,7 @@ const main = async (): Promise<void> => {
     ]
     console.log(columns.join(' '))
   }
-  console.log(`simulated runs of three members, ${TICKS} ticks, delay and loss; messages as`)
+  console.log(`simulated runs of three members, ${SIMULATION_TICKS} ticks, delay and loss; messages as`)
   await simulateAll(false)
   await simulateAll(true)
 }

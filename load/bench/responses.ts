@@ -17,19 +17,19 @@ import { limitsFor } from '@skep/tracker/swarm/table/layout.ts'
 import { ChangeRing, changeRingBuffer, ringBuffer, WordRing } from '@skep/tracker/threads/ring.ts'
 import { ANNOUNCE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
 
-const BATCH = 100
+const BATCH_SIZE = 100
 const NUM_WANT = 30
 const [peers = 100_000, responses = 1_000_000] = process.argv.slice(2).map(Number)
 
 const { store, apply } = bootstrappedTable(limitsFor(2 ** 30, false))
-const ids = new ConnectionIds(store)
+const connectionIds = new ConnectionIds(store)
 const ring = new ChangeRing(changeRingBuffer(1024))
-const pending = new PendingCommits(ring.slots, 0)
-const packets = new PacketHandler({
+const pendingCommits = new PendingCommits(ring.slots, 0)
+const packetHandler = new PacketHandler({
   store,
-  ids,
+  ids: connectionIds,
   ring,
-  pending,
+  pending: pendingCommits,
   announcer: new Announcer(store, 1),
   counts: countsOf(counterBuffer()),
   refreshes: new WordRing(ringBuffer(1024)),
@@ -38,7 +38,7 @@ const packets = new PacketHandler({
   requestTimeoutMs: 1000,
   rateLimiter: null,
 })
-const [inbox, outbox] = [new Inbox(4, BATCH), new Outbox(4, BATCH, 1200)]
+const [inbox, outbox] = [new Inbox(4, BATCH_SIZE), new Outbox(4, BATCH_SIZE, 1200)]
 const writer = new BatchWriter(1 << 16)
 
 /**
@@ -51,9 +51,9 @@ function writeRequest(i: number, peer: number, event: number): void {
   const unit = (mixInto(1, peer) >>> 0) / 2 ** 32
   const torrent = ((peers / 10) * unit * unit * unit) | 0
   const address = (peer << 8) | 11
-  ids.generate(address, 0, 0, 0)
-  words[w] = ids.lo
-  words[w + 1] = ids.hi
+  connectionIds.generate(address, 0, 0, 0)
+  words[w] = connectionIds.lo
+  words[w + 1] = connectionIds.hi
   words[w + 2] = ANNOUNCE
   words[w + 4] = mixInto(2, torrent)
   words[w + 17] = (peer & 3) === 0 ? 1 : 0
@@ -67,9 +67,9 @@ function writeRequest(i: number, peer: number, event: number): void {
 
 function handleBatch(): void {
   outbox.count = 0
-  packets.prefetcher.prefetchDatagrams(inbox, 0, BATCH)
-  for (let i = 0; i < BATCH; i++) {
-    const length = packets.handle(inbox, i, outbox, 0)
+  packetHandler.prefetcher.prefetchDatagrams(inbox, 0, BATCH_SIZE)
+  for (let i = 0; i < BATCH_SIZE; i++) {
+    const length = packetHandler.handle(inbox, i, outbox, 0)
     if (length > 0) outbox.reply(inbox, i, length)
   }
 }
@@ -78,32 +78,32 @@ function handleBatch(): void {
  * Returns the median time per operation across batches, in microseconds. The median is robust against noise
  * from other processes.
  */
-function timed(count: number, prepare: (first: number) => () => void): string {
-  const times = Float64Array.from({ length: count / BATCH }, (_, batch) => {
-    const work = prepare(batch * BATCH)
+function measureMicrosecondsPerOperation(count: number, prepare: (first: number) => () => void): string {
+  const times = Float64Array.from({ length: count / BATCH_SIZE }, (_, batch) => {
+    const work = prepare(batch * BATCH_SIZE)
     const from = performance.now()
     work()
-    return ((performance.now() - from) * 1000) / BATCH
+    return ((performance.now() - from) * 1000) / BATCH_SIZE
   })
   return times.sort()[times.length >> 1]!.toFixed(2)
 }
 
-packets.begin(0, 1800, 0, false)
-const join = timed(peers, (first) => {
-  for (let i = 0; i < BATCH; i++) writeRequest(i, first + i, EVENT_STARTED)
+packetHandler.begin(0, 1800, 0, false)
+const joinMicroseconds = measureMicrosecondsPerOperation(peers, (first) => {
+  for (let i = 0; i < BATCH_SIZE; i++) writeRequest(i, first + i, EVENT_STARTED)
   handleBatch()
-  writer.begin(1, 1, first / BATCH + 1)
-  ring.consume(writer.addChanges(0, ring, first, BATCH))
-  for (let i = 0; i < BATCH; i++) pending.free(pending.slot(first + i))
+  writer.begin(1, 1, first / BATCH_SIZE + 1)
+  ring.consume(writer.addChanges(0, ring, first, BATCH_SIZE))
+  for (let i = 0; i < BATCH_SIZE; i++) pendingCommits.free(pendingCommits.slot(first + i))
   const entry = batchEntry(0, [writer.bytes()])
   return () => apply.apply(entry)
 })
-const response = timed(responses, (first) => {
-  for (let i = 0; i < BATCH; i++) writeRequest(i, (mixInto(3, first + i) >>> 1) % store.peerCount, 0)
+const responseMicroseconds = measureMicrosecondsPerOperation(responses, (first) => {
+  for (let i = 0; i < BATCH_SIZE; i++) writeRequest(i, (mixInto(3, first + i) >>> 1) % store.peerCount, 0)
   return handleBatch
 })
-if (pending.count > 0 || outbox.count < BATCH)
+if (pendingCommits.count > 0 || outbox.count < BATCH_SIZE)
   throw new Error('peers that had joined were not found in the table')
 process.stdout.write(
-  `${store.peerCount} peers (digest ${digest(store)}): ${join} us to apply a join, ${response} us to build a response\n`,
+  `${store.peerCount} peers (digest ${digest(store)}): ${joinMicroseconds} us to apply a join, ${responseMicroseconds} us to build a response\n`,
 )

@@ -27,25 +27,25 @@ import { allocate, type Limits, limitsFor } from '@skep/tracker/swarm/table/layo
 import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
 import { Store } from '@skep/tracker/swarm/table/store.ts'
 
-const CLUSTER = '00112233445566778899aabbccddeeff'
-const KEYS = parseKeyFile('a key for measuring only')
-const SENDER = 1
-const RECEIVER = 2
-const CONF = {
-  voters: [SENDER],
-  learners: [RECEIVER],
+const CLUSTER_ID = '00112233445566778899aabbccddeeff'
+const NETWORK_KEYS = parseKeyFile('a key for measuring only')
+const SENDER_ID = 1
+const RECEIVER_ID = 2
+const CONF_STATE = {
+  voters: [SENDER_ID],
+  learners: [RECEIVER_ID],
   votersOutgoing: [],
   learnersNext: [],
   autoLeave: false,
 }
-const PLAIN = 'plain TCP copy, discarded'
-const PIECE = Buffer.alloc(256 * 1024, 1)
+const PLAIN_COPY_LABEL = 'plain TCP copy, discarded'
+const COPY_CHUNK = Buffer.alloc(256 * 1024, 1)
 /** Baseline: Node's TLS with the replicas' cipher suite, without our transport. */
-const BARE_TLS = { ciphers: 'TLS_AES_128_GCM_SHA256', minVersion: 'TLSv1.3' } as const
-const BARE_KEY = Buffer.alloc(32, 1)
+const BASELINE_TLS_OPTIONS = { ciphers: 'TLS_AES_128_GCM_SHA256', minVersion: 'TLSv1.3' } as const
+const BASELINE_TLS_KEY = Buffer.alloc(32, 1)
 const now = (): number => performance.now()
 
-const machineOf = (limits: Limits): SwarmMachine =>
+const createSwarmMachine = (limits: Limits): SwarmMachine =>
   new SwarmMachine(
     new Store(allocate(limits, true)),
     { onPart: () => {}, onBatch: () => {} },
@@ -53,7 +53,7 @@ const machineOf = (limits: Limits): SwarmMachine =>
     () => null,
   )
 
-const receiverOf = (more: Partial<Receiver>): Receiver => ({
+const createReceiver = (more: Partial<Receiver>): Receiver => ({
   frame: () => {},
   received: () => {},
   stamp: () => {},
@@ -69,15 +69,15 @@ const receiverOf = (more: Partial<Receiver>): Receiver => ({
   ...more,
 })
 
-const transportOf = async (id: number, receiver: Receiver): Promise<{ t: TcpTransport; port: number }> => {
-  const self = { clusterId: CLUSTER, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 }
+const openTransport = async (id: number, receiver: Receiver): Promise<{ t: TcpTransport; port: number }> => {
+  const self = { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 }
   const listen = { host: '127.0.0.1', port: 0 }
   const t = new TcpTransport({
     self,
     listen,
     receiver,
     now,
-    security: { keys: () => KEYS },
+    security: { keys: () => NETWORK_KEYS },
     random: Math.random,
     keepaliveMs: 1000,
     maxMissedKeepalives: 5,
@@ -86,39 +86,51 @@ const transportOf = async (id: number, receiver: Receiver): Promise<{ t: TcpTran
 }
 
 /** Runs the new member, which writes the stream to disk and then restores it into a table. */
-const receiving = async (): Promise<void> => {
+const runReceiver = async (): Promise<void> => {
   const { dir, limits, senderPort } = workerData as { dir: string; limits: Limits; senderPort: number }
   const log = await openLog(levelDisk(dir), { group: 0, allowUnsyncedWrites: false })
-  const machine = machineOf(limits)
+  const machine = createSwarmMachine(limits)
   const receiver = new TransferReceiver({
     log,
     now,
     term: () => 1,
     commit: () => 0,
-    install: (_message, record) => void install(log, machine, record!),
+    install: (_message, record) => void installSnapshot(log, machine, record!),
   })
-  const { t, port } = await transportOf(RECEIVER, receiverOf({ stream: (begin) => receiver.stream(begin) }))
-  t.setPeers([{ id: SENDER, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
-  const sealed = tls.createServer({ ...BARE_TLS, pskCallback: () => BARE_KEY }, discard)
+  const { t, port } = await openTransport(
+    RECEIVER_ID,
+    createReceiver({ stream: (begin) => receiver.stream(begin) }),
+  )
+  t.setPeers([{ id: SENDER_ID, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
+  const sealed = tls.createServer(
+    { ...BASELINE_TLS_OPTIONS, pskCallback: () => BASELINE_TLS_KEY },
+    discardIncoming,
+  )
   parentPort!.postMessage({
     port,
-    plain: await portOf(createServer(discard)),
-    sealed: await portOf(sealed),
+    plain: await listenOnFreePort(createServer(discardIncoming)),
+    sealed: await listenOnFreePort(sealed),
   })
 }
 
-const discard = (socket: Socket): void => void socket.on('data', () => {}).on('end', () => socket.end('.'))
+const discardIncoming = (socket: Socket): void =>
+  void socket.on('data', () => {}).on('end', () => socket.end('.'))
 
-const portOf = (server: Server): Promise<number> =>
+const listenOnFreePort = (server: Server): Promise<number> =>
   new Promise((done) => server.listen(0, '127.0.0.1', () => done((server.address() as AddressInfo).port)))
 
 /** Sends `bytes` bytes and waits until the other side has received them all. */
-const copy = async (socket: Socket, bytes: number): Promise<void> => {
-  for (let sent = 0; sent < bytes; sent += PIECE.length) if (!socket.write(PIECE)) await once(socket, 'drain')
+const sendBytes = async (socket: Socket, bytes: number): Promise<void> => {
+  for (let sent = 0; sent < bytes; sent += COPY_CHUNK.length)
+    if (!socket.write(COPY_CHUNK)) await once(socket, 'drain')
   await once(socket.end(), 'data')
 }
 
-const install = async (log: LogStore, machine: SwarmMachine, record: SnapshotRecord): Promise<void> => {
+const installSnapshot = async (
+  log: LogStore,
+  machine: SwarmMachine,
+  record: SnapshotRecord,
+): Promise<void> => {
   await log.append({
     hardState: { term: 1, vote: 0, commit: record.index },
     entries: [],
@@ -139,27 +151,27 @@ class JoinLoad {
   private readonly machine: SwarmMachine
   private readonly writer = new BatchWriter(1 << 20)
   private readonly words = new Int32Array(24 * 4096)
-  private number = 0
-  private made = 0
+  private lastSequenceNumber = 0
+  private joinCount = 0
   private timer: NodeJS.Timeout | null = null
 
   constructor(machine: SwarmMachine) {
     this.machine = machine
   }
 
-  joins(count: number): void {
+  applyJoins(count: number): void {
     const { words, writer } = this
     for (let i = 0; i < count; i++) {
-      const n = ++this.made
+      const n = ++this.joinCount
       const at = i * 24
       words.fill(0, at, at + 24)
       words[at] = 1 | (((n % 60_000) + 1) << 16)
       words[at + 1] = Math.imul(n, 0x9e3779b1) | 1
       for (let k = 5; k < 10; k++) words[at + k] = Math.imul((n % 200_000) + 1, 0x85ebca6b + k)
     }
-    writer.begin(7, 1, ++this.number)
+    writer.begin(7, 1, ++this.lastSequenceNumber)
     writer.addChanges(0, { words, at: (k) => k * 24 }, 0, count)
-    this.machine.apply(this.number + 2, 1, batchEntry(1000, [writer.bytes()]))
+    this.machine.apply(this.lastSequenceNumber + 2, 1, batchEntry(1000, [writer.bytes()]))
   }
 
   start(): void {
@@ -169,7 +181,7 @@ class JoinLoad {
       const at = now()
       this.longestMs = Math.max(this.longestMs, at - last)
       last = at
-      this.joins(50)
+      this.applyJoins(50)
     }, 1)
   }
 
@@ -182,19 +194,19 @@ class JoinLoad {
 /**
  * Times steps and prints one line for each. CPU time covers both sides, which are threads of this process.
  */
-class Steps {
-  private cpu = process.cpuUsage()
+class StepTimer {
+  private cpuAtStart = process.cpuUsage()
   private startedMs = now()
 
   begin(): void {
-    this.cpu = process.cpuUsage()
+    this.cpuAtStart = process.cpuUsage()
     this.startedMs = now()
   }
 
   /** Prints the step's result and starts timing the next one. */
   end(what: string, bytes: number, more: { pauseMs?: number; ms?: number } = {}): void {
     const { pauseMs, ms = now() - this.startedMs } = more
-    const { user, system } = process.cpuUsage(this.cpu)
+    const { user, system } = process.cpuUsage(this.cpuAtStart)
     const speed = `${(ms / 1000).toFixed(2)} s, ${(bytes / ms / 1000).toFixed(0)} MB/s`
     const cpuCost = `${(((user + system) * 1000) / bytes).toFixed(2)} ns of CPU per byte`
     const pause = pauseMs === undefined ? '' : `, longest pause ${pauseMs.toFixed(1)} ms`
@@ -203,40 +215,43 @@ class Steps {
   }
 }
 
-const showLimits = async (ports: Record<string, number>, path: string, bytes: number): Promise<void> => {
-  const steps = new Steps()
-  await copy(connect(ports.plain!, '127.0.0.1'), bytes)
-  steps.end(PLAIN, bytes)
-  const pskCallback = () => ({ psk: BARE_KEY, identity: 'bare' })
-  await copy(tls.connect({ ...BARE_TLS, host: '127.0.0.1', port: ports.sealed!, pskCallback }), bytes)
+const printBaselines = async (ports: Record<string, number>, path: string, bytes: number): Promise<void> => {
+  const steps = new StepTimer()
+  await sendBytes(connect(ports.plain!, '127.0.0.1'), bytes)
+  steps.end(PLAIN_COPY_LABEL, bytes)
+  const pskCallback = () => ({ psk: BASELINE_TLS_KEY, identity: 'bare' })
+  await sendBytes(
+    tls.connect({ ...BASELINE_TLS_OPTIONS, host: '127.0.0.1', port: ports.sealed!, pskCallback }),
+    bytes,
+  )
   steps.end('bare TLS copy, discarded', bytes)
   const file = await writeBulk(path)
-  for (let written = 0; written < bytes; written += PIECE.length) await file.write([PIECE])
+  for (let written = 0; written < bytes; written += COPY_CHUNK.length) await file.write([COPY_CHUNK])
   await file.finish()
   steps.end('bare write, synced', bytes)
 }
 
-const sending = async (millions: number): Promise<void> => {
+const runSender = async (millions: number): Promise<void> => {
   const dir = mkdtempSync(join(tmpdir(), 'skep-bench-transfer-'))
   const limits = limitsFor(Math.max(64, millions * 60) << 20, false)
-  const machine = machineOf(limits)
+  const machine = createSwarmMachine(limits)
   const bootstrap = {
-    clusterId: CLUSTER,
+    clusterId: CLUSTER_ID,
     hashSeed: randomBytes(4).readInt32LE(),
     idKey: [1, 2] as const,
     limits,
   }
   machine.apply(2, 1, bootstrapEntry({ ...bootstrap, settings: DEFAULT_SETTINGS, level: 1 }))
   const work = new JoinLoad(machine)
-  for (let i = 0; i < millions * 1e6; i += 4000) work.joins(4000)
+  for (let i = 0; i < millions * 1e6; i += 4000) work.applyJoins(4000)
   const log = await openLog(levelDisk(join(dir, 'a')), { group: 0, allowUnsyncedWrites: false })
 
   work.start()
   await new Promise((resolve) => setTimeout(resolve, 1000))
   const alone = work.stop()
   work.start()
-  const steps = new Steps()
-  const writer = await log.createSnapshot({ index: 9, term: 1, confState: CONF }, true)
+  const steps = new StepTimer()
+  const writer = await log.createSnapshot({ index: 9, term: 1, confState: CONF_STATE }, true)
   const state = machine.snapshot()
   for await (const chunk of state.chunks()) await writer.write(chunk)
   const record = await writer.commit()
@@ -248,9 +263,9 @@ const sending = async (millions: number): Promise<void> => {
 
   let opened: () => void
   const up = new Promise<void>((resolve) => (opened = resolve))
-  const { t, port: senderPort } = await transportOf(
-    SENDER,
-    receiverOf({ up: (_member, channel) => void (channel === BULK && opened()) }),
+  const { t, port: senderPort } = await openTransport(
+    SENDER_ID,
+    createReceiver({ up: (_member, channel) => void (channel === BULK && opened()) }),
   )
   const worker = new Worker(new URL(import.meta.url), {
     workerData: { dir: join(dir, 'b'), limits, senderPort },
@@ -258,15 +273,15 @@ const sending = async (millions: number): Promise<void> => {
   const nextMessage = (): Promise<Record<string, number>> =>
     new Promise((resolve) => worker.once('message', resolve))
   const ports = await nextMessage()
-  t.setPeers([{ id: RECEIVER, name: 'r2', address: { host: '127.0.0.1', port: ports.port! } }])
+  t.setPeers([{ id: RECEIVER_ID, name: 'r2', address: { host: '127.0.0.1', port: ports.port! } }])
   await up
 
   steps.begin()
-  await copy(connect(ports.plain!, '127.0.0.1'), bytes)
-  steps.end(PLAIN, bytes)
+  await sendBytes(connect(ports.plain!, '127.0.0.1'), bytes)
+  steps.end(PLAIN_COPY_LABEL, bytes)
   const restored = nextMessage()
   work.start()
-  const out = t.openStream(0, RECEIVER, encodeHead(record, msgSnap(record)), record.bytes)
+  const out = t.openStream(0, RECEIVER_ID, encodeHead(record, encodeMsgSnap(record)), record.bytes)
   await out.first
   for await (const part of partsOf(log.readSnapshot(record))) {
     await out.write(part)
@@ -275,7 +290,7 @@ const sending = async (millions: number): Promise<void> => {
   await out.end()
   steps.end('sent over TLS, synced by the receiver', bytes, { pauseMs: work.stop() })
   steps.end('restored into its table', bytes, { ms: (await restored).restoredMs! })
-  await showLimits(ports, join(dir, 'bare'), bytes)
+  await printBaselines(ports, join(dir, 'bare'), bytes)
   await worker.terminate()
   await t.close()
   await log.close()
@@ -284,7 +299,7 @@ const sending = async (millions: number): Promise<void> => {
 }
 
 /** Encodes a MsgSnap for the record, as the Raft core would. */
-const msgSnap = (record: SnapshotRecord): Uint8Array => {
+const encodeMsgSnap = (record: SnapshotRecord): Uint8Array => {
   const varint = (n: number): number[] => (n < 128 ? [n] : [(n % 128) | 128, ...varint(Math.floor(n / 128))])
   const field = (number: number, b: ArrayLike<number>): number[] => [
     (number << 3) | 2,
@@ -293,7 +308,7 @@ const msgSnap = (record: SnapshotRecord): Uint8Array => {
   ]
   const meta = [...field(1, []), 16, ...varint(record.index), 24, ...varint(record.term)]
   const snapshot = [...field(1, Buffer.from(JSON.stringify(record))), ...field(2, meta)]
-  return Uint8Array.from([8, 7, 16, RECEIVER, 24, SENDER, 32, 1, ...field(9, snapshot)])
+  return Uint8Array.from([8, 7, 16, RECEIVER_ID, 24, SENDER_ID, 32, 1, ...field(9, snapshot)])
 }
 
-await (isMainThread ? sending(Number(process.argv[2] ?? 10)) : receiving())
+await (isMainThread ? runSender(Number(process.argv[2] ?? 10)) : runReceiver())

@@ -12,7 +12,7 @@ import type { Address, Receiver } from '@skep/tracker/replica/transport/frames/t
 import { TcpTransport } from '@skep/tracker/replica/transport/tcp.ts'
 import { median } from '../stats/statistics.ts'
 
-const PAIRS = 10_000
+const MESSAGE_PAIRS = 10_000
 const ROUNDS = 5
 /**
  * Sizes in the log (IPv4, without peer details): a change, a refresh, and the overhead of an entry with one
@@ -21,12 +21,20 @@ const ROUNDS = 5
 const CHANGE_BYTES = 32
 const REFRESH_BYTES = 4
 const BATCH_BYTES = 16 + 24 + 16
-const CYCLES = 200
+const REPLICATION_CYCLES = 200
 
-type End = { transport: TcpTransport; arrived: (() => void) | null; ups: number; ready: () => void }
+type TransportEndpoint = {
+  transport: TcpTransport
+  arrived: (() => void) | null
+  ups: number
+  ready: () => void
+}
 
-const open = async (id: number, security: Security): Promise<End & { address: Address }> => {
-  const end: End = { transport: null as never, arrived: null, ups: 0, ready: () => {} }
+const openEndpoint = async (
+  id: number,
+  security: Security,
+): Promise<TransportEndpoint & { address: Address }> => {
+  const end: TransportEndpoint = { transport: null as never, arrived: null, ups: 0, ready: () => {} }
   const receiver: Receiver = {
     frame: () => end.arrived?.(),
     received: () => {},
@@ -58,11 +66,11 @@ const open = async (id: number, security: Security): Promise<End & { address: Ad
 }
 
 /** Connects two members. `through` may insert a proxy between them. */
-const pair = async (
+const connectPair = async (
   security: Security,
   through: (a: Address) => Promise<Address>,
-): Promise<[End, End, () => Promise<void>]> => {
-  const [a, b] = [await open(1, security), await open(2, security)]
+): Promise<[TransportEndpoint, TransportEndpoint, () => Promise<void>]> => {
+  const [a, b] = [await openEndpoint(1, security), await openEndpoint(2, security)]
   const up = [a, b].map((e) => new Promise<void>((resolve) => (e.ready = resolve)))
   a.transport.setPeers([{ id: 2, name: 'r2', address: await through(b.address) }])
   b.transport.setPeers([{ id: 1, name: 'r1', address: await through(a.address) }])
@@ -70,16 +78,16 @@ const pair = async (
   return [a, b, async () => void (await Promise.all([a.transport.close(), b.transport.close()]))]
 }
 
-const raft = (type: number, bytes: number): Uint8Array => {
+const fakeRaftMessage = (type: number, bytes: number): Uint8Array => {
   const message = new Uint8Array(bytes)
   message.set([8, type, 16, 2, 24, 1, 32, 1])
   return message
 }
 
 /** Returns the CPU microseconds for one request frame and one response frame of the given sizes. */
-const cpuOfPair = async (security: Security, there: number, back: number): Promise<number> => {
-  const [a, b, close] = await pair(security, async (x) => x)
-  const [question, response] = [raft(MSG_APP, there), raft(MSG_APP_RESP, back)]
+const measureMessagePairCpu = async (security: Security, there: number, back: number): Promise<number> => {
+  const [a, b, close] = await connectPair(security, async (x) => x)
+  const [question, response] = [fakeRaftMessage(MSG_APP, there), fakeRaftMessage(MSG_APP_RESP, back)]
   b.arrived = () => {
     b.transport.send(0, 1, response)
     b.transport.flush()
@@ -98,16 +106,16 @@ const cpuOfPair = async (security: Security, there: number, back: number): Promi
       a.arrived = next
       next()
     })
-  await run(PAIRS / 5)
+  await run(MESSAGE_PAIRS / 5)
   const before = process.cpuUsage()
-  await run(PAIRS)
+  await run(MESSAGE_PAIRS)
   const { user, system } = process.cpuUsage(before)
   await close()
-  return (user + system) / PAIRS
+  return (user + system) / MESSAGE_PAIRS
 }
 
 /** Returns a TCP proxy that counts the payload bytes that pass through it. */
-const counting = (): {
+const createCountingProxy = (): {
   through: (to: Address) => Promise<Address>
   bytes: () => number
   close: () => void
@@ -139,7 +147,9 @@ const counting = (): {
  * Returns the messages of one replication cycle between a leader and a follower, produced by the real Raft
  * core: append, response, commit notification, response.
  */
-const cycleOf = async (entryBytes: number): Promise<{ from: number; data: Uint8Array }[]> => {
+const replicationCycleMessages = async (
+  entryBytes: number,
+): Promise<{ from: number; data: Uint8Array }[]> => {
   const core = await loadCore()
   const confState = { voters: [1, 2], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
   const groups = [1, 2].map((id) =>
@@ -188,19 +198,19 @@ const cycleOf = async (entryBytes: number): Promise<{ from: number; data: Uint8A
 /**
  * Returns the wire bytes per item for a batch of `count` items, over a full replication cycle on one link.
  */
-const bytesEach = async (
+const measureWireBytes = async (
   security: Security,
   count: number,
   itemBytes: number,
   forwarded: boolean,
 ): Promise<number> => {
-  const line = counting()
-  const [a, b, close] = await pair(security, line.through)
+  const line = createCountingProxy()
+  const [a, b, close] = await connectPair(security, line.through)
   const sectionBytes = BATCH_BYTES - 16 + count * itemBytes
-  const cycle = await cycleOf(BATCH_BYTES + count * itemBytes)
-  const arrival = (e: End): Promise<void> => new Promise((resolve) => (e.arrived = resolve))
+  const cycle = await replicationCycleMessages(BATCH_BYTES + count * itemBytes)
+  const arrival = (e: TransportEndpoint): Promise<void> => new Promise((resolve) => (e.arrived = resolve))
   const before = line.bytes()
-  for (let i = 0; i < CYCLES; i++) {
+  for (let i = 0; i < REPLICATION_CYCLES; i++) {
     if (forwarded) {
       const there = arrival(a)
       b.transport.sendBatch(0, 1, 1, i, new Uint8Array(sectionBytes))
@@ -215,13 +225,13 @@ const bytesEach = async (
   const bytes = line.bytes() - before
   await close()
   line.close()
-  return bytes / CYCLES / count
+  return bytes / REPLICATION_CYCLES / count
 }
 
 const main = async (): Promise<void> => {
   const keys = parseKeyFile('only for measuring, thirty-two characters')
   const secured: Security = { keys: () => keys }
-  console.log(`CPU time of one round trip, both ends, median of ${ROUNDS} x ${PAIRS}`)
+  console.log(`CPU time of one round trip, both ends, median of ${ROUNDS} x ${MESSAGE_PAIRS}`)
   console.log('bytes there / back      plain us   with key us   ratio')
   for (const [there, back] of [
     [60, 60],
@@ -231,8 +241,8 @@ const main = async (): Promise<void> => {
     const plain: number[] = []
     const withKey: number[] = []
     for (let i = 0; i < ROUNDS; i++) {
-      plain.push(await cpuOfPair('plain', there, back))
-      withKey.push(await cpuOfPair(secured, there, back))
+      plain.push(await measureMessagePairCpu('plain', there, back))
+      withKey.push(await measureMessagePairCpu(secured, there, back))
     }
     const [p, k] = [median(plain), median(withKey)]
     const name = `${there} / ${back}`.padEnd(20)
@@ -240,15 +250,17 @@ const main = async (): Promise<void> => {
       `${name} ${p.toFixed(1).padStart(11)} ${k.toFixed(1).padStart(13)} ${(k / p).toFixed(2).padStart(7)}`,
     )
   }
-  console.log('\nencrypted bytes per change on one link, for a whole cycle (append, response, commit notification, response)')
+  console.log(
+    '\nencrypted bytes per change on one link, for a whole cycle (append, response, commit notification, response)',
+  )
   for (const [count, what, size] of [
     [100, 'changes', CHANGE_BYTES],
     [400, 'changes', CHANGE_BYTES],
     [1000, 'refreshes', REFRESH_BYTES],
     [10_000, 'refreshes', REFRESH_BYTES],
   ] as const) {
-    const leader = await bytesEach(secured, count, size, false)
-    const follower = await bytesEach(secured, count, size, true)
+    const leader = await measureWireBytes(secured, count, size, false)
+    const follower = await measureWireBytes(secured, count, size, true)
     const line = `${count} ${what} a batch`.padEnd(28)
     console.log(
       `${line} ${leader.toFixed(2)} for the leader's clients, ${follower.toFixed(2)} including forwarding from a follower`,

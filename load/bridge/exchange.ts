@@ -5,16 +5,16 @@
 
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { InFlight } from '../generator/in-flight.ts'
-import { mix } from '../generator/random.ts'
+import { hashWordPair } from '../generator/random.ts'
 import { writeConnect, writeScrape } from '../generator/requests.ts'
 import type { LoadSockets } from '../generator/sockets.ts'
-import { faultsOf, read32 } from '../generator/verify.ts'
+import { countFaults, read32 } from '../generator/verify.ts'
 import { Job } from './job.ts'
 import { type AnnounceFields, writeAnnounce } from './packets.ts'
 import { type AnnouncedPeers, portOf, type SourceLayout, socketOf, writeInfoHash } from './peers.ts'
 import type { LoadStats } from './statistics.ts'
 
-export type Settings = {
+export type ExchangeSettings = {
   /** Seed from which the torrents and peers are derived. */
   readonly seed: number
   /** A request without a response for this long counts as lost. */
@@ -33,21 +33,21 @@ export type Settings = {
 }
 
 /** BEP 15 lets a client use a connection ID for one minute. It is renewed earlier, after `ID_RENEW_MS`. */
-const ID_LIFE_MS = 60_000
-const ID_RENEW_MS = 50_000
+const CONNECTION_ID_LIFETIME_MS = 60_000
+const CONNECTION_ID_RENEW_MS = 50_000
 /** Retry interval for connect requests. */
 const CONNECT_RETRY_MS = 1000
 /** Interval between timeout scans. */
-const SWEEP_MS = 10
+const TIMEOUT_SCAN_INTERVAL_MS = 10
 /** Maximum number of requests in flight, over all scripts. */
-const SLOTS = 16_384
+const MAX_IN_FLIGHT = 16_384
 /** Maximum number of requests sent per loop iteration, so that responses are read in between. */
 const MAX_SENDS_PER_ITERATION = 512
 /** Burst allowance of the rate limit, in milliseconds at the maximum rate. */
-const BURST_MS = 20
+const BURST_ALLOWANCE_MS = 20
 /** Kinds of in-flight request: the bridge's own connect, and a job's request. */
 const [KIND_CONNECT, KIND_JOB] = [1, 2]
-const IDLE = new Job(
+const PLACEHOLDER_JOB = new Job(
   {
     action: 0,
     event: 0,
@@ -69,61 +69,61 @@ const IDLE = new Job(
 
 export class Exchange {
   private readonly io: LoadSockets
-  private readonly places: SourceLayout
-  private readonly announced: AnnouncedPeers
+  private readonly sourceLayout: SourceLayout
+  private readonly announcedPeers: AnnouncedPeers
   private readonly stats: LoadStats
-  private readonly settings: Settings
+  private readonly settings: ExchangeSettings
   private readonly inFlight: InFlight
   private readonly jobs: Job[] = []
   /**
    * Per slot: the owning job, the deadline, the next retransmission time and the number of retransmissions.
    */
-  private readonly jobOf: Job[]
-  private readonly endAt: Float64Array
+  private readonly jobBySlot: Job[]
+  private readonly deadlineAt: Float64Array
   private readonly retransmitAt: Float64Array
-  private readonly tries: Uint8Array
+  private readonly retransmitCounts: Uint8Array
   /**
    * Per source: the connection ID, when it was received, when one was last requested, and the slots waiting
    * to be sent.
    */
-  private readonly idHigh: Int32Array
-  private readonly idLow: Int32Array
-  private readonly idAt: Float64Array
+  private readonly connectionIdHigh: Int32Array
+  private readonly connectionIdLow: Int32Array
+  private readonly connectionIdReceivedAt: Float64Array
   private readonly connectSentAt: Float64Array
-  private readonly unsent: number[][]
-  private readonly lengths: Int32Array
-  private readonly fields: AnnounceFields
+  private readonly unsentSlotsBySource: number[][]
+  private readonly datagramLengths: Int32Array
+  private readonly announceFields: AnnounceFields
   private lastSweepAt = 0
   private lastReceivedAt = Number.NEGATIVE_INFINITY
-  private filledAt = 0
-  private allowance = 0
+  private allowanceUpdatedAt = 0
+  private sendAllowance = 0
 
   constructor(
     io: LoadSockets,
     places: SourceLayout,
     announced: AnnouncedPeers,
     stats: LoadStats,
-    settings: Settings,
+    settings: ExchangeSettings,
   ) {
     this.io = io
-    this.places = places
-    this.announced = announced
+    this.sourceLayout = places
+    this.announcedPeers = announced
     this.stats = stats
     this.settings = settings
-    this.inFlight = new InFlight(SLOTS, io.count, mix(settings.seed, SLOTS))
+    this.inFlight = new InFlight(MAX_IN_FLIGHT, io.count, hashWordPair(settings.seed, MAX_IN_FLIGHT))
     const size = this.inFlight.freeSlots
-    this.jobOf = new Array(size).fill(IDLE)
-    this.endAt = new Float64Array(size)
+    this.jobBySlot = new Array(size).fill(PLACEHOLDER_JOB)
+    this.deadlineAt = new Float64Array(size)
     this.retransmitAt = new Float64Array(size)
-    this.tries = new Uint8Array(size)
-    this.idHigh = new Int32Array(io.count)
-    this.idLow = new Int32Array(io.count)
-    this.idAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
+    this.retransmitCounts = new Uint8Array(size)
+    this.connectionIdHigh = new Int32Array(io.count)
+    this.connectionIdLow = new Int32Array(io.count)
+    this.connectionIdReceivedAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
     this.connectSentAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
-    this.unsent = Array.from({ length: io.count }, () => [])
-    this.lengths = new Int32Array(io.maxSlots)
+    this.unsentSlotsBySource = Array.from({ length: io.count }, () => [])
+    this.datagramLengths = new Int32Array(io.maxSlots)
     const none = { idHigh: 0, idLow: 0, transaction: 0, torrent: 0, peer: 0, left: 0, event: 0 }
-    this.fields = { ...none, seed: settings.seed, numwant: 0, port: 0 }
+    this.announceFields = { ...none, seed: settings.seed, numwant: 0, port: 0 }
   }
 
   add(job: Job): void {
@@ -141,9 +141,9 @@ export class Exchange {
    */
   iterate(now: number): boolean {
     const received = this.receive()
-    if (now - this.lastSweepAt >= SWEEP_MS) this.sweep(now)
-    this.fill(now)
-    for (let k = 0; k < this.io.count; k++) this.flush(k, now)
+    if (now - this.lastSweepAt >= TIMEOUT_SCAN_INTERVAL_MS) this.handleTimeouts(now)
+    this.queueRequests(now)
+    for (let k = 0; k < this.io.count; k++) this.sendQueued(k, now)
     return received
   }
 
@@ -151,58 +151,63 @@ export class Exchange {
     for (const job of this.jobs.splice(0)) {
       job.lost += job.waiting
       job.held += job.request.n - job.next
-      job.done(job)
+      job.onDone(job)
     }
     this.io.close()
   }
 
   /** Queues the jobs' requests in arrival order, as far as the window and the rate limit allow. */
-  private fill(now: number): void {
-    const { inFlight, settings, jobs, places } = this
-    const owed = Math.min(now - this.filledAt, BURST_MS)
-    this.allowance = Math.min(
-      this.allowance + (owed * settings.maxRate) / 1000,
-      Math.max(1, (BURST_MS * settings.maxRate) / 1000),
+  private queueRequests(now: number): void {
+    const { inFlight, settings, jobs, sourceLayout } = this
+    const owed = Math.min(now - this.allowanceUpdatedAt, BURST_ALLOWANCE_MS)
+    this.sendAllowance = Math.min(
+      this.sendAllowance + (owed * settings.maxRate) / 1000,
+      Math.max(1, (BURST_ALLOWANCE_MS * settings.maxRate) / 1000),
     )
-    this.filledAt = now
+    this.allowanceUpdatedAt = now
     let budget = Math.min(
       MAX_SENDS_PER_ITERATION,
-      Math.floor(this.allowance),
+      Math.floor(this.sendAllowance),
       inFlight.freeSlots - 3 * this.io.count,
     )
     // Refill only when half the window is free, because a datagram sent alone costs several times as much.
-    const room = inFlight.freeSlots - (SLOTS - settings.window)
-    const reserve = room >= settings.window >> 1 ? SLOTS - settings.window : SLOTS
+    const room = inFlight.freeSlots - (MAX_IN_FLIGHT - settings.window)
+    const reserve = room >= settings.window >> 1 ? MAX_IN_FLIGHT - settings.window : MAX_IN_FLIGHT
     for (let j = 0; j < jobs.length && budget > 0; j++) {
       const job = jobs[j]!
       const { request } = job
       const reserved = request.n > 1 && request.spreadMs === 0 ? reserve : 0
-      while (budget > 0 && job.next < request.n && inFlight.freeSlots > reserved && job.due() <= now) {
+      while (
+        budget > 0 &&
+        job.next < request.n &&
+        inFlight.freeSlots > reserved &&
+        job.nextDueAtMs() <= now
+      ) {
         const peer = request.peer + job.next++
         const torrent =
           request.torrents === 1 ? request.torrent : request.torrent + torrentOf(peer, request.torrents)
-        const k = socketOf(places, peer)
+        const k = socketOf(sourceLayout, peer)
         const slot = inFlight.allocate(KIND_JOB, k, torrent, peer, now)
-        this.jobOf[slot] = job
-        this.endAt[slot] = now + settings.timeoutMs
+        this.jobBySlot[slot] = job
+        this.deadlineAt[slot] = now + settings.timeoutMs
         this.retransmitAt[slot] = now + settings.retransmitMs
-        this.tries[slot] = 0
-        this.unsent[k]!.push(slot)
+        this.retransmitCounts[slot] = 0
+        this.unsentSlotsBySource[k]!.push(slot)
         job.waiting++
         budget--
-        this.allowance--
+        this.sendAllowance--
       }
     }
   }
 
   /** Encodes and sends the requests queued for source `k`, once it has a connection ID. */
-  private flush(k: number, now: number): void {
-    const slots = this.unsent[k]!
+  private sendQueued(k: number, now: number): void {
+    const slots = this.unsentSlotsBySource[k]!
     if (slots.length === 0) return
-    const connects = this.jobOf[slots[0]!]!.request.action === CONNECT
-    if (!connects && now - this.idAt[k]! > ID_RENEW_MS) {
+    const connects = this.jobBySlot[slots[0]!]!.request.action === CONNECT
+    if (!connects && now - this.connectionIdReceivedAt[k]! > CONNECTION_ID_RENEW_MS) {
       if (now - this.connectSentAt[k]! > CONNECT_RETRY_MS) this.sendConnect(k, now)
-      if (now - this.idAt[k]! > ID_LIFE_MS) return
+      if (now - this.connectionIdReceivedAt[k]! > CONNECTION_ID_LIFETIME_MS) return
     }
     const { io, inFlight } = this
     const noOptions = this.settings.options.length === 0
@@ -223,39 +228,44 @@ export class Exchange {
         left = io.sendSegments(k, count, 98)
       } else {
         while (count < io.maxSlots && from + count < slots.length) {
-          this.lengths[count] = this.write(io.slots, count * io.slotBytes, k, slots[from + count]!)
+          this.datagramLengths[count] = this.writeRequest(
+            io.slots,
+            count * io.slotBytes,
+            k,
+            slots[from + count]!,
+          )
           count++
         }
-        left = io.sendSlots(k, count, this.lengths)
+        left = io.sendSlots(k, count, this.datagramLengths)
       }
       this.stats.counts.sent += left
       // Datagrams that the kernel did not accept are retried in the next iteration.
       for (let i = from + left; i < from + count; i++) refused.push(slots[i]!)
       from += count
     }
-    for (const slot of slots) if (this.tries[slot] === 0) inFlight.sentAt[slot] = now
-    this.unsent[k] = refused
+    for (const slot of slots) if (this.retransmitCounts[slot] === 0) inFlight.sentAt[slot] = now
+    this.unsentSlotsBySource[k] = refused
   }
 
   private isAnnounce(slot: number): boolean {
-    const { action } = this.jobOf[slot]!.request
+    const { action } = this.jobBySlot[slot]!.request
     return this.inFlight.kind[slot] === KIND_JOB && (action === ANNOUNCE || action === 3)
   }
 
-  private write(out: Uint8Array, at: number, k: number, slot: number): number {
+  private writeRequest(out: Uint8Array, at: number, k: number, slot: number): number {
     const { inFlight, settings } = this
-    const job = this.jobOf[slot]!
+    const job = this.jobBySlot[slot]!
     if (this.isAnnounce(slot)) {
       this.writeAnnounce(out, at, k, slot)
       out.set(settings.options, at + 98)
       return 98 + settings.options.length
     }
     const transaction = inFlight.transaction[slot]!
-    if (!job.scrapes) {
+    if (!job.isScrape) {
       writeConnect(out, at, transaction)
       return 16
     }
-    writeScrape(out, at, transaction, this.idHigh[k]!, this.idLow[k]!)
+    writeScrape(out, at, transaction, this.connectionIdHigh[k]!, this.connectionIdLow[k]!)
     const { torrent, torrents, hashes } = job.request
     const first = inFlight.torrent[slot]! - torrent
     for (let i = 0; i < hashes; i++)
@@ -264,33 +274,34 @@ export class Exchange {
   }
 
   private writeAnnounce(out: Uint8Array, at: number, k: number, slot: number): void {
-    const { fields, inFlight } = this
-    const { request } = this.jobOf[slot]!
+    const { announceFields, inFlight } = this
+    const { request } = this.jobBySlot[slot]!
     const peer = inFlight.rank[slot]!
-    fields.idHigh = this.idHigh[k]!
-    fields.idLow = this.idLow[k]!
-    fields.transaction = inFlight.transaction[slot]!
-    fields.torrent = inFlight.torrent[slot]!
-    fields.peer = peer
-    fields.left = request.n > 1 && (mix(peer, 0x5eed) & 0xff) < request.seeders ? 0 : request.left
-    fields.event = request.event
-    fields.numwant = request.numwant
-    fields.port = portOf(this.places, peer)
-    this.announced.add(fields.torrent, peer)
-    writeAnnounce(out, at, fields)
+    announceFields.idHigh = this.connectionIdHigh[k]!
+    announceFields.idLow = this.connectionIdLow[k]!
+    announceFields.transaction = inFlight.transaction[slot]!
+    announceFields.torrent = inFlight.torrent[slot]!
+    announceFields.peer = peer
+    announceFields.left =
+      request.n > 1 && (hashWordPair(peer, 0x5eed) & 0xff) < request.seeders ? 0 : request.left
+    announceFields.event = request.event
+    announceFields.numwant = request.numwant
+    announceFields.port = portOf(this.sourceLayout, peer)
+    this.announcedPeers.add(announceFields.torrent, peer)
+    writeAnnounce(out, at, announceFields)
   }
 
   private sendConnect(k: number, now: number): void {
     if (this.inFlight.freeSlots === 0) return
     const slot = this.inFlight.allocate(KIND_CONNECT, k, 0, 0, now)
-    this.jobOf[slot] = IDLE
-    this.endAt[slot] = now + CONNECT_RETRY_MS
+    this.jobBySlot[slot] = PLACEHOLDER_JOB
+    this.deadlineAt[slot] = now + CONNECT_RETRY_MS
     this.retransmitAt[slot] = Number.POSITIVE_INFINITY
-    this.tries[slot] = 0
+    this.retransmitCounts[slot] = 0
     this.connectSentAt[k] = now
-    this.lengths[0] = 16
+    this.datagramLengths[0] = 16
     writeConnect(this.io.slots, 0, this.inFlight.transaction[slot]!)
-    this.stats.counts.sent += this.io.sendSlots(k, 1, this.lengths)
+    this.stats.counts.sent += this.io.sendSlots(k, 1, this.datagramLengths)
   }
 
   private receive(): boolean {
@@ -323,27 +334,27 @@ export class Exchange {
       else tally.unknownTransaction++
       return
     }
-    const job = this.jobOf[slot]!
+    const job = this.jobBySlot[slot]!
     const action = read32(bytes, at)
     if (action === ERROR) {
       this.onErrorResponse(k, slot, at, length)
       return
     }
     const waited = now - inFlight.sentAt[slot]!
-    const before = faultsOf(tally)
-    const wanted = job.scrapes ? SCRAPE : this.isAnnounce(slot) ? ANNOUNCE : CONNECT
-    stats.answered(wanted, waited)
+    const before = countFaults(tally)
+    const wanted = job.isScrape ? SCRAPE : this.isAnnounce(slot) ? ANNOUNCE : CONNECT
+    stats.recordResponse(wanted, waited)
     if (action !== wanted) tally.wrongAction++
     else if (wanted === CONNECT) {
       if (length < 16) tally.wrongLength++
       else {
-        this.idHigh[k] = read32(bytes, at + 8)
-        this.idLow[k] = read32(bytes, at + 12)
-        this.idAt[k] = now
+        this.connectionIdHigh[k] = read32(bytes, at + 8)
+        this.connectionIdLow[k] = read32(bytes, at + 12)
+        this.connectionIdReceivedAt[k] = now
       }
     } else if (wanted === SCRAPE) this.onScrapeResponse(job, slot, at, length)
     else {
-      const peers = this.announced.check(
+      const peers = this.announcedPeers.checkPeerList(
         bytes,
         at,
         length,
@@ -357,9 +368,9 @@ export class Exchange {
       job.leechers = read32(bytes, at + 12) >>> 0
       job.seeders = read32(bytes, at + 16) >>> 0
     }
-    job.violations += faultsOf(tally) - before
+    job.violations += countFaults(tally) - before
     job.recordLatency(waited)
-    this.release(slot)
+    this.releaseSlot(slot)
   }
 
   private onScrapeResponse(job: Job, slot: number, at: number, length: number): void {
@@ -375,7 +386,7 @@ export class Exchange {
       job.seeders = read32(bytes, q) >>> 0
       job.completed = read32(bytes, q + 4) >>> 0
       job.leechers = read32(bytes, q + 8) >>> 0
-      this.announced.checkCounts(job.leechers, job.seeders, torrent + ((first + i) % torrents), tally)
+      this.announcedPeers.checkCounts(job.leechers, job.seeders, torrent + ((first + i) % torrents), tally)
     }
   }
 
@@ -385,81 +396,85 @@ export class Exchange {
    */
   private onErrorResponse(k: number, slot: number, at: number, length: number): void {
     const text = Buffer.from(this.io.inBytes.subarray(at + 8, at + Math.min(length, 120))).toString('latin1')
-    const job = this.jobOf[slot]!
-    if (/connection/i.test(text) && this.tries[slot]! < RENEWED) {
+    const job = this.jobBySlot[slot]!
+    if (/connection/i.test(text) && this.retransmitCounts[slot]! < ID_RENEWED_FLAG) {
       this.stats.tally.staleConnectionId++
-      this.tries[slot]! |= RENEWED
-      this.idAt[k] = Number.NEGATIVE_INFINITY
-      this.unsent[k]!.push(slot)
+      this.retransmitCounts[slot]! |= ID_RENEWED_FLAG
+      this.connectionIdReceivedAt[k] = Number.NEGATIVE_INFINITY
+      this.unsentSlotsBySource[k]!.push(slot)
       return
     }
-    this.stats.error(text)
+    this.stats.recordError(text)
     job.errors++
-    this.release(slot)
+    this.releaseSlot(slot)
   }
 
   /** Retransmits or times out overdue requests, and gives up on requests that could not be sent in time. */
-  private sweep(now: number): void {
+  private handleTimeouts(now: number): void {
     const { inFlight, settings, stats } = this
     this.lastSweepAt = now
     stats.tick(now)
-    for (let slot = 0; slot < this.endAt.length; slot++) {
+    for (let slot = 0; slot < this.deadlineAt.length; slot++) {
       if (inFlight.kind[slot] === 0) continue
-      if (now >= this.endAt[slot]!) this.markLost(slot)
-      else if (now >= this.retransmitAt[slot]! && now - this.idAt[inFlight.socket[slot]!]! <= ID_LIFE_MS) {
-        this.tries[slot]!++
-        this.retransmitAt[slot] = now + settings.retransmitMs * 2 ** (this.tries[slot]! & (RENEWED - 1))
-        this.jobOf[slot]!.retransmitted++
+      if (now >= this.deadlineAt[slot]!) this.markLost(slot)
+      else if (
+        now >= this.retransmitAt[slot]! &&
+        now - this.connectionIdReceivedAt[inFlight.socket[slot]!]! <= CONNECTION_ID_LIFETIME_MS
+      ) {
+        this.retransmitCounts[slot]!++
+        this.retransmitAt[slot] =
+          now + settings.retransmitMs * 2 ** (this.retransmitCounts[slot]! & (ID_RENEWED_FLAG - 1))
+        this.jobBySlot[slot]!.retransmitted++
         stats.counts.retransmitted++
-        this.unsent[inFlight.socket[slot]!]!.push(slot)
+        this.unsentSlotsBySource[inFlight.socket[slot]!]!.push(slot)
       }
     }
     const silent = now - this.lastReceivedAt > settings.timeoutMs
     for (let j = this.jobs.length - 1; j >= 0; j--) {
       const job = this.jobs[j]!
       const left = job.request.n - job.next
-      if (left === 0 || now - job.due() < settings.timeoutMs) continue
+      if (left === 0 || now - job.nextDueAtMs() < settings.timeoutMs) continue
       // If the tracker is silent, that is why the window is full, so count the requests as lost.
       if (silent) job.lost += left
       else job.held += left
       stats.counts[silent ? 'lost' : 'held'] += left
       job.next = job.request.n
-      this.finish(job)
+      this.finishIfComplete(job)
     }
   }
 
   private markLost(slot: number): void {
-    const waiting = this.unsent[this.inFlight.socket[slot]!]!
+    const waiting = this.unsentSlotsBySource[this.inFlight.socket[slot]!]!
     const at = waiting.indexOf(slot)
     if (at >= 0) waiting.splice(at, 1)
     if (this.inFlight.kind[slot] === KIND_JOB) {
-      this.jobOf[slot]!.lost++
+      this.jobBySlot[slot]!.lost++
       this.stats.counts.lost++
     }
-    this.release(slot)
+    this.releaseSlot(slot)
   }
 
-  private release(slot: number): void {
-    const job = this.jobOf[slot]!
+  private releaseSlot(slot: number): void {
+    const job = this.jobBySlot[slot]!
     const belongsToJob = this.inFlight.kind[slot] === KIND_JOB
     this.inFlight.release(slot)
-    this.jobOf[slot] = IDLE
+    this.jobBySlot[slot] = PLACEHOLDER_JOB
     if (!belongsToJob) return
     job.waiting--
-    this.finish(job)
+    this.finishIfComplete(job)
   }
 
-  private finish(job: Job): void {
+  private finishIfComplete(job: Job): void {
     if (job.waiting > 0 || job.next < job.request.n) return
     const at = this.jobs.indexOf(job)
     if (at < 0) return
     this.jobs.splice(at, 1)
-    job.done(job)
+    job.onDone(job)
   }
 }
 
 /** Flag in `tries`: this request has already been retried with a new connection ID. */
-const RENEWED = 0x80
+const ID_RENEWED_FLAG = 0x80
 
 /** Maps a peer to its torrent, deterministically. */
-const torrentOf = (peer: number, torrents: number): number => (mix(peer, 0x70aa) >>> 0) % torrents
+const torrentOf = (peer: number, torrents: number): number => (hashWordPair(peer, 0x70aa) >>> 0) % torrents

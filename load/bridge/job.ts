@@ -43,25 +43,25 @@ export class Job {
   seeders = 0
   completed = 0
   readonly latencies: Float32Array
-  readonly done: (job: Job) => void
+  readonly onDone: (job: Job) => void
 
   constructor(request: JobRequest, startMs: number, done: (job: Job) => void) {
     this.request = request
     this.startMs = startMs
-    this.done = done
-    this.latencies = request.want === record.WANT_NONE ? NONE : new Float32Array(request.n)
+    this.onDone = done
+    this.latencies = request.want === record.WANT_NONE ? NO_LATENCIES : new Float32Array(request.n)
   }
 
-  get scrapes(): boolean {
+  get isScrape(): boolean {
     return this.request.action === record.SCRAPE || this.request.action === record.MANY_SCRAPES
   }
 
-  get many(): boolean {
+  get isBatch(): boolean {
     return this.request.action >= record.MANY_ANNOUNCES
   }
 
   /** Returns the time at which the next request is due. */
-  due(): number {
+  nextDueAtMs(): number {
     const { spreadMs, n } = this.request
     return spreadMs === 0 ? this.startMs : this.startMs + (this.next * spreadMs) / n
   }
@@ -73,7 +73,7 @@ export class Job {
   }
 }
 
-const NONE = new Float32Array(0)
+const NO_LATENCIES = new Float32Array(0)
 
 /** Decodes the request record at word index `at`. Returns an error message if it is invalid. */
 export function readJobRequest(words: Uint32Array, at: number): JobRequest | string {
@@ -92,7 +92,7 @@ export function readJobRequest(words: Uint32Array, at: number): JobRequest | str
     id: words[at + 1]!,
     torrent: words[at + 2]!,
     peer: words[at + 3]!,
-    left: many ? LEFT : words[at + 4]!,
+    left: many ? LEECHER_LEFT_BYTES : words[at + 4]!,
     torrents: many ? words[at + 4]! : 1,
     n: many ? words[at + 5]! : 1,
     spreadMs: many ? words[at + 6]! : 0,
@@ -114,7 +114,7 @@ export function readJobRequest(words: Uint32Array, at: number): JobRequest | str
 }
 
 /** The `left` value of leechers in a batch, in bytes. */
-const LEFT = 0x3200_0000
+const LEECHER_LEFT_BYTES = 0x3200_0000
 
 /** Encodes the result record of a finished job. */
 export function encodeJobResult(job: Job): Uint8Array {
@@ -127,7 +127,7 @@ export function encodeJobResult(job: Job): Uint8Array {
         : job.lost > 0
           ? record.LOST
           : record.ANSWERED
-  if (!job.many) {
+  if (!job.isBatch) {
     const words = new Uint32Array(record.RECORD_WORDS)
     words[0] = request.action | (status << 8) | (Math.min(job.peers, 0xffff) << 16)
     words[1] = request.id

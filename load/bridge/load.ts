@@ -5,12 +5,12 @@
 import { encodeUrlData } from '@skep/wire/tracker/udp-tracker.ts'
 import type { LoadSockets } from '../generator/sockets.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from '../generator/target.ts'
-import { Exchange, type Settings } from './exchange.ts'
+import { Exchange, type ExchangeSettings } from './exchange.ts'
 import { Job, type JobRequest } from './job.ts'
 import { AnnouncedPeers } from './peers.ts'
 import { LoadStats, type Report } from './statistics.ts'
 
-export type LoadSettings = Omit<Settings, 'options'> & {
+export type LoadSettings = Omit<ExchangeSettings, 'options'> & {
   readonly sources: number
   readonly engine: 'auto' | 'mmsg' | 'dgram'
   /** True if scripts may name trackers on other machines (`--i-own-this-tracker`). */
@@ -18,9 +18,9 @@ export type LoadSettings = Omit<Settings, 'options'> & {
 }
 
 /** Receive buffer size. It holds a response with 74 IPv6 peers, with room to detect an oversized one. */
-const RESPONSE_BYTES = 2048
+const MAX_RESPONSE_BYTES = 2048
 /** Maximum sleep while requests are in flight, so that new requests from scripts are picked up promptly. */
-const SLEEP_MS = 1
+const MAX_SLEEP_MS = 1
 /** Maximum length of the path and query that are sent as BEP 41 URL data. */
 const MAX_PATH_LENGTH = 200
 /** Paths that carry no information, and so are not sent as URL data. */
@@ -64,7 +64,7 @@ export class Load {
     const sources = crowds.slice(-settings.sources)
     const { io, sourceLayout, raw } = await openSources(target, sources, {
       engine: settings.engine,
-      maxResponseBytes: RESPONSE_BYTES,
+      maxResponseBytes: MAX_RESPONSE_BYTES,
     })
     const stats = new LoadStats()
     const announced = new AnnouncedPeers(sourceLayout, target.family, raw)
@@ -77,7 +77,7 @@ export class Load {
   }
 
   /** Starts a job for each request. Each job finishes within twice the timeout. */
-  request(requests: readonly JobRequest[], done: (job: Job) => void): void {
+  submitRequests(requests: readonly JobRequest[], done: (job: Job) => void): void {
     const now = performance.now()
     for (const request of requests) this.exchange.add(new Job(request, now, done))
     if (this.scheduled) return
@@ -111,7 +111,7 @@ export class Load {
     const received = this.exchange.iterate(performance.now())
     if (this.asleep || !this.exchange.busy) return
     this.asleep = true
-    this.io.ready(received ? 0 : SLEEP_MS, this.wake)
+    this.io.ready(received ? 0 : MAX_SLEEP_MS, this.wake)
   }
 
   private readonly wake = (): void => {

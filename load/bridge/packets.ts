@@ -2,7 +2,7 @@
 // ../generator/requests.ts.
 
 import { ANNOUNCE } from '@skep/wire/tracker/udp-tracker.ts'
-import { mix } from '../generator/random.ts'
+import { hashWordPair } from '../generator/random.ts'
 import { writeInfoHash, writePeerId } from './peers.ts'
 
 export type AnnounceFields = {
@@ -34,15 +34,16 @@ export function writeAnnounce(out: Uint8Array, at: number, fields: AnnounceField
   view.setUint32(at + 68, fields.left)
   view.setInt32(at + 80, fields.event)
   view.setInt32(at + 84, 0)
-  view.setInt32(at + 88, mix(fields.peer, fields.seed ^ 0x2545f491))
+  view.setInt32(at + 88, hashWordPair(fields.peer, fields.seed ^ 0x2545f491))
   view.setInt32(at + 92, fields.numwant)
   view.setUint16(at + 96, fields.port)
 }
 
 /** One cached view per buffer. A load writes to only two buffers. */
-const views = new WeakMap<Uint8Array, DataView>()
+const dataViewCache = new WeakMap<Uint8Array, DataView>()
 function viewOf(out: Uint8Array): DataView {
-  let view = views.get(out)
-  if (view === undefined) views.set(out, (view = new DataView(out.buffer, out.byteOffset, out.byteLength)))
+  let view = dataViewCache.get(out)
+  if (view === undefined)
+    dataViewCache.set(out, (view = new DataView(out.buffer, out.byteOffset, out.byteLength)))
   return view
 }

@@ -12,11 +12,11 @@ import { type Bridge, openBridge } from './server.ts'
 import type { Report } from './statistics.ts'
 
 const TOKEN = 'a token of the tests'
-const HEADERS = { authorization: `Bearer ${TOKEN}` }
-const STARTED = 2 << 8
-const WANT = 50 << 16
+const AUTH_HEADERS = { authorization: `Bearer ${TOKEN}` }
+const STARTED_EVENT_BITS = 2 << 8
+const NUMWANT_BITS = 50 << 16
 
-async function open(t: TestContext, timeoutMs = 30_000): Promise<Bridge> {
+async function openTestBridge(t: TestContext, timeoutMs = 30_000): Promise<Bridge> {
   const bridge = await openBridge(0, TOKEN, {
     seed: 7,
     timeoutMs,
@@ -31,38 +31,69 @@ async function open(t: TestContext, timeoutMs = 30_000): Promise<Bridge> {
   return bridge
 }
 
-async function tracker(t: TestContext, lie: Misbehavior): Promise<string> {
+async function startTestTracker(t: TestContext, lie: Misbehavior): Promise<string> {
   const one = await openTracker(lie, '127.0.0.1')
   t.after(() => one.close())
   return `udp://127.0.0.1:${one.port}/announce`
 }
 
-const at = (bridge: Bridge, path: string, to: string): string =>
+const bridgeUrl = (bridge: Bridge, path: string, to: string): string =>
   `http://127.0.0.1:${bridge.port}${path}?to=${encodeURIComponent(to)}`
 
 async function postBatch(bridge: Bridge, to: string, ...records: number[][]): Promise<Uint32Array> {
   const body = new Uint8Array(Uint32Array.from(records.flat()).buffer)
-  const response = await fetch(at(bridge, '/batch', to), { method: 'POST', headers: HEADERS, body })
+  const response = await fetch(bridgeUrl(bridge, '/batch', to), {
+    method: 'POST',
+    headers: AUTH_HEADERS,
+    body,
+  })
   if (response.status !== 200) assert.fail(await response.text())
   return new Uint32Array(await response.arrayBuffer())
 }
 
-const report = async (bridge: Bridge, to: string): Promise<Report> =>
-  (await (await fetch(at(bridge, '/report', to), { headers: HEADERS })).json()) as Report
+const fetchReport = async (bridge: Bridge, to: string): Promise<Report> =>
+  (await (await fetch(bridgeUrl(bridge, '/report', to), { headers: AUTH_HEADERS })).json()) as Report
 
 test('peers of a torrent see each other, and every request of a batch gets a response', async (t) => {
-  const [bridge, to] = [await open(t), await tracker(t, 'none')]
-  const first = await postBatch(bridge, to, [record.ANNOUNCE | STARTED | WANT, 41, 5, 0, 1, 0, 0, 0])
+  const [bridge, to] = [await openTestBridge(t), await startTestTracker(t, 'none')]
+  const first = await postBatch(bridge, to, [
+    record.ANNOUNCE | STARTED_EVENT_BITS | NUMWANT_BITS,
+    41,
+    5,
+    0,
+    1,
+    0,
+    0,
+    0,
+  ])
   assert.deepEqual([first[0]! >>> 8, first[1], first[4], first[5]], [record.ANSWERED, 41, 1, 0])
-  const second = await postBatch(bridge, to, [record.ANNOUNCE | STARTED | WANT, 42, 5, 1, 0, 0, 0, 0])
+  const second = await postBatch(bridge, to, [
+    record.ANNOUNCE | STARTED_EVENT_BITS | NUMWANT_BITS,
+    42,
+    5,
+    1,
+    0,
+    0,
+    0,
+    0,
+  ])
   assert.deepEqual([second[0]! >>> 16, second[4], second[5]], [1, 1, 1])
-  const many = [record.MANY_ANNOUNCES | STARTED | (50 << 16), 43, 100, 10, 20, 1000, 0, record.WANT_ALL << 8]
+  const many = [
+    record.MANY_ANNOUNCES | STARTED_EVENT_BITS | (50 << 16),
+    43,
+    100,
+    10,
+    20,
+    1000,
+    0,
+    record.WANT_ALL << 8,
+  ]
   const batch = await postBatch(bridge, to, many)
   assert.deepEqual([...batch.subarray(1, 8)], [43, 1000, 0, 0, 0, 0, 0])
   assert.equal(batch[10], 1000)
   const scraped = await postBatch(bridge, to, [record.SCRAPE, 44, 5, 0, 0, 0, 0, 0])
   assert.deepEqual([scraped[1], scraped[4], scraped[5]], [44, 1, 1])
-  const { counts, waits } = await report(bridge, to)
+  const { counts, waits } = await fetchReport(bridge, to)
   assert.deepEqual([counts.lost, counts.violations, waits.announce.count], [0, 0, 1002])
 })
 
@@ -74,29 +105,29 @@ for (const [lie, kind] of [
   ['short', 'wrongLength'],
 ] as const satisfies readonly (readonly [Misbehavior, string])[])
   test(`counts a violation when the tracker misbehaves (${lie})`, async (t) => {
-    const [bridge, to] = [await open(t), await tracker(t, lie)]
+    const [bridge, to] = [await openTestBridge(t), await startTestTracker(t, lie)]
     const batch = await postBatch(bridge, to, [record.MANY_ANNOUNCES | (50 << 16), 1, 0, 0, 1, 10, 0, 0])
     assert.ok(batch[6]! > 0)
-    const { tally } = await report(bridge, to)
+    const { tally } = await fetchReport(bridge, to)
     assert.ok(tally[kind] > 0, JSON.stringify(tally))
   })
 
 test('counts error responses separately, and renews a rejected connection ID', async (t) => {
-  const bridge = await open(t)
+  const bridge = await openTestBridge(t)
   const many = [record.MANY_ANNOUNCES | (50 << 16), 1, 0, 0, 1, 100, 0, 0]
-  const refusing = await tracker(t, 'error')
+  const refusing = await startTestTracker(t, 'error')
   assert.deepEqual([...(await postBatch(bridge, refusing, many)).subarray(2, 5)], [0, 0, 100])
-  assert.deepEqual((await report(bridge, refusing)).errorTexts, { 'go away': 100 })
+  assert.deepEqual((await fetchReport(bridge, refusing)).errorTexts, { 'go away': 100 })
   // This tracker rejects the connection ID of every fiftieth announce.
   const fewer = many.with(5, 60)
   assert.deepEqual(
-    [...(await postBatch(bridge, await tracker(t, 'stale id'), fewer)).subarray(2, 5)],
+    [...(await postBatch(bridge, await startTestTracker(t, 'stale id'), fewer)).subarray(2, 5)],
     [60, 0, 0],
   )
 })
 
 test('reports requests to a silent tracker as lost after the timeout', async (t) => {
-  const [bridge, to] = [await open(t, 100), await tracker(t, 'silence')]
+  const [bridge, to] = [await openTestBridge(t, 100), await startTestTracker(t, 'silence')]
   const [single, batch] = await Promise.all([
     postBatch(bridge, to, [record.ANNOUNCE, 1, 0, 0, 0, 0, 0, 0]),
     postBatch(bridge, to, [record.MANY_ANNOUNCES, 2, 0, 0, 1, 500, 0, 0]),
@@ -106,10 +137,12 @@ test('reports requests to a silent tracker as lost after the timeout', async (t)
 })
 
 test('returns responses over a WebSocket, and closes it on a malformed message', async (t) => {
-  const [bridge, to] = [await open(t), await tracker(t, 'none')]
-  const socket = new WebSocket(at(bridge, '/talk', to).replace('http', 'ws'), { headers: HEADERS })
+  const [bridge, to] = [await openTestBridge(t), await startTestTracker(t, 'none')]
+  const socket = new WebSocket(bridgeUrl(bridge, '/talk', to).replace('http', 'ws'), {
+    headers: AUTH_HEADERS,
+  })
   await once(socket, 'open')
-  const records = [1, 2, 3].map((id) => [record.ANNOUNCE | STARTED, id, id, 0, 0, 0, 0, 0])
+  const records = [1, 2, 3].map((id) => [record.ANNOUNCE | STARTED_EVENT_BITS, id, id, 0, 0, 0, 0, 0])
   socket.send(new Uint8Array(Uint32Array.from(records.flat()).buffer))
   const ids: number[] = []
   while (ids.length < 3) {
@@ -123,25 +156,28 @@ test('returns responses over a WebSocket, and closes it on a malformed message',
 })
 
 test('rejects browsers, missing tokens, malformed records and remote trackers, each with a reason', async (t) => {
-  const [bridge, to] = [await open(t), await tracker(t, 'none')]
+  const [bridge, to] = [await openTestBridge(t), await startTestTracker(t, 'none')]
   const refused = async (url: string, headers: Record<string, string>, body: Uint8Array<ArrayBuffer>) => {
     const response = await fetch(url, { method: 'POST', headers, body })
     return `${response.status} ${await response.text()}`
   }
   const good = new Uint8Array(record.RECORD_BYTES)
-  const batch = at(bridge, '/batch', to)
-  assert.match(await refused(batch, { ...HEADERS, origin: 'https://example.org' }, good), /^403 browsers/)
-  assert.match(await refused(batch, {}, good), /^401 the token/)
-  assert.match(await refused(batch, HEADERS, new Uint8Array(33)), /^400 .*records of 32 bytes/)
-  assert.match(await refused(batch, HEADERS, good.with(0, 99)), /^400 unknown action 99/)
-  const oversized = new Uint8Array((record.MAX_RECORDS + 1) * record.RECORD_BYTES)
-  assert.match(await refused(batch, HEADERS, oversized), /^413 a message may have at most/)
-  assert.match(await refused(at(bridge, '/other', to), HEADERS, good), /^404 /)
-  const [error] = await once(new WebSocket(at(bridge, '/talk', to)), 'error')
-  assert.match(error.message, /401/)
-  const others = at(bridge, '/batch', 'udp://192.0.2.1:6969/announce')
+  const batch = bridgeUrl(bridge, '/batch', to)
   assert.match(
-    await refused(others, HEADERS, good),
+    await refused(batch, { ...AUTH_HEADERS, origin: 'https://example.org' }, good),
+    /^403 browsers/,
+  )
+  assert.match(await refused(batch, {}, good), /^401 the token/)
+  assert.match(await refused(batch, AUTH_HEADERS, new Uint8Array(33)), /^400 .*records of 32 bytes/)
+  assert.match(await refused(batch, AUTH_HEADERS, good.with(0, 99)), /^400 unknown action 99/)
+  const oversized = new Uint8Array((record.MAX_RECORDS + 1) * record.RECORD_BYTES)
+  assert.match(await refused(batch, AUTH_HEADERS, oversized), /^413 a message may have at most/)
+  assert.match(await refused(bridgeUrl(bridge, '/other', to), AUTH_HEADERS, good), /^404 /)
+  const [error] = await once(new WebSocket(bridgeUrl(bridge, '/talk', to)), 'error')
+  assert.match(error.message, /401/)
+  const others = bridgeUrl(bridge, '/batch', 'udp://192.0.2.1:6969/announce')
+  assert.match(
+    await refused(others, AUTH_HEADERS, good),
     /^400 192.0.2.1 is not this machine.*--i-own-this-tracker/,
   )
 })

@@ -23,14 +23,14 @@ const MAX_PENDING_RECORDS = 4 * MAX_RECORDS
 const MAX_MESSAGE_BYTES = MAX_RECORDS * RECORD_BYTES
 const MAX_CONNECTIONS = 20_000
 /** WebSocket close codes (RFC 6455, section 7.4.1). */
-const [GOING_AWAY, POLICY] = [1001, 1008]
+const [CLOSE_GOING_AWAY, CLOSE_POLICY_VIOLATION] = [1001, 1008]
 
 export type Bridge = { readonly port: number; readonly loads: () => readonly Load[]; close(): Promise<void> }
 
 export async function openBridge(port: number, token: string, settings: LoadSettings): Promise<Bridge> {
   const loads = new Map<string, Promise<Load>>()
   const open: Load[] = []
-  const loadOf: LoadOf = ({ to, crowd }) => {
+  const loadOf: LoadLookup = ({ to, crowd }) => {
     const key = `${crowd} ${to}`
     let load = loads.get(key)
     if (load !== undefined) return load
@@ -54,7 +54,7 @@ export async function openBridge(port: number, token: string, settings: LoadSett
   // Virtual users may pause for a whole announce interval, so idle connections are never closed.
   const server = createServer({ keepAliveTimeout: 0 }, (request, response) => {
     serveRequest(request, response, token, loadOf).catch((error: Error) => {
-      response.writeHead(statusOf(error), { 'content-type': 'text/plain' }).end(`${error.message}\n`)
+      response.writeHead(httpStatusOf(error), { 'content-type': 'text/plain' }).end(`${error.message}\n`)
     })
   })
   server.on('upgrade', (request: IncomingMessage, socket: Duplex, rest: Buffer) => {
@@ -63,7 +63,7 @@ export async function openBridge(port: number, token: string, settings: LoadSett
       (load) =>
         webSockets.handleUpgrade(request, socket, rest, (webSocket) => serveWebSocket(webSocket, load)),
       (error: Error) => {
-        const head = `HTTP/1.1 ${statusOf(error)} ${STATUS_CODES[statusOf(error)]}\r\nconnection: close`
+        const head = `HTTP/1.1 ${httpStatusOf(error)} ${STATUS_CODES[httpStatusOf(error)]}\r\nconnection: close`
         socket.end(`${head}\r\n\r\n${error.message}\n`, () => socket.destroy())
       },
     )
@@ -76,7 +76,7 @@ export async function openBridge(port: number, token: string, settings: LoadSett
     async close() {
       for (const load of open) load.close()
       for (const webSocket of webSockets.clients) {
-        webSocket.close(GOING_AWAY)
+        webSocket.close(CLOSE_GOING_AWAY)
         webSocket.terminate()
       }
       server.close()
@@ -87,7 +87,7 @@ export async function openBridge(port: number, token: string, settings: LoadSett
 
 /** A tracker URL and the number of the peer population (`crowd`) that announces to it. */
 type LoadTarget = { readonly to: string; readonly crowd: number }
-type LoadOf = (target: LoadTarget) => Promise<Load>
+type LoadLookup = (target: LoadTarget) => Promise<Load>
 
 /** A rejected request, with its HTTP status. */
 class RequestError extends Error {
@@ -99,7 +99,7 @@ class RequestError extends Error {
   }
 }
 
-const statusOf = (error: Error): number =>
+const httpStatusOf = (error: Error): number =>
   error instanceof RequestError ? error.status : error instanceof TargetError ? 400 : 500
 
 const notFound = (): RequestError =>
@@ -124,7 +124,7 @@ async function serveRequest(
   request: IncomingMessage,
   response: ServerResponse,
   token: string,
-  loadOf: LoadOf,
+  loadOf: LoadLookup,
 ): Promise<void> {
   const { route, target } = authorize(request, token)
   const send = (type: string, body: Uint8Array): void =>
@@ -134,7 +134,7 @@ async function serveRequest(
     if (typeof requests === 'string') throw new RequestError(400, requests)
     const results: Uint8Array[] = []
     const load = await loadOf(target)
-    load.request(requests, (job) => {
+    load.submitRequests(requests, (job) => {
       if (results.push(encodeJobResult(job)) === requests.length)
         send('application/octet-stream', Buffer.concat(results))
     })
@@ -146,7 +146,7 @@ async function serveRequest(
 }
 
 /** Returns the load that a WebSocket upgrade request names. */
-async function loadForUpgrade(request: IncomingMessage, token: string, loadOf: LoadOf): Promise<Load> {
+async function loadForUpgrade(request: IncomingMessage, token: string, loadOf: LoadLookup): Promise<Load> {
   const { route, target } = authorize(request, token)
   if (route !== 'GET /talk') throw notFound()
   return await loadOf(target)
@@ -198,10 +198,13 @@ function serveWebSocket(webSocket: WebSocket, load: Load): void {
   webSocket.on('error', () => {})
   webSocket.on('message', (data: Buffer) => {
     const requests = parseRequests(data)
-    if (typeof requests === 'string') return webSocket.close(POLICY, requests)
+    if (typeof requests === 'string') return webSocket.close(CLOSE_POLICY_VIOLATION, requests)
     waiting += requests.length
     if (waiting > MAX_PENDING_RECORDS)
-      return webSocket.close(POLICY, `more than ${MAX_PENDING_RECORDS} requests are waiting for responses`)
-    load.request(requests, done)
+      return webSocket.close(
+        CLOSE_POLICY_VIOLATION,
+        `more than ${MAX_PENDING_RECORDS} requests are waiting for responses`,
+      )
+    load.submitRequests(requests, done)
   })
 }

@@ -1,11 +1,11 @@
 // Statistics for all requests of a run: counters, latency histograms, and a time series for plots.
 
-import { faultsOf, newTally, type Tally } from '../generator/verify.ts'
-import { Latency } from '../stats/latency.ts'
+import { countFaults, newTally, type ViolationTally } from '../generator/verify.ts'
+import { LatencyHistogram } from '../stats/latency.ts'
 
 export const ACTIONS = ['connect', 'announce', 'scrape'] as const
 /** Maximum number of points in the time series. When it is reached, adjacent points are merged. */
-const MAX_POINTS = 1200
+const MAX_TIME_SERIES_POINTS = 1200
 /** Maximum number of distinct error messages that are counted. */
 const MAX_ERROR_TEXTS = 8
 
@@ -40,7 +40,7 @@ export type Report = {
   readonly seconds: number
   readonly counts: Counts
   readonly waits: Record<(typeof ACTIONS)[number], LatencyStats>
-  readonly tally: Tally
+  readonly tally: ViolationTally
   readonly errorTexts: Record<string, number>
   /** Seconds covered by each point of `lines`. */
   readonly lineSeconds: number
@@ -61,23 +61,23 @@ const newCounts = (): Counts => ({
 export class LoadStats {
   counts = newCounts()
   readonly tally = newTally()
-  private readonly waits = ACTIONS.map(() => new Latency())
+  private readonly latencyByAction = ACTIONS.map(() => new LatencyHistogram())
   private readonly errorTexts = new Map<string, number>()
-  private readonly now = new Latency()
-  private lines: TimeSeriesPoint[] = []
-  private lineMs = 1000
+  private readonly intervalLatency = new LatencyHistogram()
+  private timeSeries: TimeSeriesPoint[] = []
+  private intervalMs = 1000
   private startMs = -1
-  private lineAt = 0
-  private commandPrefix = { sent: 0, answered: 0, lost: 0 }
+  private intervalBoundaryMs = 0
+  private countsAtLastPoint = { sent: 0, answered: 0, lost: 0 }
 
   /** Records a response. `action` is an index into `ACTIONS`. */
-  answered(action: number, milliseconds: number): void {
+  recordResponse(action: number, milliseconds: number): void {
     this.counts.answered++
-    this.waits[action]!.add(milliseconds)
-    if (action === 1) this.now.add(milliseconds)
+    this.latencyByAction[action]!.add(milliseconds)
+    if (action === 1) this.intervalLatency.add(milliseconds)
   }
 
-  error(text: string): void {
+  recordError(text: string): void {
     this.counts.errors++
     if (this.errorTexts.size < MAX_ERROR_TEXTS || this.errorTexts.has(text))
       this.errorTexts.set(text, (this.errorTexts.get(text) ?? 0) + 1)
@@ -86,41 +86,41 @@ export class LoadStats {
   /** Resets the statistics. The counts of invalid responses are kept. */
   begin(): void {
     this.counts = newCounts()
-    for (const waits of [...this.waits, this.now]) waits.clear()
-    this.lines = []
-    this.lineMs = 1000
+    for (const waits of [...this.latencyByAction, this.intervalLatency]) waits.clear()
+    this.timeSeries = []
+    this.intervalMs = 1000
     this.startMs = -1
-    this.commandPrefix = { sent: 0, answered: 0, lost: 0 }
+    this.countsAtLastPoint = { sent: 0, answered: 0, lost: 0 }
   }
 
   /** Appends the time series points that are complete. Call it several times per second. */
   tick(nowMs: number): void {
     if (this.startMs < 0) {
       if (this.counts.sent === 0) return
-      this.startMs = this.lineAt = nowMs
+      this.startMs = this.intervalBoundaryMs = nowMs
     }
-    while (nowMs - this.lineAt >= this.lineMs) {
+    while (nowMs - this.intervalBoundaryMs >= this.intervalMs) {
       const { sent, answered, lost } = this.counts
-      this.lines.push({
-        at: (this.lineAt - this.startMs) / 1000,
-        sent: sent - this.commandPrefix.sent,
-        answered: answered - this.commandPrefix.answered,
-        lost: lost - this.commandPrefix.lost,
-        p50: this.now.quantile(0.5),
-        p99: this.now.quantile(0.99),
-        longest: this.now.longest,
+      this.timeSeries.push({
+        at: (this.intervalBoundaryMs - this.startMs) / 1000,
+        sent: sent - this.countsAtLastPoint.sent,
+        answered: answered - this.countsAtLastPoint.answered,
+        lost: lost - this.countsAtLastPoint.lost,
+        p50: this.intervalLatency.quantile(0.5),
+        p99: this.intervalLatency.quantile(0.99),
+        longest: this.intervalLatency.longest,
       })
-      this.commandPrefix = { sent, answered, lost }
-      this.now.clear()
-      this.lineAt += this.lineMs
-      if (this.lines.length >= MAX_POINTS) this.halve()
+      this.countsAtLastPoint = { sent, answered, lost }
+      this.intervalLatency.clear()
+      this.intervalBoundaryMs += this.intervalMs
+      if (this.timeSeries.length >= MAX_TIME_SERIES_POINTS) this.halveResolution()
     }
   }
 
   report(nowMs: number): Report {
     this.tick(nowMs)
-    this.counts.violations = faultsOf(this.tally)
-    const waits = this.waits.map((one) => ({
+    this.counts.violations = countFaults(this.tally)
+    const waits = this.latencyByAction.map((one) => ({
       count: one.total,
       p50: one.quantile(0.5),
       p90: one.quantile(0.9),
@@ -134,16 +134,16 @@ export class LoadStats {
       waits: { connect: waits[0]!, announce: waits[1]!, scrape: waits[2]! },
       tally: this.tally,
       errorTexts: Object.fromEntries(this.errorTexts),
-      lineSeconds: this.lineMs / 1000,
-      lines: this.lines,
+      lineSeconds: this.intervalMs / 1000,
+      lines: this.timeSeries,
     }
   }
 
   /** Merges pairs of points, adding the counts and keeping the higher latencies. */
-  private halve(): void {
+  private halveResolution(): void {
     const halved: TimeSeriesPoint[] = []
-    for (let i = 0; i + 1 < this.lines.length; i += 2) {
-      const [a, b] = [this.lines[i]!, this.lines[i + 1]!]
+    for (let i = 0; i + 1 < this.timeSeries.length; i += 2) {
+      const [a, b] = [this.timeSeries[i]!, this.timeSeries[i + 1]!]
       halved.push({
         at: a.at,
         sent: a.sent + b.sent,
@@ -154,7 +154,7 @@ export class LoadStats {
         longest: Math.max(a.longest, b.longest),
       })
     }
-    this.lines = halved
-    this.lineMs *= 2
+    this.timeSeries = halved
+    this.intervalMs *= 2
   }
 }

@@ -12,13 +12,13 @@ import {
 import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { residentBytes } from '../stats/process-cost.ts'
-import { fixed, short, table } from '../stats/table.ts'
+import { formatFixed, formatTable, formatWithSuffix } from '../stats/table.ts'
 import { Generator } from './generator.ts'
-import { type Measured, measure, type Progress } from './measure.ts'
-import { buildModel, type Shape, swarmLimit } from './model.ts'
+import { type Measurement, measureWorkload, type Progress } from './measure.ts'
+import { buildModel, maxSwarmSize, type PopulationShape } from './model.ts'
 import type { Workload } from './sender.ts'
 import { defaultSources, isLocal, openSources, readTarget, TargetError } from './target.ts'
-import { FAULTS, WARNINGS } from './verify.ts'
+import { FAULT_KINDS, WARNING_KINDS } from './verify.ts'
 
 /** Upper limit of `--seconds`. */
 const MAX_SECONDS = 3600
@@ -59,14 +59,15 @@ const numberInRange = (min: number, max: number) => (text: string) => {
     throw new InvalidArgumentError(`It must be a number from ${min} to ${max}`)
   return value
 }
-const readMix = (text: string): readonly [number, number, number] => {
+const parseRequestMix = (text: string): readonly [number, number, number] => {
   const parts = text.split(':').map(Number)
   if (parts.length !== 3 || parts.some((part) => !(part >= 0)) || parts.every((part) => part === 0))
     throw new InvalidArgumentError('It must have the form announces:scrapes:connects, such as 1000:10:1')
   return parts as unknown as readonly [number, number, number]
 }
-const readJoins = (text: string): number => (text === 'all' ? 1000 : integerArgumentParser(0, 1000)(text))
-const list = (text: string): string[] => text.split(',').filter((part) => part !== '')
+const parseJoinsPermille = (text: string): number =>
+  text === 'all' ? 1000 : integerArgumentParser(0, 1000)(text)
+const parseCommaList = (text: string): string[] => text.split(',').filter((part) => part !== '')
 
 function command(): Command {
   return newCommand(
@@ -75,7 +76,7 @@ function command(): Command {
       'its transaction ID, length and counts, and that each returned peer belongs to the swarm.',
   )
     .argument('<target>', 'udp://host:port, host:port, [::1]:port, or a local port.')
-    .option('--mix <a:s:c>', 'Ratio of announces, scrapes and connects.', readMix, [1000, 10, 1])
+    .option('--mix <a:s:c>', 'Ratio of announces, scrapes and connects.', parseRequestMix, [1000, 10, 1])
     .option('--torrents <n>', 'swarms', integerArgumentParser(1, 10_000_000), 10_000)
     .option('--peers <n>', 'Total number of peers.', integerArgumentParser(1, MAX_PEERS), 100_000)
     .option(
@@ -86,7 +87,12 @@ function command(): Command {
     )
     .option('--seeders <share>', 'Fraction of peers that are seeders.', numberInRange(0, 1), 0.75)
     .option('--numwant <n>', 'Number of peers to request.', integerArgumentParser(0, 1000), 30)
-    .option('--joins <permille|all>', 'Fraction of announces that come from new peers.', readJoins, 0)
+    .option(
+      '--joins <permille|all>',
+      'Fraction of announces that come from new peers.',
+      parseJoinsPermille,
+      0,
+    )
     .option('--window <n>', 'Outstanding requests per source address.', integerArgumentParser(1, 1024), 24)
     .option(
       '--rate <n>',
@@ -114,7 +120,7 @@ function command(): Command {
     )
     .option('--no-verify', 'Count responses without verifying them.')
     .option('--sources <n>', 'Number of source addresses.', integerArgumentParser(1, MAX_SOURCES), 8)
-    .option('--source <addresses>', 'Source addresses, separated by commas.', list)
+    .option('--source <addresses>', 'Source addresses, separated by commas.', parseCommaList)
     .addOption(
       new Flag('--engine <name>', 'Socket implementation: batched system calls or node:dgram.')
         .choices(['auto', 'mmsg', 'dgram'])
@@ -123,7 +129,7 @@ function command(): Command {
     .option(
       '--pid <pids>',
       'Process IDs of a local tracker, to read its CPU time and memory from /proc.',
-      (text) => list(text).map(integerArgumentParser(1, 2 ** 31)),
+      (text) => parseCommaList(text).map(integerArgumentParser(1, 2 ** 31)),
       [] as number[],
     )
     .option(
@@ -145,12 +151,12 @@ function command(): Command {
 export type Report = {
   readonly target: string
   readonly engine: 'mmsg' | 'dgram'
-  readonly shape: Shape
+  readonly shape: PopulationShape
   readonly work: Workload
   readonly preload?: { readonly missing: number; readonly seconds: number }
   /** Resident bytes that the preload added per peer. Absent without `--pid` or with `--no-preload`. */
   readonly bytesPerPeer?: number
-  readonly measured: Measured
+  readonly measured: Measurement
   readonly errorTexts: Record<string, number>
 }
 
@@ -161,14 +167,14 @@ export async function benchUdp(args: string[]): Promise<number> {
   if (exitCode !== null) return exitCode
   const options = program.opts<Options>()
   try {
-    const report = await load(program.args[0]!, options)
-    if (options.json === undefined) process.stdout.write(`${describe(report)}\n`)
+    const report = await runLoad(program.args[0]!, options)
+    if (options.json === undefined) process.stdout.write(`${formatReport(report)}\n`)
     else {
       const text = `${JSON.stringify(report, null, 2)}\n`
       if (options.json === true) process.stdout.write(text)
       else {
         writeFileSync(options.json, text)
-        process.stdout.write(`${describe(report)}\n`)
+        process.stdout.write(`${formatReport(report)}\n`)
       }
     }
     return report.measured.faults === 0 && (report.preload?.missing ?? 0) === 0 ? OK : FAILURE
@@ -181,14 +187,14 @@ export async function benchUdp(args: string[]): Promise<number> {
 
 class NoResponseError extends TargetError {}
 
-async function load(text: string, options: Options): Promise<Report> {
+async function runLoad(text: string, options: Options): Promise<Report> {
   const target = await readTarget(text)
   if (!isLocal(target) && options.iOwnThisTracker !== true)
     throw new TargetError(
       `${target.address} is not this machine. Load-testing another party's tracker is an attack. If the tracker is yours, pass --i-own-this-tracker`,
     )
   const { torrents, peers, skew, seeders, seed } = options
-  const shape: Shape = { torrents, peers, skew, seeders, seed }
+  const shape: PopulationShape = { torrents, peers, skew, seeders, seed }
   const model = buildModel(shape)
   const family = target.family
   const sources = options.source ?? (await defaultSources(target, options.sources))
@@ -197,12 +203,12 @@ async function load(text: string, options: Options): Promise<Report> {
     maxResponseBytes: 2048,
   })
   const largest = model.start[model.largest + 1]! - model.start[model.largest]!
-  if (largest > swarmLimit(sourceLayout))
+  if (largest > maxSwarmSize(sourceLayout))
     throw new TargetError(
-      `the largest swarm has ${largest} peers, but these source addresses allow only ${swarmLimit(sourceLayout)}; raise --sources or lower --skew`,
+      `the largest swarm has ${largest} peers, but these source addresses allow only ${maxSwarmSize(sourceLayout)}; raise --sources or lower --skew`,
     )
   const generator = new Generator(io, model, { sourceLayout, family, raw, loaded: !options.preload, seed })
-  const work = workOf(options)
+  const work = workloadFromOptions(options)
   const showProgress = process.stderr.isTTY
     ? (line: string) => process.stderr.write(`\r\x1b[K${line}`)
     : () => true
@@ -219,13 +225,13 @@ async function load(text: string, options: Options): Promise<Report> {
       const begin = Date.now()
       const left = await generator.preload(
         { ...work, window: Math.max(work.window, 64), rate: PRELOAD_RATE },
-        (done) => showProgress(`preload ${short(done)} of ${short(peers)}`),
+        (done) => showProgress(`preload ${formatWithSuffix(done)} of ${formatWithSuffix(peers)}`),
         Math.max(60_000, peers / 10),
       )
       preload = { missing: left, seconds: (Date.now() - begin) / 1000 }
       if (options.pid.length > 0) bytesPerPeer = (residentBytes(options.pid) - before) / peers
     }
-    const measured = await measure(generator, work, {
+    const measured = await measureWorkload(generator, work, {
       warmMs: options.warm * 1000,
       ms: options.seconds * 1000,
       pids: options.pid,
@@ -248,7 +254,7 @@ async function load(text: string, options: Options): Promise<Report> {
   }
 }
 
-const workOf = (options: Options): Workload => ({
+const workloadFromOptions = (options: Options): Workload => ({
   mix: options.mix,
   joinsPermille: options.joins,
   numwant: options.numwant,
@@ -260,49 +266,56 @@ const workOf = (options: Options): Workload => ({
 })
 
 const progressLine = (live: Progress, seconds: number): string =>
-  `${fixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${short(live.responsesPerSecond)} responses/s  p99 ${fixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
+  `${formatFixed(live.elapsedMs / 1000, 1)}/${seconds} s  ${formatWithSuffix(live.responsesPerSecond)} responses/s  p99 ${formatFixed(live.p99Ms)} ms  lost ${live.lost}  faults ${live.faults}`
 
-function describe(report: Report): string {
+function formatReport(report: Report): string {
   const { measured: m, shape } = report
   const rows: string[][] = [
     ['target', `${report.target} (${report.engine})`],
-    ['population', `${short(shape.torrents)} torrents, ${short(shape.peers)} peers, skew ${shape.skew}`],
+    [
+      'population',
+      `${formatWithSuffix(shape.torrents)} torrents, ${formatWithSuffix(shape.peers)} peers, skew ${shape.skew}`,
+    ],
   ]
   if (report.preload !== undefined)
-    rows.push(['preload', `${fixed(report.preload.seconds)} s, ${report.preload.missing} without a response`])
+    rows.push([
+      'preload',
+      `${formatFixed(report.preload.seconds)} s, ${report.preload.missing} without a response`,
+    ])
   rows.push(
-    ['responses/s', short(m.responsesPerSecond)],
+    ['responses/s', formatWithSuffix(m.responsesPerSecond)],
     ['announces, scrapes, connects', `${m.counts.announces}, ${m.counts.scrapes}, ${m.counts.connects}`],
-    ['first joins/s', short(m.joinsPerSecond)],
-    ['peers per announce', fixed(m.peersPerAnnounce)],
-    ['lost', `${m.counts.lost} of ${m.counts.sent} (${fixed(m.loss * 100, 3)} %)`],
+    ['first joins/s', formatWithSuffix(m.joinsPerSecond)],
+    ['peers per announce', formatFixed(m.peersPerAnnounce)],
+    ['lost', `${m.counts.lost} of ${m.counts.sent} (${formatFixed(m.loss * 100, 3)} %)`],
     [
       'latency p50, p99, p99.9, longest',
-      `${[m.p50Ms, m.p99Ms, m.p999Ms, m.longestMs].map((v) => fixed(v, 3)).join(', ')} ms`,
+      `${[m.p50Ms, m.p99Ms, m.p999Ms, m.longestMs].map((v) => formatFixed(v, 3)).join(', ')} ms`,
     ],
   )
   if (report.work.rate > 0) rows.push(['held back (window full)', String(m.counts.throttled)])
   if (m.cpuUs > 0) {
-    rows.push(['server CPU', `${fixed(m.cpuUs)} us per response, ${fixed(m.serverCores)} cores`])
+    rows.push(['server CPU', `${formatFixed(m.cpuUs)} us per response, ${formatFixed(m.serverCores)} cores`])
     rows.push([
       'us per response by thread',
       Object.entries(m.threads)
-        .map(([name, us]) => `${name} ${fixed(us)}`)
+        .map(([name, us]) => `${name} ${formatFixed(us)}`)
         .join(', '),
     ])
-    rows.push(['server memory', `${short(m.residentBytes)} bytes resident`])
+    rows.push(['server memory', `${formatWithSuffix(m.residentBytes)} bytes resident`])
   }
-  if (report.bytesPerPeer !== undefined) rows.push(['bytes per peer', fixed(report.bytesPerPeer, 1)])
+  if (report.bytesPerPeer !== undefined) rows.push(['bytes per peer', formatFixed(report.bytesPerPeer, 1)])
   rows.push([
     'generator',
-    `${fixed(m.generatorCores)} cores${m.generatorCores > 0.9 ? " (the generator busy-polls; check the server's CPU to find the bottleneck)" : ''}`,
+    `${formatFixed(m.generatorCores)} cores${m.generatorCores > 0.9 ? " (the generator busy-polls; check the server's CPU to find the bottleneck)" : ''}`,
   ])
-  for (const kind of FAULTS) if (m.tally[kind] > 0) rows.push([`FAULT ${kind}`, String(m.tally[kind])])
-  for (const kind of WARNINGS) if (m.tally[kind] > 0) rows.push([`remark ${kind}`, String(m.tally[kind])])
+  for (const kind of FAULT_KINDS) if (m.tally[kind] > 0) rows.push([`FAULT ${kind}`, String(m.tally[kind])])
+  for (const kind of WARNING_KINDS)
+    if (m.tally[kind] > 0) rows.push([`remark ${kind}`, String(m.tally[kind])])
   for (const [text, count] of Object.entries(report.errorTexts)) rows.push([`error "${text}"`, String(count)])
   rows.push([
     'verdict',
     m.faults === 0 ? (report.work.verify ? 'every response verified' : 'not verified') : `${m.faults} faults`,
   ])
-  return table(['', ''], rows, ['left', 'left'])
+  return formatTable(['', ''], rows, ['left', 'left'])
 }

@@ -6,11 +6,11 @@ import type { LoadSockets, SocketOptions } from './sockets.ts'
 import { MAX_RECEIVE_BATCH, MAX_SEGMENTS, MAX_SLOTS, SEGMENT_BYTES, SLOT_BYTES } from './sockets.ts'
 
 /** Maximum number of unread responses per socket. More are dropped, as by a full kernel buffer. */
-const MAX_QUEUED = 8192
+const MAX_QUEUED_DATAGRAMS = 8192
 
 const BUFFER_BYTES = 4 << 20
 
-async function openOne(
+async function openSocket(
   options: SocketOptions,
   source: string,
   waiting: Buffer[],
@@ -25,7 +25,7 @@ async function openOne(
   socket.removeAllListeners('error')
   socket.on('error', () => {})
   socket.on('message', (message) => {
-    if (waiting.length < MAX_QUEUED) waiting.push(message)
+    if (waiting.length < MAX_QUEUED_DATAGRAMS) waiting.push(message)
     onMessage()
   })
   try {
@@ -39,7 +39,7 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
   let wake = (): void => {}
   const onMessage = (): void => wake()
   const sockets = await Promise.all(
-    options.sources.map((source, k) => openOne(options, source, waiting[k]!, onMessage)),
+    options.sources.map((source, k) => openSocket(options, source, waiting[k]!, onMessage)),
   )
   const segments = new Uint8Array(MAX_SEGMENTS * SEGMENT_BYTES)
   const slots = new Uint8Array(MAX_SLOTS * SLOT_BYTES)

@@ -4,15 +4,15 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Generator } from './generator.ts'
-import { measure } from './measure.ts'
+import { measureWorkload } from './measure.ts'
 import { buildModel } from './model.ts'
 import { type Misbehavior, openTracker } from './reference-tracker.case.ts'
 import type { Workload } from './sender.ts'
 import { defaultSources, openSources, type Target } from './target.ts'
-import { FAULTS, type Kind, type Tally } from './verify.ts'
+import { FAULT_KINDS, type ViolationKind, type ViolationTally } from './verify.ts'
 
 const SHAPE = { torrents: 20, peers: 200, skew: 2, seeders: 0.75, seed: 3 }
-const WORK: Workload = {
+const WORKLOAD: Workload = {
   mix: [100, 20, 10],
   joinsPermille: 0,
   numwant: 10,
@@ -26,7 +26,7 @@ const WORK: Workload = {
 type RunResult = {
   missing: number
   unconnected: number
-  tally: Tally
+  tally: ViolationTally
   responses: number
   joins: number
   peers: number
@@ -37,7 +37,7 @@ async function runAgainst(
   lie: Misbehavior,
   host: string,
   engine: 'auto' | 'dgram',
-  work: Workload = WORK,
+  work: Workload = WORKLOAD,
 ): Promise<RunResult> {
   const tracker = await openTracker(lie, host)
   const target: Target = { address: host, port: tracker.port, family: host.includes(':') ? 6 : 4 }
@@ -59,9 +59,9 @@ async function runAgainst(
     const missing =
       lie === 'silence' ? SHAPE.peers : await generator.preload(work, () => {}, lie === 'none' ? 20_000 : 500)
     const early = { ...generator.verifier.tally }
-    const measured = await measure(generator, work, { warmMs: 0, ms: 300, pids: [] })
+    const measured = await measureWorkload(generator, work, { warmMs: 0, ms: 300, pids: [] })
     const tally = { ...measured.tally }
-    for (const kind of Object.keys(early) as Kind[]) tally[kind] += early[kind]
+    for (const kind of Object.keys(early) as ViolationKind[]) tally[kind] += early[kind]
     const { responses, counts } = measured
     return { missing, unconnected, tally, responses, joins: counts.joins, peers: measured.peersPerAnnounce }
   } finally {
@@ -70,7 +70,7 @@ async function runAgainst(
   }
 }
 
-const found = (tally: Tally): string[] => FAULTS.filter((kind) => tally[kind] > 0)
+const detectedFaults = (tally: ViolationTally): string[] => FAULT_KINDS.filter((kind) => tally[kind] > 0)
 
 for (const [host, engine] of [
   ['127.0.0.1', 'auto'],
@@ -83,24 +83,24 @@ for (const [host, engine] of [
     assert.equal(result.missing, 0)
     assert.ok(result.responses > 20)
     assert.ok(result.peers > 5, 'peers were returned and read')
-    assert.deepEqual(found(result.tally), [])
+    assert.deepEqual(detectedFaults(result.tally), [])
     assert.equal(result.tally.selfReturned, 0)
     assert.equal(result.tally.fewerThanAvailable, 0)
   })
 
 test('finds no violations when new peers join during the run', async () => {
-  const result = await runAgainst('none', '127.0.0.1', 'auto', { ...WORK, joinsPermille: 500 })
+  const result = await runAgainst('none', '127.0.0.1', 'auto', { ...WORKLOAD, joinsPermille: 500 })
   assert.ok(result.joins > 0)
-  assert.deepEqual(found(result.tally), [])
+  assert.deepEqual(detectedFaults(result.tally), [])
 })
 
 test('does not exceed the configured rate', async () => {
-  const result = await runAgainst('none', '127.0.0.1', 'auto', { ...WORK, rate: 1000, window: 64 })
+  const result = await runAgainst('none', '127.0.0.1', 'auto', { ...WORKLOAD, rate: 1000, window: 64 })
   // 300 ms at 1,000 per second, plus the catch-up allowance.
   assert.ok(result.responses > 0 && result.responses <= 320, `${result.responses} answers`)
 })
 
-const MISBEHAVIORS: readonly (readonly [Misbehavior, Kind])[] = [
+const MISBEHAVIORS: readonly (readonly [Misbehavior, ViolationKind])[] = [
   ['foreign peer', 'foreignPeer'],
   ['duplicate peer', 'duplicatePeer'],
   ['self', 'selfReturned'],

@@ -6,12 +6,19 @@
 
 import { performance } from 'node:perf_hooks'
 import { ANNOUNCE, CONNECT, ERROR, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
-import { Latency } from '../stats/latency.ts'
-import { CONNECTING, type InFlight, JOINING, LOADING, SCRAPE_HASHES, SCRAPING } from './in-flight.ts'
+import { LatencyHistogram } from '../stats/latency.ts'
+import {
+  HASHES_PER_SCRAPE,
+  type InFlight,
+  KIND_CONNECT,
+  KIND_JOIN,
+  KIND_PRELOAD,
+  KIND_SCRAPE,
+} from './in-flight.ts'
 import type { Model, SourceLayout } from './model.ts'
 import { RequestSender, type Workload } from './sender.ts'
 import type { LoadSockets } from './sockets.ts'
-import { read32, Swarms, Verifier } from './verify.ts'
+import { ExpectedSwarms, read32, Verifier } from './verify.ts'
 
 export type Counts = {
   sent: number
@@ -44,25 +51,25 @@ const newCounts = (): Counts => ({
  * Length of a busy-polling slice. Between slices the generator checks for timeouts and yields to the event
  * loop.
  */
-const SLICE_MS = 40
+const POLL_SLICE_MS = 40
 /** Retry interval for connect requests. */
 const CONNECT_RETRY_MS = 200
 
 export class Generator {
   readonly model: Model
-  readonly swarms: Swarms
+  readonly swarms: ExpectedSwarms
   readonly verifier: Verifier
-  readonly latency = new Latency()
+  readonly latency = new LatencyHistogram()
   counts = newCounts()
   /** Counts of the first few distinct error messages, for the report. */
   readonly errorTexts = new Map<string, number>()
   readonly io: LoadSockets
   private readonly sender: RequestSender
-  private readonly flights: InFlight
+  private readonly inFlight: InFlight
   private readonly sliceMs: number
-  private due = 0
+  private nextSendAt = 0
   private nextSocket = 0
-  private swept = 0
+  private lastSweepAt = 0
   private acknowledged = new Uint8Array(0)
 
   /**
@@ -83,12 +90,12 @@ export class Generator {
   ) {
     this.io = io
     this.model = model
-    this.swarms = new Swarms(model, options.loaded)
+    this.swarms = new ExpectedSwarms(model, options.loaded)
     this.verifier = new Verifier(this.swarms, options.sourceLayout, options.family, options.raw)
     this.sender = new RequestSender(io, this.swarms, options.sourceLayout, options.seed, options.lists)
-    this.flights = this.sender.flights
+    this.inFlight = this.sender.inFlight
     // With node:dgram, responses arrive only when the event loop runs, so yield after every round.
-    this.sliceMs = io.engine === 'dgram' ? 0 : SLICE_MS
+    this.sliceMs = io.engine === 'dgram' ? 0 : POLL_SLICE_MS
   }
 
   /** Obtains a connection ID for every source. Returns the number of sources that got none in time. */
@@ -97,7 +104,7 @@ export class Generator {
     let lastConnectMs = 0
     for (;;) {
       const now = performance.now()
-      const missing = this.sender.unconnected(now)
+      const missing = this.sender.countUnconnected(now)
       if (missing === 0 || now > until) return missing
       if (now - lastConnectMs > CONNECT_RETRY_MS) {
         lastConnectMs = now
@@ -132,7 +139,7 @@ export class Generator {
           this.receive(k, work.verify)
         }
       while (left() > 0 && performance.now() < sliceEnd)
-      this.sweep(work.timeoutMs)
+      this.expireRequests(work.timeoutMs)
       progress(this.counts.joins)
       await yieldToEventLoop()
     }
@@ -157,9 +164,9 @@ export class Generator {
     let now = begin
     while (now < end) {
       const sliceEnd = Math.min(now + this.sliceMs, end)
-      do this.round(work, now)
+      do this.sendAndReceive(work, now)
       while ((now = performance.now()) < sliceEnd)
-      this.sweep(work.timeoutMs)
+      this.expireRequests(work.timeoutMs)
       each(now - begin)
       await yieldToEventLoop()
     }
@@ -170,22 +177,22 @@ export class Generator {
    * Initializes a run. Callers that drive several generators in one thread call it before the first `round`.
    */
   begin(work: Workload, now: number): void {
-    this.due = now
+    this.nextSendAt = now
     this.sender.numWant = work.numwant
   }
 
   /** Receives the outstanding responses, so that they do not spill into a later run. */
   async drain(work: Workload, milliseconds: number): Promise<void> {
     const until = performance.now() + milliseconds
-    while (this.outstanding() > 0 && performance.now() < until) {
+    while (this.inFlightCount() > 0 && performance.now() < until) {
       for (let k = 0; k < this.io.count; k++) this.receive(k, work.verify)
       await yieldToEventLoop()
     }
-    this.flights.expire(Number.POSITIVE_INFINITY, () => {})
+    this.inFlight.expire(Number.POSITIVE_INFINITY, () => {})
   }
 
-  outstanding(): number {
-    return this.flights.bySocket.reduce((sum, n) => sum + n, 0)
+  inFlightCount(): number {
+    return this.inFlight.countBySocket.reduce((sum, n) => sum + n, 0)
   }
 
   reset(): void {
@@ -202,7 +209,7 @@ export class Generator {
    * Measures how randomly a tracker selects peers. Returns the number of distinct peers in many responses for
    * the largest swarm, divided by the number expected from uniform sampling.
    */
-  async diversity(samples: number, numwant: number): Promise<number> {
+  async measurePeerDiversity(samples: number, numwant: number): Promise<number> {
     const t = this.model.largest
     const seen = new Set<number>()
     let shown = 0
@@ -211,21 +218,21 @@ export class Generator {
     for (let i = 0; i < samples; i++) {
       const now = performance.now()
       const slot = this.sender.announceToLargestSwarm(now)
-      const k = this.flights.socket[slot]!
+      const k = this.inFlight.socket[slot]!
       // Skip late responses to earlier requests.
       for (let found = false; !found && performance.now() - now < 300; ) {
         const n = Math.max(0, this.io.receive(k))
         for (let j = 0; j < n; j++) {
           const at = j * this.io.inStride
-          if (read32(this.io.inBytes, at + 4) !== this.flights.transaction[slot]) continue
+          if (read32(this.io.inBytes, at + 4) !== this.inFlight.transaction[slot]) continue
           found = true
           const peers = Math.floor((this.io.inLengths[j]! - 20) / this.verifier.peerBytes)
-          this.verifier.ranks(this.io.inBytes, at, peers, t, seen)
+          this.verifier.collectRanks(this.io.inBytes, at, peers, t, seen)
           shown += peers
         }
         if (n === 0 && this.io.engine === 'dgram') await yieldToEventLoop()
       }
-      this.flights.release(slot)
+      this.inFlight.release(slot)
     }
     const size = this.model.start[t + 1]! - first
     const expected = size * (1 - Math.exp(-shown / size))
@@ -233,25 +240,27 @@ export class Generator {
   }
 
   /** Sends the requests that are due and receives the available responses. */
-  round(work: Workload, now: number): void {
+  sendAndReceive(work: Workload, now: number): void {
     if (work.rate > 0) {
       // Send due requests in bursts, rotating through the sources. A generator that has fallen behind catches
       // up on at most 10 ms.
-      if (now - this.due > 10) this.due = now - 10
+      if (now - this.nextSendAt > 10) this.nextSendAt = now - 10
       const step = (work.burst * 1000) / work.rate
-      while (this.due + step <= now) {
-        this.due += step
+      while (this.nextSendAt + step <= now) {
+        this.nextSendAt += step
         const k = this.nextSocket++ % this.io.count
-        const room = Math.min(work.burst, work.window - this.flights.bySocket[k]!)
+        const room = Math.min(work.burst, work.window - this.inFlight.countBySocket[k]!)
         this.counts.throttled += work.burst - Math.max(0, room)
-        if (room > 0) this.sender.sendMix(k, work, room, this.due)
+        if (room > 0) this.sender.sendMix(k, work, room, this.nextSendAt)
       }
-      for (let k = 0; k < this.io.count; k++) if (this.flights.bySocket[k]! > 0) this.receive(k, work.verify)
+      for (let k = 0; k < this.io.count; k++)
+        if (this.inFlight.countBySocket[k]! > 0) this.receive(k, work.verify)
       return
     }
     for (let k = 0; k < this.io.count; k++) {
-      const room = work.window - this.flights.bySocket[k]!
-      if (room >= work.window >> 1 || this.flights.bySocket[k] === 0) this.sender.sendMix(k, work, room, now)
+      const room = work.window - this.inFlight.countBySocket[k]!
+      if (room >= work.window >> 1 || this.inFlight.countBySocket[k] === 0)
+        this.sender.sendMix(k, work, room, now)
       this.receive(k, work.verify)
     }
   }
@@ -265,7 +274,7 @@ export class Generator {
   }
 
   private onResponse(k: number, at: number, length: number, verify: boolean, now: number): void {
-    const { flights, counts, verifier } = this
+    const { inFlight, counts, verifier } = this
     const bytes = this.io.inBytes
     const tally = verifier.tally
     if (length < 8) {
@@ -274,44 +283,48 @@ export class Generator {
     }
     const action = read32(bytes, at)
     const transaction = read32(bytes, at + 4)
-    const slot = flights.find(transaction, k)
+    const slot = inFlight.find(transaction, k)
     if (slot < 0) {
-      if (flights.wasIssued(transaction)) tally.lateResponse++
+      if (inFlight.wasIssued(transaction)) tally.lateResponse++
       else tally.unknownTransaction++
       return
     }
     counts.bytes += length
-    this.latency.add(now - flights.sentAt[slot]!)
-    const kind = flights.kind[slot]!
+    this.latency.add(now - inFlight.sentAt[slot]!)
+    const kind = inFlight.kind[slot]!
     if (action === ERROR) this.onErrorResponse(k, slot, at, length, now)
-    else if (kind === CONNECTING) {
+    else if (kind === KIND_CONNECT) {
       counts.connects++
       if (action !== CONNECT) tally.wrongAction++
       else if (length < 16) tally.wrongLength++
-      else this.sender.adopt(k, read32(bytes, at + 8), read32(bytes, at + 12), now)
-    } else if (kind === SCRAPING) {
+      else this.sender.storeConnectionId(k, read32(bytes, at + 8), read32(bytes, at + 12), now)
+    } else if (kind === KIND_SCRAPE) {
       counts.scrapes++
       if (action !== SCRAPE) tally.wrongAction++
-      else if (length !== 8 + 12 * flights.rank[slot]!) tally.wrongLength++
+      else if (length !== 8 + 12 * inFlight.rank[slot]!) tally.wrongLength++
       else if (verify)
-        for (let i = 0; i < flights.rank[slot]!; i++)
-          verifier.scrape(bytes, at + 8 + 12 * i, flights.scraped[slot * SCRAPE_HASHES + i]!)
+        for (let i = 0; i < inFlight.rank[slot]!; i++)
+          verifier.verifyScrape(
+            bytes,
+            at + 8 + 12 * i,
+            inFlight.scrapedTorrents[slot * HASHES_PER_SCRAPE + i]!,
+          )
     } else {
       counts.announces++
       if (action !== ANNOUNCE) tally.wrongAction++
       else this.onAnnounceResponse(kind, slot, at, length, verify)
     }
-    flights.release(slot)
+    inFlight.release(slot)
   }
 
   private onAnnounceResponse(kind: number, slot: number, at: number, length: number, verify: boolean): void {
-    const { flights, counts, verifier, model } = this
-    const torrent = flights.torrent[slot]!
-    const rank = flights.rank[slot]!
-    if (kind === JOINING) {
+    const { inFlight, counts, verifier, model } = this
+    const torrent = inFlight.torrent[slot]!
+    const rank = inFlight.rank[slot]!
+    if (kind === KIND_JOIN) {
       counts.joins++
-      this.swarms.answered(torrent, rank)
-    } else if (kind === LOADING) {
+      this.swarms.markAcknowledged(torrent, rank)
+    } else if (kind === KIND_PRELOAD) {
       const p = model.start[torrent]! + rank
       if (this.acknowledged[p] === 0) counts.joins++
       this.acknowledged[p] = 1
@@ -324,8 +337,8 @@ export class Generator {
           torrent,
           rank,
           this.sender.numWant,
-          flights.low[slot]!,
-          flights.lowSeeders[slot]!,
+          inFlight.minPeers[slot]!,
+          inFlight.minSeeders[slot]!,
         )
       : Math.max(0, Math.floor((length - 20) / verifier.peerBytes))
   }
@@ -338,18 +351,18 @@ export class Generator {
       this.errorTexts.set(text, (this.errorTexts.get(text) ?? 0) + 1)
     if (/connection/i.test(text)) {
       this.verifier.tally.staleConnectionId++
-      this.sender.forgetId(k, now)
+      this.sender.discardConnectionId(k, now)
     } else this.verifier.tally.errorResponse++
     this.sender.retryPreload(slot)
   }
 
   /** Counts timed-out requests as lost. Call it every few milliseconds. */
-  sweep(timeoutMs: number): void {
+  expireRequests(timeoutMs: number): void {
     const now = performance.now()
     this.counts.sent = this.sender.sent
-    if (now - this.swept < SLICE_MS / 2) return
-    this.swept = now
-    this.counts.lost += this.flights.expire(now - timeoutMs, (slot) => this.sender.retryPreload(slot))
+    if (now - this.lastSweepAt < POLL_SLICE_MS / 2) return
+    this.lastSweepAt = now
+    this.counts.lost += this.inFlight.expire(now - timeoutMs, (slot) => this.sender.retryPreload(slot))
   }
 }
 

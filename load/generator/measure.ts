@@ -1,12 +1,12 @@
 // Measures one window of UDP load: throughput, latency, invalid responses and the server's resource use.
 // rounds.ts compares the results of different servers.
 
-import { cpuByThread, cpuMicroseconds, joules, residentBytes } from '../stats/process-cost.ts'
+import { cpuByThread, cpuMicroseconds, readCpuJoules, residentBytes } from '../stats/process-cost.ts'
 import type { Counts, Generator } from './generator.ts'
 import type { Workload } from './sender.ts'
-import { faultsOf, newTally, type Tally } from './verify.ts'
+import { countFaults, newTally, type ViolationTally } from './verify.ts'
 
-export type Window = {
+export type MeasurementWindow = {
   /** Warm-up time, during which requests are sent but not counted. */
   readonly warmMs: number
   readonly ms: number
@@ -24,13 +24,13 @@ export type Progress = {
   p99Ms: number
 }
 
-export type Measured = {
+export type Measurement = {
   readonly seconds: number
   readonly responses: number
   readonly responsesPerSecond: number
   readonly joinsPerSecond: number
   readonly counts: Counts
-  readonly tally: Tally
+  readonly tally: ViolationTally
   readonly faults: number
   /** Fraction of the sent requests that were lost. */
   readonly loss: number
@@ -59,7 +59,11 @@ export type Measured = {
 export const responseCount = (counts: Counts): number =>
   counts.announces + counts.scrapes + counts.connects + counts.errors
 
-export async function measure(generator: Generator, work: Workload, window: Window): Promise<Measured> {
+export async function measureWorkload(
+  generator: Generator,
+  work: Workload,
+  window: MeasurementWindow,
+): Promise<Measurement> {
   const { pids } = window
   if (window.warmMs > 0) await generator.run(work, window.warmMs)
   generator.reset()
@@ -67,7 +71,7 @@ export async function measure(generator: Generator, work: Workload, window: Wind
   const cpu = cpuMicroseconds(pids)
   const threads = cpuByThread(pids)
   const own = process.cpuUsage()
-  const energy = joules()
+  const energy = readCpuJoules()
   let last = { at: 0, responses: 0 }
   const elapsed = await generator.run(work, window.ms, (at) => {
     if (window.progress === undefined || at - last.at < 500) return
@@ -76,7 +80,7 @@ export async function measure(generator: Generator, work: Workload, window: Wind
       elapsedMs: at,
       responsesPerSecond: ((responses - last.responses) / (at - last.at)) * 1000,
       lost: generator.counts.lost,
-      faults: faultsOf(generator.verifier.tally),
+      faults: countFaults(generator.verifier.tally),
       p99Ms: generator.latency.quantile(0.99),
     })
     last = { at, responses }
@@ -100,7 +104,7 @@ export async function measure(generator: Generator, work: Workload, window: Wind
     joinsPerSecond: counts.joins / seconds,
     counts: { ...counts },
     tally,
-    faults: faultsOf(tally),
+    faults: countFaults(tally),
     loss: counts.sent > 0 ? counts.lost / counts.sent : 0,
     peersPerAnnounce: per(counts.peers, counts.announces),
     p50Ms: latency.quantile(0.5),
@@ -112,7 +116,7 @@ export async function measure(generator: Generator, work: Workload, window: Wind
     serverCores: spent / 1e6 / seconds,
     generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
     residentBytes: residentBytes(pids),
-    joulesPerMillion: per((joules() - energy) * 1e6, responses),
+    joulesPerMillion: per((readCpuJoules() - energy) * 1e6, responses),
     threads: byThread,
   }
 }

@@ -24,31 +24,37 @@ const HEADER_BYTES = 64
 const IOVEC_BYTES = 16
 const BUFFER_BYTES = 16 << 20
 
-type Call = (...args: unknown[]) => number
+type LibcFunction = (...args: unknown[]) => number
 type Libc = Record<
   'socket' | 'bind' | 'connect' | 'setsockopt' | 'recvmmsg' | 'sendmmsg' | 'sendmsg',
-  Call
+  LibcFunction
 > & {
-  close: Call
-  poll: Call
-  syscall: Call
+  close: LibcFunction
+  poll: LibcFunction
+  syscall: LibcFunction
 }
-type Block = { pointer: unknown; address: bigint; bytes: Uint8Array; view: DataView; words: Int32Array }
+type NativeBuffer = {
+  pointer: unknown
+  address: bigint
+  bytes: Uint8Array
+  view: DataView
+  words: Int32Array
+}
 
 /** libc functions, and an allocator for native memory whose address can be passed to them. */
-export type Calls = {
+export type SystemCalls = {
   readonly libc: Libc
-  readonly block: (size: number) => Block
+  readonly block: (size: number) => NativeBuffer
   readonly errno: () => number
 }
 
 /** Loads the libc bindings. Returns undefined on an unsupported platform or without koffi. */
-export function openCalls(): Calls | undefined {
+export function loadSystemCalls(): SystemCalls | undefined {
   if (process.platform !== 'linux' || !['x64', 'arm64'].includes(process.arch)) return undefined
   const koffi = loadKoffi()
   if (koffi === undefined) return undefined
-  const libc = declare(koffi)
-  const block = (size: number): Block => {
+  const libc = declareLibcFunctions(koffi)
+  const block = (size: number): NativeBuffer => {
     const pointer = koffi.alloc('uint8_t', size)
     const buffer = koffi.view(pointer, size)
     const bytes = new Uint8Array(buffer)
@@ -66,8 +72,8 @@ export function openCalls(): Calls | undefined {
 
 /** Opens one connected socket per source. Returns undefined if the libc bindings are unavailable. */
 export function openMmsg(options: SocketOptions): LoadSockets | undefined {
-  const calls = openCalls()
-  return calls === undefined ? undefined : sockets(options, calls.libc, calls.block, calls.errno)
+  const calls = loadSystemCalls()
+  return calls === undefined ? undefined : createLoadSockets(options, calls.libc, calls.block, calls.errno)
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: koffi's own types follow its C declarations at run time
@@ -80,7 +86,7 @@ function loadKoffi(): any {
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: see loadKoffi
-function declare(koffi: any): Libc {
+function declareLibcFunctions(koffi: any): Libc {
   const lib = koffi.load('libc.so.6')
   return {
     socket: lib.func('int socket(int, int, int)'),
@@ -97,7 +103,13 @@ function declare(koffi: any): Libc {
 }
 
 /** Builds `count` message headers with one iovec each, over buffers that are `stride` bytes apart. */
-function headers(block: (size: number) => Block, data: Block, count: number, stride: number, length: number) {
+function buildMessageHeaders(
+  block: (size: number) => NativeBuffer,
+  data: NativeBuffer,
+  count: number,
+  stride: number,
+  length: number,
+) {
   const iovecs = block(count * IOVEC_BYTES)
   const messages = block(count * HEADER_BYTES)
   for (let i = 0; i < count; i++) {
@@ -109,11 +121,11 @@ function headers(block: (size: number) => Block, data: Block, count: number, str
   return { iovecs, messages }
 }
 
-function sockaddr(
-  block: (size: number) => Block,
+function buildSockaddr(
+  block: (size: number) => NativeBuffer,
   address: string,
   port: number,
-): { at: Block; size: number } {
+): { at: NativeBuffer; size: number } {
   const four = parseIPv4(address)
   const at = block(28)
   at.view.setUint16(0, four === null ? AF_INET6 : AF_INET, true)
@@ -127,7 +139,7 @@ function sockaddr(
 /** Returns the functions that wait, with poll(2), until one of the sockets is readable. */
 function pollFunctions(
   libc: Libc,
-  block: (size: number) => Block,
+  block: (size: number) => NativeBuffer,
   fds: readonly number[],
 ): Pick<LoadSockets, 'wait' | 'isReadable' | 'ready'> {
   const polled = block(fds.length * 8)
@@ -152,11 +164,11 @@ function pollFunctions(
 function openSockets(
   options: SocketOptions,
   libc: Libc,
-  block: (size: number) => Block,
+  block: (size: number) => NativeBuffer,
   errno: () => number,
 ) {
   const { target } = options
-  const to = sockaddr(block, target.address, target.port)
+  const to = buildSockaddr(block, target.address, target.port)
   const size = block(4)
   size.words[0] = BUFFER_BYTES
   return options.sources.map((source) => {
@@ -164,7 +176,7 @@ function openSockets(
     if (fd < 0) throw new Error(`cannot create a socket: errno ${errno()}`)
     libc.setsockopt(fd, SOL_SOCKET, SO_RCVBUFFORCE, size.pointer, 4)
     libc.setsockopt(fd, SOL_SOCKET, SO_SNDBUFFORCE, size.pointer, 4)
-    const from = sockaddr(block, source, 0)
+    const from = buildSockaddr(block, source, 0)
     if (libc.bind(fd, from.at.pointer, from.size) !== 0)
       throw new Error(`cannot bind to the source address ${source}: errno ${errno()}`)
     if (libc.connect(fd, to.at.pointer, to.size) !== 0)
@@ -173,20 +185,26 @@ function openSockets(
   })
 }
 
-function sockets(
+function createLoadSockets(
   options: SocketOptions,
   libc: Libc,
-  block: (size: number) => Block,
+  block: (size: number) => NativeBuffer,
   errno: () => number,
 ): LoadSockets {
   const fds = openSockets(options, libc, block, errno)
   const segments = block(MAX_SEGMENTS * SEGMENT_BYTES)
   const slots = block(MAX_SLOTS * SLOT_BYTES)
   const incoming = block(MAX_RECEIVE_BATCH * options.maxResponseBytes)
-  const one = headers(block, segments, 1, 0, 0)
-  const each = headers(block, segments, MAX_SEGMENTS, SEGMENT_BYTES, SEGMENT_BYTES)
-  const out = headers(block, slots, MAX_SLOTS, SLOT_BYTES, 0)
-  const into = headers(block, incoming, MAX_RECEIVE_BATCH, options.maxResponseBytes, options.maxResponseBytes)
+  const one = buildMessageHeaders(block, segments, 1, 0, 0)
+  const each = buildMessageHeaders(block, segments, MAX_SEGMENTS, SEGMENT_BYTES, SEGMENT_BYTES)
+  const out = buildMessageHeaders(block, slots, MAX_SLOTS, SLOT_BYTES, 0)
+  const into = buildMessageHeaders(
+    block,
+    incoming,
+    MAX_RECEIVE_BATCH,
+    options.maxResponseBytes,
+    options.maxResponseBytes,
+  )
   const control = segmentControlMessage(block)
   one.messages.view.setBigUint64(32, control.address, true)
   const inLengths = new Int32Array(MAX_RECEIVE_BATCH)
@@ -245,7 +263,7 @@ function sockets(
 }
 
 /** Returns a UDP_SEGMENT control message, which makes the kernel split one buffer into equal datagrams. */
-function segmentControlMessage(block: (size: number) => Block): Block {
+function segmentControlMessage(block: (size: number) => NativeBuffer): NativeBuffer {
   const control = block(24)
   control.view.setBigUint64(0, 18n, true)
   control.view.setInt32(8, SOL_UDP, true)

@@ -4,15 +4,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import {
-  addressOf,
+  addressIndexOf,
   buildModel,
   isSeeder,
+  maxSwarmSize,
   peersBySocket,
   portOf,
   rankOf,
-  sizeOf,
   socketOf,
-  swarmLimit,
+  swarmSizeOf,
 } from './model.ts'
 
 const sourceLayout = fc
@@ -22,13 +22,13 @@ const sourceLayout = fc
 test("a peer's rank can be recovered from its address and port, up to the swarm limit", () => {
   fc.assert(
     fc.property(sourceLayout, fc.nat({ max: 1_000_000 }), fc.nat({ max: 2_000_000 }), (at, torrent, any) => {
-      const rank = any % swarmLimit(at)
-      assert.equal(rankOf(at, torrent, addressOf(at, torrent, rank), portOf(at, torrent, rank)), rank)
+      const rank = any % maxSwarmSize(at)
+      assert.equal(rankOf(at, torrent, addressIndexOf(at, torrent, rank), portOf(at, torrent, rank)), rank)
       assert.ok(portOf(at, torrent, rank) >= 1024 && portOf(at, torrent, rank) < 65536)
       assert.ok(socketOf(at, torrent, rank) < at.sockets)
       assert.equal(
         Math.floor(socketOf(at, torrent, rank) / (at.sockets / at.addresses)),
-        addressOf(at, torrent, rank),
+        addressIndexOf(at, torrent, rank),
       )
     }),
   )
@@ -43,12 +43,12 @@ test('every peer has exactly one torrent and one socket, and the seeder counts m
   let peers = 0
   let seeders = 0
   for (let t = 0; t < 50; t++) {
-    peers += sizeOf(model, t)
+    peers += swarmSizeOf(model, t)
     seeders += model.seeders[t]!
-    for (let r = 0; r < sizeOf(model, t); r++) assert.equal(model.torrentOf[model.start[t]! + r], t)
-    const counted = [...Array(sizeOf(model, t)).keys()].filter((r) => isSeeder(model.shape, t, r)).length
+    for (let r = 0; r < swarmSizeOf(model, t); r++) assert.equal(model.torrentOf[model.start[t]! + r], t)
+    const counted = [...Array(swarmSizeOf(model, t)).keys()].filter((r) => isSeeder(model.shape, t, r)).length
     assert.equal(model.seeders[t], counted)
-    assert.ok(sizeOf(model, t) <= sizeOf(model, model.largest))
+    assert.ok(swarmSizeOf(model, t) <= swarmSizeOf(model, model.largest))
   }
   assert.equal(peers, 5000)
   assert.ok(seeders > 3600 && seeders < 3900, `${seeders} of 5000 are seeders where 3750 are expected`)

@@ -5,14 +5,14 @@
 // its port is derived from the rank. Address and port are unique within a swarm, so the rank of a returned
 // peer can be computed from them.
 
-import { mix, seeded } from './random.ts'
+import { hashWordPair, seededRandom } from './random.ts'
 
 /** Lowest announced port. */
 const FIRST_PORT = 1024
 /** Size of the port range. Ports wrap around within it. */
-const PORTS = 64_000
+const PORT_RANGE_SIZE = 64_000
 
-export type Shape = {
+export type PopulationShape = {
   readonly torrents: number
   readonly peers: number
   /**
@@ -26,7 +26,7 @@ export type Shape = {
 }
 
 export type Model = {
-  readonly shape: Shape
+  readonly shape: PopulationShape
   /** The info hashes, 20 bytes per torrent. */
   readonly hashes: Uint8Array
   /** Torrent t holds the peers with indexes start[t] to start[t + 1] - 1. */
@@ -38,9 +38,9 @@ export type Model = {
 }
 
 /** Builds the population. The same shape always gives the same model. */
-export function buildModel(shape: Shape): Model {
+export function buildModel(shape: PopulationShape): Model {
   const { torrents, peers, skew } = shape
-  const random = seeded(shape.seed)
+  const random = seededRandom(shape.seed)
   const hashes = new Uint8Array(torrents * 20)
   const words = new DataView(hashes.buffer)
   for (let at = 0; at < hashes.length; at += 4) words.setUint32(at, random.next() >>> 0)
@@ -67,12 +67,12 @@ export const pickTorrent = (unit: number, torrents: number, skew: number): numbe
   Math.min(torrents - 1, Math.floor(torrents * unit ** skew))
 
 /** Returns a 32-bit hash of (torrent, rank), used in the peer ID and key. */
-export const peerWord = (torrent: number, rank: number): number => mix(torrent, rank)
+export const peerWord = (torrent: number, rank: number): number => hashWordPair(torrent, rank)
 
-export const isSeeder = (shape: Shape, torrent: number, rank: number): boolean =>
-  (mix(rank, torrent ^ 0x5bd1e995) >>> 0) / 4294967296 < shape.seeders
+export const isSeeder = (shape: PopulationShape, torrent: number, rank: number): boolean =>
+  (hashWordPair(rank, torrent ^ 0x5bd1e995) >>> 0) / 4294967296 < shape.seeders
 
-export const sizeOf = (model: Model, torrent: number): number =>
+export const swarmSizeOf = (model: Model, torrent: number): number =>
   model.start[torrent + 1]! - model.start[torrent]!
 
 /**
@@ -82,26 +82,29 @@ export const sizeOf = (model: Model, torrent: number): number =>
 export type SourceLayout = { readonly addresses: number; readonly sockets: number }
 
 /** Returns the maximum swarm size before addresses and ports repeat. */
-export const swarmLimit = (sourceLayout: SourceLayout): number => sourceLayout.addresses * PORTS
+export const maxSwarmSize = (sourceLayout: SourceLayout): number => sourceLayout.addresses * PORT_RANGE_SIZE
 
-export const addressOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
+export const addressIndexOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
   (rank + (torrent % sourceLayout.addresses)) % sourceLayout.addresses
 
 export function socketOf(sourceLayout: SourceLayout, torrent: number, rank: number): number {
   const perAddress = sourceLayout.sockets / sourceLayout.addresses
-  const address = addressOf(sourceLayout, torrent, rank)
+  const address = addressIndexOf(sourceLayout, torrent, rank)
   return address * perAddress + (Math.floor(rank / sourceLayout.addresses) % perAddress)
 }
 
 export const portOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
-  FIRST_PORT + (((mix(torrent, 77) >>> 8) + Math.floor(rank / sourceLayout.addresses)) % PORTS)
+  FIRST_PORT +
+  (((hashWordPair(torrent, 77) >>> 8) + Math.floor(rank / sourceLayout.addresses)) % PORT_RANGE_SIZE)
 
 /**
  * Returns the rank of the peer at this address index and port. A rank beyond the swarm's size means that no
  * such peer was announced.
  */
 export function rankOf(sourceLayout: SourceLayout, torrent: number, address: number, port: number): number {
-  const portOffset = (port - FIRST_PORT - ((mix(torrent, 77) >>> 8) % PORTS) + PORTS) % PORTS
+  const portOffset =
+    (port - FIRST_PORT - ((hashWordPair(torrent, 77) >>> 8) % PORT_RANGE_SIZE) + PORT_RANGE_SIZE) %
+    PORT_RANGE_SIZE
   const a = sourceLayout.addresses
   return portOffset * a + ((address - (torrent % a) + a) % a)
 }

@@ -5,21 +5,21 @@ import assert from 'node:assert/strict'
 import { isIPv4 } from 'node:net'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { fit } from '../bench/growth/linear-fit.ts'
-import { Latency } from '../stats/latency.ts'
+import { fitBytesPerPeer } from '../bench/growth/linear-fit.ts'
+import { LatencyHistogram } from '../stats/latency.ts'
 import { median, quantile } from '../stats/statistics.ts'
-import { short, table } from '../stats/table.ts'
+import { formatTable, formatWithSuffix } from '../stats/table.ts'
 import { benchUdp } from './command.ts'
-import { InFlight, REFRESHING } from './in-flight.ts'
+import { InFlight, KIND_REFRESH } from './in-flight.ts'
 import { defaultSources, isLocal, readTarget } from './target.ts'
 
 test('the linear fit recovers the fixed and per-peer cost, and finds the outlier', () => {
   const sizes = [1e4, 1e5, 1e6, 1e7].map((peers) => ({ peers, bytes: 5e6 + 25 * peers }))
-  const straight = fit(sizes)
+  const straight = fitBytesPerPeer(sizes)
   assert.deepEqual([straight.fixed, straight.each].map(Math.round), [5e6, 25])
   assert.ok(Math.abs(straight.largestDeviation.share) < 1e-9)
   sizes[3]!.bytes *= 1.5
-  assert.equal(fit(sizes).largestDeviation.peers, 1e7)
+  assert.equal(fitBytesPerPeer(sizes).largestDeviation.peers, 1e7)
 })
 
 test('an in-flight request matches only its own transaction ID and socket, and only once', () => {
@@ -29,7 +29,7 @@ test('an in-flight request matches only its own transaction ID and socket, and o
       const waiting = new Map<number, number>()
       for (const take of turns)
         if (take && flights.freeSlots > 0) {
-          const slot = flights.allocate(REFRESHING, waiting.size % 2, 1, 2, 0)
+          const slot = flights.allocate(KIND_REFRESH, waiting.size % 2, 1, 2, 0)
           assert.ok(!waiting.has(flights.transaction[slot]!), 'transaction IDs differ')
           waiting.set(flights.transaction[slot]!, slot)
         } else if (waiting.size > 0) {
@@ -42,7 +42,7 @@ test('an in-flight request matches only its own transaction ID and socket, and o
           assert.ok(flights.wasIssued(transaction))
           waiting.delete(transaction)
         }
-      assert.equal(flights.bySocket[0]! + flights.bySocket[1]!, waiting.size)
+      assert.equal(flights.countBySocket[0]! + flights.countBySocket[1]!, waiting.size)
       assert.equal(
         flights.expire(1, () => {}),
         waiting.size,
@@ -54,7 +54,7 @@ test('an in-flight request matches only its own transaction ID and socket, and o
 test('histogram quantiles are within one bucket of the exact values', () => {
   fc.assert(
     fc.property(fc.array(fc.double({ min: 0.002, max: 5000, noNaN: true }), { minLength: 1 }), (values) => {
-      const latency = new Latency()
+      const latency = new LatencyHistogram()
       for (const value of values) latency.add(value)
       for (const q of [0.5, 0.99, 1]) {
         const sorted = [...values].sort((a, b) => a - b)
@@ -94,7 +94,7 @@ test('rejects remote trackers and invalid options with a usage error', async () 
 
 test('formats tables and numbers, and computes medians and quantiles', () => {
   assert.equal(
-    table(
+    formatTable(
       ['a', 'b'],
       [
         ['x', '1'],
@@ -106,5 +106,5 @@ test('formats tables and numbers, and computes medians and quantiles', () => {
   assert.equal(median([3, 1, 2]), 2)
   assert.equal(median([4, 1, 2, 3]), 2.5)
   assert.equal(quantile([1, 2, 3, 4], 0.25), 2)
-  assert.deepEqual([999, 1500, 253_000, 1_500_000].map(short), ['999', '1.5k', '253k', '1.5M'])
+  assert.deepEqual([999, 1500, 253_000, 1_500_000].map(formatWithSuffix), ['999', '1.5k', '253k', '1.5M'])
 })

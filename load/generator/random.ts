@@ -6,8 +6,8 @@
  */
 export type Random = { next(): number; below(n: number): number; unit(): number }
 
-export function seeded(seed: number): Random {
-  let state = mix(seed | 0, 0x9e3779b9) || 1
+export function seededRandom(seed: number): Random {
+  let state = hashWordPair(seed | 0, 0x9e3779b9) || 1
   const next = (): number => {
     state ^= state << 13
     state ^= state >>> 17
@@ -22,7 +22,7 @@ export function seeded(seed: number): Random {
 }
 
 /** Hashes two 32-bit words into one, using the MurmurHash3 finalizer. */
-export function mix(a: number, b: number): number {
+export function hashWordPair(a: number, b: number): number {
   let h = Math.imul(a, 0x9e3779b1) ^ Math.imul(b ^ 0x7f4a7c15, 0x85ebca6b)
   h ^= h >>> 16
   h = Math.imul(h, 0x85ebca6b)

@@ -39,7 +39,7 @@ export async function openTracker(
 
 type Peer = { address: string; port: number; left: bigint }
 
-function serve({ misbehavior, host }: { misbehavior: Misbehavior; host: string }): void {
+function serveTracker({ misbehavior, host }: { misbehavior: Misbehavior; host: string }): void {
   const family = host.includes(':') ? 6 : 4
   const swarms = new Map<string, Map<string, Peer>>()
   const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
@@ -102,4 +102,5 @@ function serve({ misbehavior, host }: { misbehavior: Misbehavior; host: string }
   socket.bind(0, host, () => parentPort!.postMessage(socket.address().port))
 }
 
-if (!isMainThread && parentPort !== null) serve(workerData as { misbehavior: Misbehavior; host: string })
+if (!isMainThread && parentPort !== null)
+  serveTracker(workerData as { misbehavior: Misbehavior; host: string })

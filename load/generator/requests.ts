@@ -3,9 +3,9 @@
 import { ANNOUNCE, CONNECT, PROTOCOL_ID, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
 import { isSeeder, type Model, peerWord, portOf, type SourceLayout } from './model.ts'
 
-const CLIENT = new TextEncoder().encode('-SK0100-')
+const PEER_ID_PREFIX = new TextEncoder().encode('-SK0100-')
 /** The `left` value of a leecher, in bytes. */
-const LEFT = 0x3200_0000
+const LEECHER_LEFT_BYTES = 0x3200_0000
 
 /** The variable fields of an announce request. */
 export type Announce = {
@@ -19,7 +19,7 @@ export type Announce = {
   idLow: number
 }
 
-const put32 = (out: Uint8Array, at: number, value: number): void => {
+const writeUint32 = (out: Uint8Array, at: number, value: number): void => {
   out[at] = value >>> 24
   out[at + 1] = value >>> 16
   out[at + 2] = value >>> 8
@@ -35,28 +35,28 @@ export function writeAnnounce(
   announce: Announce,
 ): void {
   const { torrent, rank } = announce
-  put32(out, at, announce.idHigh)
-  put32(out, at + 4, announce.idLow)
-  put32(out, at + 8, ANNOUNCE)
-  put32(out, at + 12, announce.transaction)
+  writeUint32(out, at, announce.idHigh)
+  writeUint32(out, at + 4, announce.idLow)
+  writeUint32(out, at + 8, ANNOUNCE)
+  writeUint32(out, at + 12, announce.transaction)
   const { hashes } = model
   for (let i = 0, from = torrent * 20; i < 20; i++) out[at + 16 + i] = hashes[from + i]!
   const word = peerWord(torrent, rank)
-  for (let i = 0; i < 8; i++) out[at + 36 + i] = CLIENT[i]!
-  put32(out, at + 44, rank)
-  put32(out, at + 48, torrent)
-  put32(out, at + 52, word)
-  const left = isSeeder(model.shape, torrent, rank) ? 0 : LEFT
-  put32(out, at + 56, 0)
-  put32(out, at + 60, 0)
-  put32(out, at + 64, 0)
-  put32(out, at + 68, left)
-  put32(out, at + 72, 0)
-  put32(out, at + 76, 0)
-  put32(out, at + 80, announce.event)
-  put32(out, at + 84, 0)
-  put32(out, at + 88, word ^ 0x2545f491)
-  put32(out, at + 92, announce.numWant)
+  for (let i = 0; i < 8; i++) out[at + 36 + i] = PEER_ID_PREFIX[i]!
+  writeUint32(out, at + 44, rank)
+  writeUint32(out, at + 48, torrent)
+  writeUint32(out, at + 52, word)
+  const left = isSeeder(model.shape, torrent, rank) ? 0 : LEECHER_LEFT_BYTES
+  writeUint32(out, at + 56, 0)
+  writeUint32(out, at + 60, 0)
+  writeUint32(out, at + 64, 0)
+  writeUint32(out, at + 68, left)
+  writeUint32(out, at + 72, 0)
+  writeUint32(out, at + 76, 0)
+  writeUint32(out, at + 80, announce.event)
+  writeUint32(out, at + 84, 0)
+  writeUint32(out, at + 88, word ^ 0x2545f491)
+  writeUint32(out, at + 92, announce.numWant)
   const port = portOf(sourceLayout, torrent, rank)
   out[at + 96] = port >>> 8
   out[at + 97] = port
@@ -64,10 +64,10 @@ export function writeAnnounce(
 
 /** Writes a 16-byte connect request at offset `at`. */
 export function writeConnect(out: Uint8Array, at: number, transaction: number): void {
-  put32(out, at, Number(PROTOCOL_ID >> 32n))
-  put32(out, at + 4, Number(PROTOCOL_ID & 0xffffffffn))
-  put32(out, at + 8, CONNECT)
-  put32(out, at + 12, transaction)
+  writeUint32(out, at, Number(PROTOCOL_ID >> 32n))
+  writeUint32(out, at + 4, Number(PROTOCOL_ID & 0xffffffffn))
+  writeUint32(out, at + 8, CONNECT)
+  writeUint32(out, at + 12, transaction)
 }
 
 /** Writes the 16-byte header of a scrape request. `writeScrapeHash` adds the info hashes. */
@@ -78,10 +78,10 @@ export function writeScrape(
   high: number,
   low: number,
 ): void {
-  put32(out, at, high)
-  put32(out, at + 4, low)
-  put32(out, at + 8, SCRAPE)
-  put32(out, at + 12, transaction)
+  writeUint32(out, at, high)
+  writeUint32(out, at + 4, low)
+  writeUint32(out, at + 8, SCRAPE)
+  writeUint32(out, at + 12, transaction)
 }
 
 export function writeScrapeHash(

@@ -1,10 +1,10 @@
 // Verifies tracker responses against the model: their length, their swarm counts and each returned peer.
 // Violations are counted by kind instead of thrown.
 
-import { isSeeder, type Model, rankOf, type SourceLayout, sizeOf } from './model.ts'
+import { isSeeder, type Model, rankOf, type SourceLayout, swarmSizeOf } from './model.ts'
 
 /** The kinds of violation that fail a tracker. The kinds in `REMARKS` are only reported. */
-export const FAULTS = [
+export const FAULT_KINDS = [
   'unknownTransaction',
   'wrongAction',
   'wrongLength',
@@ -14,91 +14,92 @@ export const FAULTS = [
   'wrongScrape',
   'errorResponse',
 ] as const
-export const WARNINGS = [
+export const WARNING_KINDS = [
   'selfReturned',
   'moreThanRequested',
   'fewerThanAvailable',
   'lateResponse',
   'staleConnectionId',
 ] as const
-export type Kind = (typeof FAULTS)[number] | (typeof WARNINGS)[number]
-export type Tally = Record<Kind, number>
+export type ViolationKind = (typeof FAULT_KINDS)[number] | (typeof WARNING_KINDS)[number]
+export type ViolationTally = Record<ViolationKind, number>
 
-export const newTally = (): Tally =>
-  Object.fromEntries([...FAULTS, ...WARNINGS].map((kind) => [kind, 0])) as Tally
-export const faultsOf = (tally: Tally): number => FAULTS.reduce((sum, kind) => sum + tally[kind], 0)
+export const newTally = (): ViolationTally =>
+  Object.fromEntries([...FAULT_KINDS, ...WARNING_KINDS].map((kind) => [kind, 0])) as ViolationTally
+export const countFaults = (tally: ViolationTally): number =>
+  FAULT_KINDS.reduce((sum, kind) => sum + tally[kind], 0)
 
 /**
  * The expected state of the swarms: the model's population plus the peers that have joined since. A new peer
  * may be returned as soon as its announce has been sent.
  */
-export class Swarms {
+export class ExpectedSwarms {
   readonly model: Model
   /** Number of peers announced so far, per torrent. */
-  readonly sent: Uint32Array
+  readonly sentPeers: Uint32Array
   readonly sentSeeders: Uint32Array
   /** Number of acknowledged peers per torrent. Responses to later requests must count at least this many. */
-  readonly known: Uint32Array
-  readonly knownSeeders: Uint32Array
+  readonly acknowledgedPeers: Uint32Array
+  readonly acknowledgedSeeders: Uint32Array
   largest = 0
 
   /** `loaded` is true if the tracker already has the population. */
   constructor(model: Model, loaded: boolean) {
     this.model = model
     const torrents = model.shape.torrents
-    this.sent = new Uint32Array(torrents)
+    this.sentPeers = new Uint32Array(torrents)
     this.sentSeeders = new Uint32Array(torrents)
-    this.known = new Uint32Array(torrents)
-    this.knownSeeders = new Uint32Array(torrents)
+    this.acknowledgedPeers = new Uint32Array(torrents)
+    this.acknowledgedSeeders = new Uint32Array(torrents)
     if (loaded) this.assumeLoaded()
   }
 
   assumeLoaded(): void {
-    for (let t = 0; t < this.sent.length; t++) {
-      this.sent[t] = this.known[t] = sizeOf(this.model, t)
-      this.sentSeeders[t] = this.knownSeeders[t] = this.model.seeders[t]!
-      this.largest = Math.max(this.largest, this.sent[t]!)
+    for (let t = 0; t < this.sentPeers.length; t++) {
+      this.sentPeers[t] = this.acknowledgedPeers[t] = swarmSizeOf(this.model, t)
+      this.sentSeeders[t] = this.acknowledgedSeeders[t] = this.model.seeders[t]!
+      this.largest = Math.max(this.largest, this.sentPeers[t]!)
     }
   }
 
   /** Allocates a new peer in the torrent and returns its rank. */
-  join(torrent: number): number {
-    const rank = this.sent[torrent]!
-    this.sent[torrent] = rank + 1
+  allocatePeer(torrent: number): number {
+    const rank = this.sentPeers[torrent]!
+    this.sentPeers[torrent] = rank + 1
     if (rank >= this.largest) this.largest = rank + 1
     if (isSeeder(this.model.shape, torrent, rank)) this.sentSeeders[torrent]!++
     return rank
   }
 
-  answered(torrent: number, rank: number): void {
-    this.known[torrent]!++
-    if (isSeeder(this.model.shape, torrent, rank)) this.knownSeeders[torrent]!++
+  markAcknowledged(torrent: number, rank: number): void {
+    this.acknowledgedPeers[torrent]!++
+    if (isSeeder(this.model.shape, torrent, rank)) this.acknowledgedSeeders[torrent]!++
   }
 }
 
 export class Verifier {
   readonly tally = newTally()
-  readonly swarms: Swarms
+  readonly swarms: ExpectedSwarms
   /** True during the preload, when any part of the population may be present and only upper bounds apply. */
   loading = false
   /** Size of one peer in a response, in bytes. */
   readonly peerBytes: number
   private readonly sourceLayout: SourceLayout
-  private readonly addresses: Map<number, number>
-  private readonly first: number
-  private readonly consecutive: boolean
-  private stamps = new Uint32Array(0)
-  private stamp = 0
+  private readonly indexByAddress: Map<number, number>
+  private readonly firstAddressWord: number
+  private readonly hasConsecutiveAddresses: boolean
+  private seenStamps = new Uint32Array(0)
+  private responseStamp = 0
 
   /** `raw` holds the source addresses, 4 or 16 bytes each, by address index. */
-  constructor(swarms: Swarms, sourceLayout: SourceLayout, family: 4 | 6, raw: readonly Uint8Array[]) {
+  constructor(swarms: ExpectedSwarms, sourceLayout: SourceLayout, family: 4 | 6, raw: readonly Uint8Array[]) {
     this.swarms = swarms
     this.sourceLayout = sourceLayout
     this.peerBytes = family === 4 ? 6 : 18
     const words = raw.map((bytes) => new DataView(bytes.buffer, bytes.byteOffset).getInt32(bytes.length - 4))
-    this.addresses = new Map(words.map((word, i) => [word, i]))
-    this.first = words[0] ?? 0
-    this.consecutive = words.every((word, i) => word === this.first + i)
+    this.indexByAddress = new Map(words.map((word, i) => [word, i]))
+    this.firstAddressWord = words[0] ?? 0
+    this.hasConsecutiveAddresses = words.every((word, i) => word === this.firstAddressWord + i)
   }
 
   /**
@@ -123,12 +124,12 @@ export class Verifier {
       return 0
     }
     // A tracker may or may not count the requester, so lower the bounds by one.
-    this.counts(read32(bytes, at + 16), read32(bytes, at + 12), torrent, low - 1, lowSeeders - 1)
+    this.verifyCounts(read32(bytes, at + 16), read32(bytes, at + 12), torrent, low - 1, lowSeeders - 1)
     if (want > 0 && peers > want) tally.moreThanRequested++
     if (!this.loading && want > 0 && peers < Math.min(want, low - 1)) tally.fewerThanAvailable++
-    if (this.stamps.length < swarms.largest) this.stamps = new Uint32Array(swarms.largest * 2)
-    const stamp = (this.stamp = (this.stamp + 1) >>> 0)
-    const size = this.loading ? sizeOf(swarms.model, torrent) : swarms.sent[torrent]!
+    if (this.seenStamps.length < swarms.largest) this.seenStamps = new Uint32Array(swarms.largest * 2)
+    const stamp = (this.responseStamp = (this.responseStamp + 1) >>> 0)
+    const size = this.loading ? swarmSizeOf(swarms.model, torrent) : swarms.sentPeers[torrent]!
     for (let i = 0, p = at + 20; i < peers; i++, p += step) {
       const q = p + step - 6
       const address = this.addressIndex(read32(bytes, q))
@@ -136,22 +137,22 @@ export class Verifier {
         address < 0 ? -1 : rankOf(sourceLayout, torrent, address, (bytes[q + 4]! << 8) | bytes[q + 5]!)
       if (found < 0 || found >= size) tally.foreignPeer++
       else if (found === rank) tally.selfReturned++
-      else if (this.stamps[found] === stamp) tally.duplicatePeer++
-      else this.stamps[found] = stamp
+      else if (this.seenStamps[found] === stamp) tally.duplicatePeer++
+      else this.seenStamps[found] = stamp
     }
     return peers
   }
 
   /** Verifies one scrape entry (seeders, completed, leechers). */
-  scrape(bytes: Uint8Array, at: number, torrent: number): void {
+  verifyScrape(bytes: Uint8Array, at: number, torrent: number): void {
     const { tally } = this
     const before = tally.wrongCounts
     const { model } = this.swarms
-    this.counts(
+    this.verifyCounts(
       read32(bytes, at),
       read32(bytes, at + 8),
       torrent,
-      sizeOf(model, torrent),
+      swarmSizeOf(model, torrent),
       model.seeders[torrent]!,
     )
     tally.wrongScrape += tally.wrongCounts - before
@@ -159,7 +160,7 @@ export class Verifier {
   }
 
   /** Adds the ranks of the peers in one announce response to `into`. */
-  ranks(bytes: Uint8Array, at: number, peers: number, torrent: number, into: Set<number>): void {
+  collectRanks(bytes: Uint8Array, at: number, peers: number, torrent: number, into: Set<number>): void {
     const step = this.peerBytes
     for (let i = 0, q = at + 20 + step - 6; i < peers; i++, q += step) {
       const address = this.addressIndex(read32(bytes, q))
@@ -168,9 +169,15 @@ export class Verifier {
     }
   }
 
-  private counts(seeders: number, leechers: number, torrent: number, low: number, lowSeeders: number): void {
+  private verifyCounts(
+    seeders: number,
+    leechers: number,
+    torrent: number,
+    low: number,
+    lowSeeders: number,
+  ): void {
     const { swarms, tally, loading } = this
-    const sent = loading ? sizeOf(swarms.model, torrent) : swarms.sent[torrent]!
+    const sent = loading ? swarmSizeOf(swarms.model, torrent) : swarms.sentPeers[torrent]!
     const sentSeeders = loading ? swarms.model.seeders[torrent]! : swarms.sentSeeders[torrent]!
     const all = (seeders >>> 0) + (leechers >>> 0)
     const over = all > sent || seeders >>> 0 > sentSeeders
@@ -182,11 +189,11 @@ export class Verifier {
   }
 
   private addressIndex(word: number): number {
-    if (this.consecutive) {
-      const index = word - this.first
+    if (this.hasConsecutiveAddresses) {
+      const index = word - this.firstAddressWord
       return index >= 0 && index < this.sourceLayout.addresses ? index : -1
     }
-    return this.addresses.get(word) ?? -1
+    return this.indexByAddress.get(word) ?? -1
   }
 }
 

@@ -66,20 +66,20 @@ export type Batch = {
   longestMilliseconds: number
 }
 
-const durations = [
+const durationTrends = [
   new Trend('tracker_connect_duration', true),
   new Trend('tracker_announce_duration', true),
   new Trend('tracker_scrape_duration', true),
 ]
-const sent = new Counter('tracker_sent')
-const answered = new Counter('tracker_answered')
-const lost = new Counter('tracker_lost')
-const errors = new Counter('tracker_errors')
-const held = new Counter('tracker_held')
-const retransmitted = new Counter('tracker_retransmitted')
-const violations = new Counter('tracker_violations')
-export const bridgeErrors = new Counter('tracker_bridge_errors')
-type Settle = (response: TrackerResponse | Batch) => void
+const sentCounter = new Counter('tracker_sent')
+const answeredCounter = new Counter('tracker_answered')
+const lostCounter = new Counter('tracker_lost')
+const errorCounter = new Counter('tracker_errors')
+const heldCounter = new Counter('tracker_held')
+const retransmittedCounter = new Counter('tracker_retransmitted')
+const violationCounter = new Counter('tracker_violations')
+export const bridgeErrorCounter = new Counter('tracker_bridge_errors')
+type ResultCallback = (response: TrackerResponse | Batch) => void
 /** Local copies, because k6's JavaScript engine reads imported bindings several times more slowly. */
 const { RECORD_WORDS, CONNECT, ANNOUNCE, SCRAPE, MANY_ANNOUNCES, MANY_SCRAPES, STATUSES } = record
 
@@ -88,24 +88,24 @@ const { RECORD_WORDS, CONNECT, ANNOUNCE, SCRAPE, MANY_ANNOUNCES, MANY_SCRAPES, S
  * transport.
  */
 export abstract class RequestBatcher {
-  private out: Uint32Array | undefined
-  private used = 0
-  private last = 0
+  private messageWords: Uint32Array | undefined
+  private usedWords = 0
+  private lastRequestId = 0
   private messages = 0
   private loggedError = false
-  private readonly waiting = new Map<number, Settle>()
+  private readonly callbacksById = new Map<number, ResultCallback>()
 
   /** Sends a connect request to the tracker. */
   connect(): Promise<TrackerResponse> {
-    return this.one(CONNECT, {})
+    return this.queueRequest(CONNECT, {})
   }
 
   announce(announce: Announce = {}): Promise<TrackerResponse> {
-    return this.one(ANNOUNCE, announce)
+    return this.queueRequest(ANNOUNCE, announce)
   }
 
   scrape(torrent = 0): Promise<TrackerResponse> {
-    return this.one(SCRAPE, { torrent })
+    return this.queueRequest(SCRAPE, { torrent })
   }
 
   /** Sends a batch of `n` announces or scrapes for consecutive peers. */
@@ -113,8 +113,8 @@ export abstract class RequestBatcher {
     const { torrents = 1, numwant = 0xffff, seeders = 0, scrape = 0, latencies = 'quantiles' } = mix
     const action = scrape > 0 ? MANY_SCRAPES : MANY_ANNOUNCES
     const want = { none: record.WANT_NONE, quantiles: record.WANT_QUANTILES, all: record.WANT_ALL }[latencies]
-    const at = this.record()
-    const out = this.out!
+    const at = this.appendRecord()
+    const out = this.messageWords!
     out[at] = action | (EVENTS.indexOf(mix.event ?? 'none') << 8) | (numwant << 16)
     out[at + 2] = mix.firstTorrent ?? 0
     out[at + 3] = mix.firstPeer ?? 0
@@ -122,48 +122,48 @@ export abstract class RequestBatcher {
     out[at + 5] = n
     out[at + 6] = mix.spreadMilliseconds ?? 0
     out[at + 7] = Math.round(seeders * 255) | (want << 8) | (scrape << 16)
-    return new Promise((fulfill) => this.waiting.set(out[at + 1]!, fulfill as Settle))
+    return new Promise((fulfill) => this.callbacksById.set(out[at + 1]!, fulfill as ResultCallback))
   }
 
-  private one(action: number, request: Announce): Promise<TrackerResponse> {
-    const at = this.record()
-    const out = this.out!
+  private queueRequest(action: number, request: Announce): Promise<TrackerResponse> {
+    const at = this.appendRecord()
+    const out = this.messageWords!
     const { event, numwant = 0xffff } = request
     out[at] = action | (numwant << 16) | (event === undefined ? 0 : EVENTS.indexOf(event) << 8)
     out[at + 2] = request.torrent ?? 0
     out[at + 3] = request.peer ?? 0
     out[at + 4] = request.left ?? 1
-    const id = this.last
-    return new Promise((fulfill) => this.waiting.set(id, fulfill as Settle))
+    const id = this.lastRequestId
+    return new Promise((fulfill) => this.callbacksById.set(id, fulfill as ResultCallback))
   }
 
   /** Appends a record to the current message and returns its word offset. */
-  private record(): number {
-    if (this.used === MAX_RECORDS_PER_MESSAGE * RECORD_WORDS) this.flush()
-    if (this.out === undefined) {
+  private appendRecord(): number {
+    if (this.usedWords === MAX_RECORDS_PER_MESSAGE * RECORD_WORDS) this.flush()
+    if (this.messageWords === undefined) {
       // Start small, because most ticks send few requests.
-      this.out = new Uint32Array(INITIAL_RECORDS * RECORD_WORDS)
-      this.used = 0
+      this.messageWords = new Uint32Array(INITIAL_RECORDS * RECORD_WORDS)
+      this.usedWords = 0
       const message = ++this.messages
       Promise.resolve().then(() => {
-        if (this.messages === message && this.out !== undefined) this.flush()
+        if (this.messages === message && this.messageWords !== undefined) this.flush()
       })
-    } else if (this.used === this.out.length) {
-      const larger = new Uint32Array(2 * this.used)
-      larger.set(this.out)
-      this.out = larger
+    } else if (this.usedWords === this.messageWords.length) {
+      const larger = new Uint32Array(2 * this.usedWords)
+      larger.set(this.messageWords)
+      this.messageWords = larger
     }
-    const at = this.used
-    this.used += RECORD_WORDS
-    this.last = (this.last + 1) >>> 0
-    this.out[at + 1] = this.last
+    const at = this.usedWords
+    this.usedWords += RECORD_WORDS
+    this.lastRequestId = (this.lastRequestId + 1) >>> 0
+    this.messageWords[at + 1] = this.lastRequestId
     return at
   }
 
   private flush(): void {
-    const bytes = this.out!.buffer.slice(0, this.used * 4) as ArrayBuffer
-    this.out = undefined
-    this.used = 0
+    const bytes = this.messageWords!.buffer.slice(0, this.usedWords * 4) as ArrayBuffer
+    this.messageWords = undefined
+    this.usedWords = 0
     this.send(bytes)
   }
 
@@ -173,25 +173,25 @@ export abstract class RequestBatcher {
     const words = new Uint32Array(message)
     const floats = new Float32Array(message)
     const { length } = words
-    const { waiting } = this
+    const { callbacksById } = this
     let good = 0
     let bad = 0
     for (let at = 0; at < length; at += RECORD_WORDS) {
       const head = words[at]!
       const action = head & 0xff
       const id = words[at + 1]!
-      const settle = waiting.get(id)
-      waiting.delete(id)
+      const settle = callbacksById.get(id)
+      callbacksById.delete(id)
       if (action >= MANY_ANNOUNCES) {
         settle?.(readBatch(words, floats, at))
-        at = this.takeMany(words, floats, at)
+        at = this.recordBatchMetrics(words, floats, at)
         continue
       }
       const status = (head >>> 8) & 0xff
       const milliseconds = floats[at + 2]!
       const anomalies = words[at + 6]!
       if (status === 0) {
-        durations[action]!.add(milliseconds)
+        durationTrends[action]!.add(milliseconds)
         good++
       } else bad += countFailed(status)
       if (anomalies !== 0) countAnomalies(anomalies & 0xffff, anomalies >>> 16)
@@ -205,36 +205,36 @@ export abstract class RequestBatcher {
         completed: words[at + 7]!,
       })
     }
-    if (good + bad > 0) sent.add(good + bad)
-    if (good > 0) answered.add(good)
+    if (good + bad > 0) sentCounter.add(good + bad)
+    if (good > 0) answeredCounter.add(good)
   }
 
   /** Records the metrics of a batch result. Returns the word offset of its last record. */
-  private takeMany(words: Uint32Array, floats: Float32Array, at: number): number {
-    const trend = durations[(words[at]! & 0xff) === MANY_SCRAPES ? SCRAPE : ANNOUNCE]!
+  private recordBatchMetrics(words: Uint32Array, floats: Float32Array, at: number): number {
+    const trend = durationTrends[(words[at]! & 0xff) === MANY_SCRAPES ? SCRAPE : ANNOUNCE]!
     const from = at + 2 * RECORD_WORDS
     const count = words[at + 10]!
     for (let i = 0; i < count; i++) trend.add(floats[from + i]!)
-    sent.add(words[at + 2]! + words[at + 3]! + words[at + 4]!)
-    if (words[at + 2]! > 0) answered.add(words[at + 2]!)
-    if (words[at + 3]! > 0) lost.add(words[at + 3]!)
-    if (words[at + 4]! > 0) errors.add(words[at + 4]!)
-    if (words[at + 5]! > 0) held.add(words[at + 5]!)
+    sentCounter.add(words[at + 2]! + words[at + 3]! + words[at + 4]!)
+    if (words[at + 2]! > 0) answeredCounter.add(words[at + 2]!)
+    if (words[at + 3]! > 0) lostCounter.add(words[at + 3]!)
+    if (words[at + 4]! > 0) errorCounter.add(words[at + 4]!)
+    if (words[at + 5]! > 0) heldCounter.add(words[at + 5]!)
     countAnomalies(words[at + 7]!, words[at + 6]!)
     return at + RECORD_WORDS * (1 + Math.ceil(count / RECORD_WORDS))
   }
 
   /** Resolves all pending requests with the status `failed`. */
   protected fail(reason: string): void {
-    if (this.waiting.size === 0) return
+    if (this.callbacksById.size === 0) return
     // k6 reports "context canceled" when the test ends, which is not an error.
     if (!reason.includes('context canceled')) {
-      bridgeErrors.add(this.waiting.size)
+      bridgeErrorCounter.add(this.callbacksById.size)
       if (!this.loggedError) console.error(`the bridge does not respond: ${reason}`)
       this.loggedError = true
     }
-    const all = [...this.waiting.values()]
-    this.waiting.clear()
+    const all = [...this.callbacksById.values()]
+    this.callbacksById.clear()
     for (const settle of all) settle({ ...FAILED_RESULT })
   }
 }
@@ -261,15 +261,15 @@ const FAILED_RESULT: TrackerResponse & Batch = {
 }
 
 function countAnomalies(retransmissions: number, violationCount: number): void {
-  if (retransmissions > 0) retransmitted.add(retransmissions)
-  if (violationCount > 0) violations.add(violationCount)
+  if (retransmissions > 0) retransmittedCounter.add(retransmissions)
+  if (violationCount > 0) violationCounter.add(violationCount)
 }
 
 /** Counts a request that did not succeed. Returns 1 if it was sent, and 0 if it was held back. */
 function countFailed(status: number): number {
-  if (status === record.LOST) lost.add(1)
-  else if (status === record.ERROR_RESPONSE) errors.add(1)
-  else held.add(1)
+  if (status === record.LOST) lostCounter.add(1)
+  else if (status === record.ERROR_RESPONSE) errorCounter.add(1)
+  else heldCounter.add(1)
   return status === record.HELD ? 0 : 1
 }
 

@@ -5,7 +5,7 @@ import { Tracker } from './tracker.ts'
 import { openWebSocketClient } from './websocket-client.ts'
 
 const PEERS = 10_000
-const together = Number(__ENV.TOGETHER)
+const concurrentAnnounces = Number(__ENV.TOGETHER)
 
 export const options = {
   scenarios: {
@@ -28,5 +28,5 @@ export const run = (): Promise<void> =>
       for (let i = 0; i < 1000; i++)
         await session.announce({ peer: (__VU * 1000 + counter++) % PEERS, numwant: 30 })
     }
-    await Promise.all(Array.from({ length: together }, one))
+    await Promise.all(Array.from({ length: concurrentAnnounces }, one))
   })

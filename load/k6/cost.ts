@@ -4,19 +4,21 @@
 import { Tracker } from './tracker.ts'
 
 const MIX = { numwant: 30 }
-const TOGETHER = 60
+const CONCURRENT_ANNOUNCES = 60
 const PEERS = 10_000
 
 const tracker = new Tracker(__ENV.TARGET!)
-let counter = 0
-const peer = (): number => (__VU * 1000 + counter++) % PEERS
+let announceCount = 0
+const nextPeer = (): number => (__VU * 1000 + announceCount++) % PEERS
 
 const variants: Record<string, () => Promise<unknown>> = {
-  iteration: () => tracker.announce({ peer: peer(), numwant: 30 }),
+  iteration: () => tracker.announce({ peer: nextPeer(), numwant: 30 }),
   coalesced: () =>
-    Promise.all(Array.from({ length: TOGETHER }, () => tracker.announce({ peer: peer(), numwant: 30 }))),
-  quantiles: () => tracker.many(1000, { ...MIX, firstPeer: peer() }),
-  samples: () => tracker.many(1000, { ...MIX, firstPeer: peer(), latencies: 'all' }),
+    Promise.all(
+      Array.from({ length: CONCURRENT_ANNOUNCES }, () => tracker.announce({ peer: nextPeer(), numwant: 30 })),
+    ),
+  quantiles: () => tracker.many(1000, { ...MIX, firstPeer: nextPeer() }),
+  samples: () => tracker.many(1000, { ...MIX, firstPeer: nextPeer(), latencies: 'all' }),
 }
 
 export const options = {

@@ -12,13 +12,13 @@ import { sleep } from 'k6'
 import execution from 'k6/execution'
 import http, { type Params } from 'k6/http'
 import { Gauge } from 'k6/metrics'
-import { bridgeErrors, type Mix, RequestBatcher } from './client.ts'
+import { bridgeErrorCounter, type Mix, RequestBatcher } from './client.ts'
 
 /**
  * Exact metrics for the whole run, which `report` sets from the bridge's histograms. Each metric costs 2.5 KB
  * per VU, so they exist only in the VU that runs `setup` and `teardown`.
  */
-const exact =
+const exactMetrics =
   __VU > 0
     ? undefined
     : {
@@ -30,13 +30,13 @@ const exact =
       }
 
 /** Number of attempts, one second apart, to reach the bridge. */
-const TRIES = 10
+const MAX_BRIDGE_ATTEMPTS = 10
 /** Number of peers per batch in `fill`. */
-const FILL_BATCH = 1000
+const JOINS_PER_FILL_BATCH = 1000
 /**
  * Each batch of joins is spread over this time. Sent at once, they would count as a flood and not be stored.
  */
-const FILL_MS = 50
+const FILL_BATCH_SPREAD_MS = 50
 /** HTTP timeout. It exceeds the bridge's own limit, so that the bridge decides what is lost. */
 const HTTP_TIMEOUT = '130s'
 const BRIDGE_HINT =
@@ -46,8 +46,8 @@ const BRIDGE_HINT =
 export class Tracker extends RequestBatcher {
   readonly url: string
   private readonly crowd: number
-  private readonly bridge: string
-  private readonly batches: string
+  private readonly bridgeUrl: string
+  private readonly batchUrl: string
   private readonly params: Params
   readonly headers: Record<string, string>
 
@@ -57,17 +57,23 @@ export class Tracker extends RequestBatcher {
     this.url = url
     this.crowd = crowd
     const [bridge = '', token = ''] = findBridge().split('#')
-    this.bridge = bridge
+    this.bridgeUrl = bridge
     this.headers = { authorization: `Bearer ${token}` }
-    this.batches = this.path('/batch')
-    this.params = { headers: this.headers, responseType: 'binary', timeout: HTTP_TIMEOUT, tags: TAGS }
+    this.batchUrl = this.path('/batch')
+    this.params = {
+      headers: this.headers,
+      responseType: 'binary',
+      timeout: HTTP_TIMEOUT,
+      tags: BRIDGE_REQUEST_TAGS,
+    }
   }
 
   /** Aborts the test unless the bridge and the tracker respond. Call it from `setup`. */
   async check(): Promise<void> {
-    const params = { headers: this.headers, timeout: '10s', tags: TAGS }
+    const params = { headers: this.headers, timeout: '10s', tags: BRIDGE_REQUEST_TAGS }
     // If the bridge and k6 were started together, the bridge may not be listening yet.
-    for (let i = 0; i < TRIES && http.get(this.path('/report'), params).status === 0; i++) sleep(1)
+    for (let i = 0; i < MAX_BRIDGE_ATTEMPTS && http.get(this.path('/report'), params).status === 0; i++)
+      sleep(1)
     const { status } = await this.connect()
     if (status === 'failed') execution.test.abort(`no bridge: ${BRIDGE_HINT}`)
     if (status !== 'answered') execution.test.abort(`${this.url} does not respond`)
@@ -75,60 +81,60 @@ export class Tracker extends RequestBatcher {
 
   /** Joins the initial peers, then calls `begin`. */
   async fill(peers: number, mix: Mix): Promise<void> {
-    for (let firstPeer = 0; firstPeer < peers; firstPeer += FILL_BATCH)
-      await this.many(Math.min(FILL_BATCH, peers - firstPeer), {
+    for (let firstPeer = 0; firstPeer < peers; firstPeer += JOINS_PER_FILL_BATCH)
+      await this.many(Math.min(JOINS_PER_FILL_BATCH, peers - firstPeer), {
         ...mix,
         firstPeer,
         event: 'started',
         latencies: 'none',
-        spreadMilliseconds: FILL_MS,
+        spreadMilliseconds: FILL_BATCH_SPREAD_MS,
       })
     this.begin()
   }
 
   /** Resets the bridge's statistics, so that `report` excludes the setup. Call it at the end of `setup`. */
   begin(): void {
-    const params = { headers: this.headers, timeout: '10s', tags: TAGS }
-    if (http.post(this.path('/begin'), null, params).status !== 200) bridgeErrors.add(1)
+    const params = { headers: this.headers, timeout: '10s', tags: BRIDGE_REQUEST_TAGS }
+    if (http.post(this.path('/begin'), null, params).status !== 200) bridgeErrorCounter.add(1)
   }
 
   /** Sets the exact metrics of the run, which the thresholds use. Call it once from `teardown`. */
   report(): void {
-    if (exact === undefined) throw new Error('report() may only be called in teardown')
+    if (exactMetrics === undefined) throw new Error('report() may only be called in teardown')
     const { status, body } = http.get(this.path('/report'), {
       headers: this.headers,
       timeout: '10s',
-      tags: TAGS,
+      tags: BRIDGE_REQUEST_TAGS,
     })
     if (status !== 200) {
-      bridgeErrors.add(1)
-      exact.loss.add(1)
+      bridgeErrorCounter.add(1)
+      exactMetrics.loss.add(1)
       return
     }
     const { counts, waits } = JSON.parse(body as string)
     const all = counts.answered + counts.errors + counts.lost
-    exact.loss.add(all === 0 ? 1 : counts.lost / all)
+    exactMetrics.loss.add(all === 0 ? 1 : counts.lost / all)
     if (waits.announce.count === 0) return
-    exact.peersEach.add(counts.peers / waits.announce.count)
-    exact.p50.add(waits.announce.p50)
-    exact.p99.add(waits.announce.p99)
-    exact.longest.add(waits.announce.longest)
+    exactMetrics.peersEach.add(counts.peers / waits.announce.count)
+    exactMetrics.p50.add(waits.announce.p50)
+    exactMetrics.p99.add(waits.announce.p99)
+    exactMetrics.longest.add(waits.announce.longest)
   }
 
   protected override send(message: ArrayBuffer): void {
-    const { status, body, error } = http.post(this.batches, message, this.params)
+    const { status, body, error } = http.post(this.batchUrl, message, this.params)
     if (status === 200) this.take(body as ArrayBuffer)
     else this.fail(status === 0 ? error : `status ${status}`)
   }
 
   /** Returns the URL of a bridge endpoint for this tracker. */
   path(name: string): string {
-    return `${this.bridge}${name}?crowd=${this.crowd}&to=${encodeURIComponent(this.url)}`
+    return `${this.bridgeUrl}${name}?crowd=${this.crowd}&to=${encodeURIComponent(this.url)}`
   }
 }
 
 /** A fixed name tag. Otherwise k6 would create a tag value for every URL. */
-const TAGS = { name: 'bridge' }
+const BRIDGE_REQUEST_TAGS = { name: 'bridge' }
 
 function findBridge(): string {
   const named = __ENV.BRIDGE ?? ''

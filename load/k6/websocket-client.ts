@@ -21,7 +21,7 @@ export async function openWebSocketClient(
 
 class WebSocketClient extends RequestBatcher {
   private readonly socket: InstanceType<typeof WebSocket>
-  private queued: ArrayBuffer[] | undefined = []
+  private queuedMessages: ArrayBuffer[] | undefined = []
   private closeReason = ''
 
   constructor(tracker: Tracker) {
@@ -30,13 +30,13 @@ class WebSocketClient extends RequestBatcher {
     this.socket = new WebSocket(url, null, { headers: tracker.headers, tags: { name: 'bridge' } })
     this.socket.binaryType = 'arraybuffer' as never
     this.socket.onopen = () => {
-      const queued = this.queued!
-      this.queued = undefined
+      const queued = this.queuedMessages!
+      this.queuedMessages = undefined
       for (const message of queued) this.socket.send(message)
     }
     this.socket.onmessage = (message) => this.take(message!.data as unknown as ArrayBuffer)
-    this.socket.onerror = (event) => this.end(String(event?.error))
-    this.socket.onclose = () => this.end('the WebSocket was closed by the other side')
+    this.socket.onerror = (event) => this.handleClose(String(event?.error))
+    this.socket.onclose = () => this.handleClose('the WebSocket was closed by the other side')
   }
 
   close(): void {
@@ -45,11 +45,11 @@ class WebSocketClient extends RequestBatcher {
 
   protected override send(message: ArrayBuffer): void {
     if (this.closeReason !== '') this.fail(this.closeReason)
-    else if (this.queued !== undefined) this.queued.push(message)
+    else if (this.queuedMessages !== undefined) this.queuedMessages.push(message)
     else this.socket.send(message)
   }
 
-  private end(reason: string): void {
+  private handleClose(reason: string): void {
     this.closeReason = reason
     this.fail(reason)
   }

@@ -6,7 +6,7 @@ import type { WebSocket as Standard } from 'k6/websockets'
 
 declare const require: (name: string) => { WebSocket: typeof Standard }
 
-function find(): typeof Standard {
+function findWebSocketClass(): typeof Standard {
   try {
     return require('k6/websockets').WebSocket
   } catch {
@@ -14,4 +14,4 @@ function find(): typeof Standard {
   }
 }
 
-export const WebSocket = find()
+export const WebSocket = findWebSocketClass()

@@ -5,7 +5,7 @@ import { createHistogram } from 'node:perf_hooks'
 /** Larger values, above one hour, are recorded as this many microseconds. */
 const MAX_US = 2 ** 32
 
-export class Latency {
+export class LatencyHistogram {
   private readonly histogram = createHistogram({ highest: MAX_US, figures: 2 })
   /** Maximum value. The histogram would round it. */
   longest = 0
@@ -26,7 +26,7 @@ export class Latency {
     return Math.min(this.histogram.percentile((Math.ceil(q * total) / total) * 100) / 1000, this.longest)
   }
 
-  merge(other: Latency): void {
+  merge(other: LatencyHistogram): void {
     this.histogram.add(other.histogram)
     this.longest = Math.max(this.longest, other.longest)
   }

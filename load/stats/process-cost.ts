@@ -2,7 +2,7 @@
 
 import { readdirSync, readFileSync } from 'node:fs'
 
-const read = (path: string): string => {
+const readFileOrEmpty = (path: string): string => {
   try {
     return readFileSync(path, 'utf8')
   } catch {
@@ -19,7 +19,7 @@ export function cpuMicroseconds(pids: readonly number[]): number {
       threads = readdirSync(`/proc/${pid}/task`)
     } catch {}
     for (const thread of threads)
-      nanoseconds += Number(read(`/proc/${pid}/task/${thread}/schedstat`).split(' ', 1)[0] ?? 0)
+      nanoseconds += Number(readFileOrEmpty(`/proc/${pid}/task/${thread}/schedstat`).split(' ', 1)[0] ?? 0)
   }
   return nanoseconds / 1000
 }
@@ -33,8 +33,9 @@ export function cpuByThread(pids: readonly number[]): Map<string, number> {
       threads = readdirSync(`/proc/${pid}/task`)
     } catch {}
     for (const thread of threads) {
-      const name = read(`/proc/${pid}/task/${thread}/comm`).trim()
-      const spent = Number(read(`/proc/${pid}/task/${thread}/schedstat`).split(' ', 1)[0] ?? 0) / 1000
+      const name = readFileOrEmpty(`/proc/${pid}/task/${thread}/comm`).trim()
+      const spent =
+        Number(readFileOrEmpty(`/proc/${pid}/task/${thread}/schedstat`).split(' ', 1)[0] ?? 0) / 1000
       all.set(name, (all.get(name) ?? 0) + spent)
     }
   }
@@ -44,31 +45,35 @@ export function cpuByThread(pids: readonly number[]): Map<string, number> {
 /** Returns the total resident memory of the processes, in bytes. */
 export function residentBytes(pids: readonly number[]): number {
   let bytes = 0
-  for (const pid of pids) bytes += Number(/VmRSS:\s+(\d+)/.exec(read(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
+  for (const pid of pids)
+    bytes += Number(/VmRSS:\s+(\d+)/.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
   return bytes
 }
 
 /** Linux powercap (RAPL) energy counters per CPU package, in microjoules. They wrap around periodically. */
-const COUNTERS = ['intel-rapl:0', 'intel-rapl:1'].map((name) => `/sys/class/powercap/${name}/energy_uj`)
+const ENERGY_COUNTER_PATHS = ['intel-rapl:0', 'intel-rapl:1'].map(
+  (name) => `/sys/class/powercap/${name}/energy_uj`,
+)
 
 /** Returns the energy used by this machine's CPUs in joules, or NaN if there is no readable counter. */
-export function joules(): number {
-  const all = COUNTERS.map(read).filter((text) => text !== '')
+export function readCpuJoules(): number {
+  const all = ENERGY_COUNTER_PATHS.map(readFileOrEmpty).filter((text) => text !== '')
   return all.length === 0 ? Number.NaN : all.reduce((sum, text) => sum + Number(text), 0) / 1e6
 }
 
 /** Clock ticks per second in /proc/PID/stat. It is 100 on every Linux platform that Node.js supports. */
-const TICKS = 100
+const CLOCK_TICKS_PER_SECOND = 100
 
 /** Returns the CPU seconds used by a process, including threads that have exited. The resolution is 10 ms. */
-export function processSeconds(pid: number): number {
-  const fields = read(`/proc/${pid}/stat`).split(') ')[1]?.split(' ') ?? []
-  return (Number(fields[11] ?? 0) + Number(fields[12] ?? 0)) / TICKS
+export function processCpuSeconds(pid: number): number {
+  const fields = readFileOrEmpty(`/proc/${pid}/stat`).split(') ')[1]?.split(' ') ?? []
+  return (Number(fields[11] ?? 0) + Number(fields[12] ?? 0)) / CLOCK_TICKS_PER_SECOND
 }
 
 /** Returns a process's resident anonymous (not file-backed) memory, in bytes. */
 export const anonymousBytes = (pid: number): number =>
-  Number(/RssAnon:\s+(\d+)/.exec(read(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
+  Number(/RssAnon:\s+(\d+)/.exec(readFileOrEmpty(`/proc/${pid}/status`))?.[1] ?? 0) * 1024
 
 /** Returns the hypervisor's steal time in milliseconds, summed over all cores. */
-export const stolenMs = (): number => (Number(read('/proc/stat').split(/\s+/)[8] ?? 0) * 1000) / TICKS
+export const cpuStealMs = (): number =>
+  (Number(readFileOrEmpty('/proc/stat').split(/\s+/)[8] ?? 0) * 1000) / CLOCK_TICKS_PER_SECOND

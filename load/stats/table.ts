@@ -2,7 +2,7 @@
 
 export type Align = 'left' | 'right'
 
-export function table(
+export function formatTable(
   head: readonly string[],
   rows: readonly (readonly string[])[],
   align: readonly Align[] = [],
@@ -21,11 +21,11 @@ export function table(
   return [line(head), widths.map((width) => '-'.repeat(width)).join('  '), ...rows.map(line)].join('\n')
 }
 
-export const fixed = (value: number, digits = 2): string =>
+export const formatFixed = (value: number, digits = 2): string =>
   Number.isFinite(value) ? value.toFixed(digits) : '-'
 
 /** Formats a number with a suffix, for example 253,000 as `253k`. */
-export function short(value: number): string {
+export function formatWithSuffix(value: number): string {
   if (!Number.isFinite(value)) return '-'
   if (value >= 10_000_000) return `${(value / 1e6).toFixed(0)}M`
   if (value >= 1_000_000) return `${(value / 1e6).toFixed(1)}M`

@@ -4,7 +4,7 @@
 import { spawnSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { chromium } from '@skep/e2e/services/install.ts'
+import { findChromium } from '@skep/e2e/services/install.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 
 const PLAYWRIGHT_CLI_PATH = join(import.meta.dirname, '../node_modules/@playwright/test/cli.js')
@@ -15,7 +15,7 @@ function main(): number {
     return 0
   }
   try {
-    chromium()
+    findChromium()
   } catch (error) {
     reportMissingPrerequisite('chromium', (error as Error).message)
     return 0

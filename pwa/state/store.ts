@@ -179,10 +179,10 @@ async function connect(pairedAgent: PairedAgent): Promise<void> {
 /** Returns a function that opens a socket to the agent. */
 export async function createSocketFactory({ key, token }: PairedAgent): Promise<() => Socket> {
   if (key === undefined) return () => connectToOwnAgent(token)
-  const { dial } = await import('./relay-socket.ts')
+  const { connectViaRelay } = await import('./relay-socket.ts')
   const ownToken =
     (await listPairedAgents()).find((pairedAgent) => pairedAgent.key === undefined)?.token ?? null
-  return () => dial(key, token, ownToken)
+  return () => connectViaRelay(key, token, ownToken)
 }
 
 function onStateChange(state: LinkState): void {

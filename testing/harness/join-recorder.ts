@@ -19,7 +19,7 @@ export type Violation = { readonly torrent: number; readonly what: string }
 
 export class JoinRecorder {
   readonly torrents: number
-  /** Ports of the acknowledged joins, by torrent. `asked` holds the ports of all attempted joins. */
+  /** Ports of the acknowledged joins, by torrent. `attemptedPorts` holds the ports of all attempted joins. */
   readonly acknowledgedPorts: Set<number>[]
   readonly attemptedPorts: Set<number>[]
   acknowledgedJoins = 0

@@ -61,8 +61,8 @@ export async function prepareOlderTree(
 }
 
 /**
- * Resolves a version to a commit: by tag or commit name, then from `RELEASED`, and then by fetching from the
- * origin, which a shallow clone needs.
+ * Resolves a version to a commit: by tag or commit name, then from `RELEASE_COMMITS`, and then by fetching
+ * from the origin, which a shallow clone needs.
  */
 export function resolveCommit(from: string, clone: string): string {
   const known = (name: string): string | undefined => {

@@ -8,8 +8,8 @@ import { type TestContext, test } from 'node:test'
 import { runProgram } from './processes.ts'
 
 const SAMPLE_SUITE_SOURCE = `
-import { runSuite, someOf, suiteCommand } from '${import.meta.resolve('./suite.ts')}'
-const command = suiteCommand('sample', '').option('--only <names>', '', someOf(['good', 'bad']), [])
+import { runSuite, nameListParser, suiteCommand } from '${import.meta.resolve('./suite.ts')}'
+const command = suiteCommand('sample', '').option('--only <names>', '', nameListParser(['good', 'bad']), [])
 await runSuite(command, {
   namespaces: process.env.NAMESPACES,
   async run(suite, { only }) {

@@ -114,7 +114,10 @@ export type SuiteDefinition<Options> = {
   readonly namespaces?: 'required' | 'preferred'
   /** Installs tools. It runs first, outside the namespaces, where registries are reachable. */
   prepare?(options: Options): Promise<unknown>
-  /** Runs the scenarios. Returns `'skipped'` after calling `missing`, if nothing can run on this machine. */
+  /**
+   * Runs the scenarios. Returns `'skipped'` after calling `reportMissingPrerequisite`, if nothing can run on
+   * this machine.
+   */
   run(suite: Suite, options: Options): Promise<unknown>
 }
 

@@ -8,7 +8,7 @@ import { after, test } from 'node:test'
 
 const tempCacheHome = mkdtempSync(join(tmpdir(), 'skep-cache-test-'))
 process.env.XDG_CACHE_HOME = tempCacheHome
-const { cached: getOrCreateCachedFolder, keyOf } = await import('./cache.ts')
+const { getOrCreateCachedFolder, keyOf } = await import('./cache.ts')
 after(() => rmSync(tempCacheHome, { recursive: true }))
 
 test('a cache entry is created atomically and then reused', async () => {

@@ -35,7 +35,7 @@ export async function findKubeTools(): Promise<ToolsOrReason> {
   }
 }
 
-/** Like `kubeTools`, but rejects if the programs are unavailable. */
+/** Like `findKubeTools`, but rejects if the programs are unavailable. */
 export async function requireKubeTools(): Promise<KubeTools> {
   const found = await findKubeTools()
   if (found.kind === 'missing') throw new Error(found.reason)

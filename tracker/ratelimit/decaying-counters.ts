@@ -3,10 +3,10 @@
 // another's count. Nothing is allocated after construction, and the caller supplies the time.
 
 /** Slots per set. One set fills a cache line. */
-const WAYS = 4
+const SLOTS_PER_SET = 4
 /** Words per slot: key (0 if free), level, epoch of the level, unused. */
 const SLOT_WORDS = 4
-const SET_WORDS = WAYS * SLOT_WORDS
+const SET_WORDS = SLOTS_PER_SET * SLOT_WORDS
 
 /**
  * Default interval at which levels are halved, in milliseconds. A steady rate of r per second gives a level
@@ -18,7 +18,7 @@ const MAX_LEVEL = 1 << 24
 
 export class DecayingCounters {
   private readonly words: Int32Array
-  private readonly shift: number
+  private readonly hashShift: number
   private readonly seed: number
   private readonly epochMs: number
   private epoch = 0
@@ -29,7 +29,7 @@ export class DecayingCounters {
    */
   constructor(slots: number, seed: number, epochMs = EPOCH_MS) {
     this.words = new Int32Array(slots * SLOT_WORDS)
-    this.shift = 32 - Math.log2(slots / WAYS)
+    this.hashShift = 32 - Math.log2(slots / SLOTS_PER_SET)
     this.seed = seed
     this.epochMs = epochMs
   }
@@ -40,7 +40,7 @@ export class DecayingCounters {
   }
 
   /** Returns the level of a key without adding to it. */
-  of(key: number): number {
+  levelOf(key: number): number {
     return this.charge(key, 0)
   }
 
@@ -49,7 +49,7 @@ export class DecayingCounters {
     const { words, epoch } = this
     // Key 0 is reserved for free slots.
     const storedKey = key === 0 ? 1 : key
-    const first = (Math.imul(storedKey ^ this.seed, 0x9e3779b1) >>> this.shift) * SET_WORDS
+    const first = (Math.imul(storedKey ^ this.seed, 0x9e3779b1) >>> this.hashShift) * SET_WORDS
     let victim = first
     let victimLevel = MAX_LEVEL + 1
     for (let at = first; at < first + SET_WORDS; at += SLOT_WORDS) {

@@ -5,35 +5,35 @@ import { test } from 'node:test'
 import { PacketLossWarning } from './loss-warning.ts'
 import { SERVED, type Talker } from './top-talkers.ts'
 
-const talker = (kind: number, bytes: number[], share: number): Talker => ({
+const makeTalker = (kind: number, bytes: number[], share: number): Talker => ({
   kind,
   share,
   perSecond: 1e6 * share,
   action: SERVED,
   bytes: Uint8Array.from({ length: 20 }, (_, i) => bytes[i] ?? 0),
 })
-const flood = [talker(4, [198, 51, 100], 0.4), talker(6, [0x20, 1, 0xd, 0xb8, 0, 7], 0.2)]
-const honest = [talker(4, [203, 0, 113], 0.01)]
+const floodTalkers = [makeTalker(4, [198, 51, 100], 0.4), makeTalker(6, [0x20, 1, 0xd, 0xb8, 0, 7], 0.2)]
+const honestTalkers = [makeTalker(4, [203, 0, 113], 0.01)]
 
 test('names the top senders during packet loss and keeps the same names for one more minute', () => {
   const lossWarning = new PacketLossWarning()
-  lossWarning.update(0, () => flood, 0)
+  lossWarning.update(0, () => floodTalkers, 0)
   assert.deepEqual(lossWarning.warnings(), [])
-  lossWarning.update(5, () => [...flood, ...honest], 1000)
+  lossWarning.update(5, () => [...floodTalkers, ...honestTalkers], 1000)
   for (const nowMs of [2000, 60_999]) {
-    lossWarning.update(5, () => honest, nowMs)
+    lossWarning.update(5, () => honestTalkers, nowMs)
     assert.match(
       lossWarning.warnings().join(),
       /were 198\.51\.100\.0\/24 \(40 %\), 2001:db8:7::\/48 \(20 %\)$/,
     )
   }
-  lossWarning.update(5, () => flood, 61_000)
+  lossWarning.update(5, () => floodTalkers, 61_000)
   assert.deepEqual(lossWarning.warnings(), [])
 })
 
 test('after a pause of the replica, names the first senders that it samples', () => {
   const lossWarning = new PacketLossWarning()
   lossWarning.update(5, () => [], 1000)
-  lossWarning.update(5, () => flood, 2000)
+  lossWarning.update(5, () => floodTalkers, 2000)
   assert.match(lossWarning.warnings().join(), /198\.51\.100/)
 })

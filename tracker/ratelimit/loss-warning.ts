@@ -1,7 +1,7 @@
 // Produces the warning that names the busiest networks while UDP datagrams are being dropped. The warning
 // stays for one minute after the last loss.
 
-import { networkOf, type Talker } from './top-talkers.ts'
+import { formatTalkerNetwork, type Talker } from './top-talkers.ts'
 
 /** Minimum share of all traffic for a network to be named. */
 const MIN_REPORTED_SHARE = 0.02
@@ -16,7 +16,7 @@ const SAMPLE_GRACE_MS = 10_000
 export class PacketLossWarning {
   private droppedDatagrams = 0
   private lastDropMs = Number.NEGATIVE_INFINITY
-  private reported: readonly Talker[] = []
+  private reportedTalkers: readonly Talker[] = []
 
   /**
    * Updates the warning. Call once per second. `lost` is the total of dropped datagrams since startup.
@@ -25,16 +25,16 @@ export class PacketLossWarning {
   update(lost: number, networks: () => readonly Talker[], nowMs: number): void {
     if (lost > this.droppedDatagrams) this.lastDropMs = nowMs
     const since = nowMs - this.lastDropMs
-    if (lost > this.droppedDatagrams || (this.reported.length === 0 && since < SAMPLE_GRACE_MS))
-      this.reported = networks().filter(({ share }) => share >= MIN_REPORTED_SHARE)
-    else if (since >= WARNING_DURATION_MS) this.reported = []
+    if (lost > this.droppedDatagrams || (this.reportedTalkers.length === 0 && since < SAMPLE_GRACE_MS))
+      this.reportedTalkers = networks().filter(({ share }) => share >= MIN_REPORTED_SHARE)
+    else if (since >= WARNING_DURATION_MS) this.reportedTalkers = []
     this.droppedDatagrams = lost
   }
 
   /** Returns the warnings for `skep ctl status`. */
   warnings(): string[] {
-    const descriptions = this.reported.map(
-      (talker) => `${networkOf(talker)} (${Math.round(talker.share * 100)} %)`,
+    const descriptions = this.reportedTalkers.map(
+      (talker) => `${formatTalkerNetwork(talker)} (${Math.round(talker.share * 100)} %)`,
     )
     return descriptions.length === 0
       ? []

@@ -16,7 +16,7 @@ export const RATE_LIMITED_INTERVAL_SECONDS = 300
 /** Interval between recalculations of the limit, in milliseconds. */
 export const LIMIT_UPDATE_MS = 20
 /** A longer gap between two recalculations means that the limiter was idle, in milliseconds. */
-const IDLE_MS = 1000
+const IDLE_GAP_MS = 1000
 /** Lowest possible allowance. An allowance of `UNLIMITED` means that no sender is limited. */
 const MIN_ALLOWANCE = 16
 const UNLIMITED = 2 ** 30
@@ -25,10 +25,10 @@ const UNLIMITED = 2 ** 30
  * limiter therefore also detects addresses that send more than BURST requests within about BURST_MS. An
  * overload counts as new only after RECOVERY_MS without one. Times are in milliseconds.
  */
-const ONSET_MS = 1000
+const FLOOD_ONSET_MS = 1000
 const RECOVERY_MS = 2000
-const BURST = 3
-const BURST_MS = 200
+const MAX_BURST_REQUESTS = 3
+const BURST_WINDOW_MS = 200
 /** Growth of the capacity estimate per recalculation without a backlog. The estimate doubles in 1.4 s. */
 const CAPACITY_GROWTH = 1.01
 /**
@@ -37,7 +37,7 @@ const CAPACITY_GROWTH = 1.01
  */
 const DEMAND_DECAY = 1 / 2
 /** Number of buckets in the demand histogram: four per power of two. */
-const BUCKETS = 32 * 4
+const DEMAND_HISTOGRAM_BUCKETS = 32 * 4
 /** A torrent gets the allowance of 128 addresses, because it may be very popular. */
 const TORRENT_SHIFT = 7
 
@@ -55,9 +55,9 @@ const PEER_LIFETIME_MS = 3_600_000
  */
 const MAX_CHANGES_PER_SWARM = 4096
 
-const ADDRESSES = 1 << 15
-const BURSTS = 1 << 12
-const TORRENTS = 1 << 12
+const ADDRESS_COUNTER_SLOTS = 1 << 15
+const BURST_COUNTER_SLOTS = 1 << 12
+const TORRENT_COUNTER_SLOTS = 1 << 12
 
 /** Creates a rate limiter. Returns null if `perSecond` is 0, which disables rate limiting. */
 export const createRateLimiter = (perSecond: number, seed: number): RateLimiter | null =>
@@ -70,7 +70,7 @@ export class RateLimiter {
   private saturated = false
   private readonly senders: SenderCounters
   /** Very recent request counts per address, for burst detection. */
-  private readonly bursts: DecayingCounters
+  private readonly burstCounters: DecayingCounters
   /** Changes per address within a peer lifetime. This is an upper bound on the address's peers. */
   private readonly changesPerAddress: DecayingCounters
   /**
@@ -80,11 +80,11 @@ export class RateLimiter {
   maxChangesPerAddress = Number.POSITIVE_INFINITY
   /** Changes per (address, torrent) pair within a peer lifetime. */
   private readonly changesPerSwarm: DecayingCounters
-  private readonly torrents: DecayingCounters
+  private readonly torrentCounters: DecayingCounters
   /** Time at which the current overload began, and time at which overload was last seen. */
   private overloadStartMs = Number.NEGATIVE_INFINITY
-  private overloadedMs = Number.NEGATIVE_INFINITY
-  private updatedMs = -LIMIT_UPDATE_MS
+  private lastOverloadedAtMs = Number.NEGATIVE_INFINITY
+  private lastUpdatedAtMs = -LIMIT_UPDATE_MS
   /** Estimated capacity, as cost per recalculation interval. `maxCapacity` is its configured upper bound. */
   private capacity: number
   private readonly maxCapacity: number
@@ -94,7 +94,7 @@ export class RateLimiter {
    * Histogram of recently requested cost by sender level. `demandWeight` is the decayed number of intervals
    * that it covers.
    */
-  private readonly demand = new Float64Array(BUCKETS)
+  private readonly demandHistogram = new Float64Array(DEMAND_HISTOGRAM_BUCKETS)
   private demandWeight = 0
   private epoch = 0
   /** Total number of rejected requests. */
@@ -105,10 +105,10 @@ export class RateLimiter {
     this.maxCapacity = (perSecond * LIMIT_UPDATE_MS) / 1000
     this.capacity = this.maxCapacity
     this.senders = new SenderCounters(seed, EPOCH_MS)
-    this.bursts = new DecayingCounters(BURSTS, seed, BURST_MS)
-    this.changesPerAddress = new DecayingCounters(ADDRESSES, seed, PEER_LIFETIME_MS)
-    this.changesPerSwarm = new DecayingCounters(ADDRESSES, seed, PEER_LIFETIME_MS)
-    this.torrents = new DecayingCounters(TORRENTS, seed)
+    this.burstCounters = new DecayingCounters(BURST_COUNTER_SLOTS, seed, BURST_WINDOW_MS)
+    this.changesPerAddress = new DecayingCounters(ADDRESS_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
+    this.changesPerSwarm = new DecayingCounters(ADDRESS_COUNTER_SLOTS, seed, PEER_LIFETIME_MS)
+    this.torrentCounters = new DecayingCounters(TORRENT_COUNTER_SLOTS, seed)
   }
 
   /** True if a rate limit is currently in effect. */
@@ -121,18 +121,18 @@ export class RateLimiter {
    * that have not been served yet.
    */
   update(nowMs: number, waiting: number): void {
-    const elapsedMs = nowMs - this.updatedMs
+    const elapsedMs = nowMs - this.lastUpdatedAtMs
     if (elapsedMs < LIMIT_UPDATE_MS) return
-    this.updatedMs = nowMs
+    this.lastUpdatedAtMs = nowMs
     this.senders.setTime(nowMs)
-    this.bursts.setTime(nowMs)
+    this.burstCounters.setTime(nowMs)
     this.changesPerAddress.setTime(nowMs)
     this.changesPerSwarm.setTime(nowMs)
-    this.torrents.setTime(nowMs)
+    this.torrentCounters.setTime(nowMs)
     // The count from an idle period says nothing about capacity. Measuring resumes with the next interval.
-    if (elapsedMs > IDLE_MS) this.admittedCost = 0
+    if (elapsedMs > IDLE_GAP_MS) this.admittedCost = 0
     // A recalculation may be late, so scale by the number of intervals that actually passed.
-    const demandWeight = Math.min(elapsedMs, IDLE_MS) / LIMIT_UPDATE_MS
+    const demandWeight = Math.min(elapsedMs, IDLE_GAP_MS) / LIMIT_UPDATE_MS
     if (waiting <= MAX_BACKLOG) this.capacity = Math.min(this.maxCapacity, this.capacity * CAPACITY_GROWTH)
     else if (this.admittedCost > 0)
       this.capacity = Math.min(
@@ -147,11 +147,12 @@ export class RateLimiter {
     // The levels of a flood's addresses scatter around the cutoff. Half the cutoff is below all of them.
     this.maxAdmittedLevel = cutoff === UNLIMITED ? UNLIMITED : Math.max(cutoff >> 1, MIN_ALLOWANCE)
     if (this.isLimiting) {
-      if (nowMs - this.overloadedMs > RECOVERY_MS) this.overloadStartMs = nowMs
-      this.overloadedMs = nowMs
+      if (nowMs - this.lastOverloadedAtMs > RECOVERY_MS) this.overloadStartMs = nowMs
+      this.lastOverloadedAtMs = nowMs
     }
     this.demandWeight *= DEMAND_DECAY
-    for (let bucket = 0; bucket < BUCKETS; bucket++) this.demand[bucket]! *= DEMAND_DECAY
+    for (let bucket = 0; bucket < DEMAND_HISTOGRAM_BUCKETS; bucket++)
+      this.demandHistogram[bucket]! *= DEMAND_DECAY
   }
 
   /**
@@ -161,8 +162,8 @@ export class RateLimiter {
   private ageDemand(nowMs: number): void {
     const epoch = Math.floor(nowMs / EPOCH_MS)
     if (epoch === this.epoch + 1) {
-      this.demand.copyWithin(0, 4)
-      this.demand.fill(0, BUCKETS - 4)
+      this.demandHistogram.copyWithin(0, 4)
+      this.demandHistogram.fill(0, DEMAND_HISTOGRAM_BUCKETS - 4)
     }
     this.epoch = epoch
   }
@@ -172,9 +173,9 @@ export class RateLimiter {
    */
   private highestFittingLevel(capacity: number): number {
     let sum = 0
-    for (let bucket = 0; bucket < BUCKETS; bucket++) {
-      sum += this.demand[bucket]!
-      if (sum > capacity) return floorOf(bucket) - 1
+    for (let bucket = 0; bucket < DEMAND_HISTOGRAM_BUCKETS; bucket++) {
+      sum += this.demandHistogram[bucket]!
+      if (sum > capacity) return lowestLevelInBucket(bucket) - 1
     }
     return UNLIMITED
   }
@@ -190,17 +191,18 @@ export class RateLimiter {
    * cannot choose, or 0 for no torrent.
    */
   admit(a0: number, a1: number, v6: boolean, torrent: number, cost: number): boolean {
-    const addressKey = v6 ? this.senders.mix(a0, a1) : a0
+    const addressKey = v6 ? this.senders.hashPair(a0, a1) : a0
     const sender = this.senders.charge(a0, a1, v6, cost)
     const bursts =
-      this.bursts.charge(addressKey, cost) > BURST && this.updatedMs - this.overloadStartMs < ONSET_MS
-    const swarm = torrent === 0 ? 0 : this.torrents.charge(torrent, cost)
+      this.burstCounters.charge(addressKey, cost) > MAX_BURST_REQUESTS &&
+      this.lastUpdatedAtMs - this.overloadStartMs < FLOOD_ONSET_MS
+    const swarm = torrent === 0 ? 0 : this.torrentCounters.charge(torrent, cost)
     if (torrent !== 0 && this.exceedsPeerCaps(addressKey, torrent, a0, v6)) {
       this.rejectedCount++
       return false
     }
     const level = Math.max(sender, swarm >> TORRENT_SHIFT)
-    this.demand[bucketOf(level)]! += cost
+    this.demandHistogram[demandBucketOf(level)]! += cost
     if (level > this.maxAdmittedLevel || (bursts && this.saturated)) {
       this.rejectedCount++
       return false
@@ -210,9 +212,9 @@ export class RateLimiter {
   }
 
   private exceedsPeerCaps(addressKey: number, torrent: number, a0: number, v6: boolean): boolean {
-    const pairKey = this.senders.mix(addressKey, torrent)
-    if (this.changesPerAddress.of(addressKey) >= this.maxChangesPerAddress) return true
-    const full = this.changesPerSwarm.of(pairKey) >= MAX_CHANGES_PER_SWARM
+    const pairKey = this.senders.hashPair(addressKey, torrent)
+    if (this.changesPerAddress.levelOf(addressKey) >= this.maxChangesPerAddress) return true
+    const full = this.changesPerSwarm.levelOf(pairKey) >= MAX_CHANGES_PER_SWARM
     if (full && (v6 ? addressClass6(a0, 0, 0, 1) : addressClass4(a0)) === PUBLIC) return true
     // Count only requests within the caps. Rejected clients retry, so counting them would lock the address
     // out forever.
@@ -226,12 +228,12 @@ export class RateLimiter {
  * Returns the histogram bucket of a level. Levels below 4 have one bucket each, and higher ones four per
  * power of two.
  */
-const bucketOf = (level: number): number => {
+const demandBucketOf = (level: number): number => {
   if (level < 4) return level
   const octave = 31 - Math.clz32(level)
   return octave * 4 + ((level >> (octave - 2)) & 3)
 }
 
 /** Returns the lowest level in a histogram bucket. */
-const floorOf = (bucket: number): number =>
+const lowestLevelInBucket = (bucket: number): number =>
   bucket < 4 ? bucket : (4 + (bucket & 3)) * 2 ** ((bucket >> 2) - 2)

@@ -4,8 +4,8 @@
 
 import { DecayingCounters } from './decaying-counters.ts'
 
-const ADDRESSES = 1 << 15
-const NETWORKS = 1 << 12
+const ADDRESS_COUNTER_SLOTS = 1 << 15
+const NETWORK_COUNTER_SLOTS = 1 << 12
 /** A network has many users, so it gets the allowance of 8 addresses. */
 const NETWORK_SHIFT = 3
 
@@ -17,8 +17,8 @@ export class SenderCounters {
   /** `epochMs` is the interval at which levels are halved. */
   constructor(seed: number, epochMs: number) {
     this.seed = seed
-    this.addresses = new DecayingCounters(ADDRESSES, seed, epochMs)
-    this.networks = new DecayingCounters(NETWORKS, seed, epochMs)
+    this.addresses = new DecayingCounters(ADDRESS_COUNTER_SLOTS, seed, epochMs)
+    this.networks = new DecayingCounters(NETWORK_COUNTER_SLOTS, seed, epochMs)
   }
 
   /** Sets the current time. */
@@ -29,14 +29,14 @@ export class SenderCounters {
 
   /** Adds `cost` to a sender and returns its level. */
   charge(a0: number, a1: number, v6: boolean, cost: number): number {
-    const address = this.addresses.charge(v6 ? this.mix(a0, a1) : a0, cost)
+    const address = this.addresses.charge(v6 ? this.hashPair(a0, a1) : a0, cost)
     // In a network-order word, the first bytes of the address are the low bits.
-    const network = this.networks.charge(v6 ? this.mix(a0, a1 & 0xffff) : a0 & 0xffffff, cost)
+    const network = this.networks.charge(v6 ? this.hashPair(a0, a1 & 0xffff) : a0 & 0xffffff, cost)
     return Math.max(address, network >> NETWORK_SHIFT)
   }
 
   /** Hashes two words into one. The seed keeps clients from choosing the result. */
-  mix(a: number, b: number): number {
+  hashPair(a: number, b: number): number {
     let h = Math.imul(a ^ this.seed, 0x85ebca6b)
     h ^= h >>> 13
     h = Math.imul(h ^ b, 0xc2b2ae35)

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RATE_LIMITED, SERVED, TopTalkers, talkersBuffer, talkersOf } from './top-talkers.ts'
+import { RATE_LIMITED, readTopTalkers, SERVED, TopTalkers, talkersBuffer } from './top-talkers.ts'
 
 test('estimates rates and shares of networks and torrents across all front ends', () => {
   const buffers = [talkersBuffer(), talkersBuffer()]
@@ -14,21 +14,21 @@ test('estimates rates and shares of networks and torrents across all front ends'
     for (const talkers of frontEnds) {
       talkers.update(nowMs)
       for (let i = 0; i < 3; i++) {
-        const weight = talkers.weight(10)
+        const weight = talkers.sampleWeight(10)
         if (weight === 0) continue
         const heavy = (nowMs + i) % 3 === 0
         const other = (nowMs * 7 + i * 131) & 0xffffff
-        talkers.network(
+        talkers.recordNetwork(
           heavy ? 0x0a02c0 | (nowMs << 24) : other,
           0,
           false,
           weight,
           heavy ? RATE_LIMITED : SERVED,
         )
-        if (heavy) talkers.torrent(hash, 0, weight)
+        if (heavy) talkers.recordTorrent(hash, 0, weight)
       }
     }
-  const { networks, torrents } = talkersOf(buffers, nowMs)
+  const { networks, torrents } = readTopTalkers(buffers, nowMs)
   assert.deepEqual([...networks[0]!.bytes.subarray(0, 4)], [0xc0, 2, 10, 0])
   assert.equal(networks[0]!.action, RATE_LIMITED)
   assert.ok(Math.abs(networks[0]!.perSecond / 20_000 - 1) < 0.2, `${networks[0]!.perSecond}`)
@@ -36,5 +36,5 @@ test('estimates rates and shares of networks and torrents across all front ends'
   assert.equal(networks.length, 20)
   assert.deepEqual([...new Int32Array(torrents[0]!.bytes.slice().buffer)], [...hash])
   assert.equal(torrents[0]!.share, 1)
-  assert.deepEqual(talkersOf(buffers, nowMs + 60_000), { networks: [], torrents: [] })
+  assert.deepEqual(readTopTalkers(buffers, nowMs + 60_000), { networks: [], torrents: [] })
 })

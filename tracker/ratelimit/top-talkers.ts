@@ -7,14 +7,14 @@ import { formatNetwork } from '@skep/wire/net/network.ts'
 /**
  * Number of counters for networks, and also for torrents. Any key with a share above 1/ENTRIES has a counter.
  */
-const ENTRIES = 64
+const ENTRIES_PER_TABLE = 64
 /** Maximum number of networks, and of torrents, in a report. */
-const MAX_REPORTED = 20
+const MAX_REPORTED_TALKERS = 20
 /**
  * Interval at which counts are halved, in milliseconds. A steady rate r gives a count of r times the sum of
  * this interval and the time since the last halving.
  */
-const HALVE_MS = 4000
+const HALF_LIFE_MS = 4000
 /** Approximate number of samples per second. */
 const SAMPLES_PER_SECOND = 500
 
@@ -34,10 +34,10 @@ export const DENIED = 2
 //         8    count inherited from evicted keys (the maximum overestimate)
 const HEAD_WORDS = 4
 const ENTRY_WORDS = 9
-const TORRENTS = HEAD_WORDS + ENTRIES * ENTRY_WORDS
+const TORRENT_TABLE_OFFSET = HEAD_WORDS + ENTRIES_PER_TABLE * ENTRY_WORDS
 
 export const talkersBuffer = (): SharedArrayBuffer =>
-  new SharedArrayBuffer((TORRENTS + ENTRIES * ENTRY_WORDS) * 4)
+  new SharedArrayBuffer((TORRENT_TABLE_OFFSET + ENTRIES_PER_TABLE * ENTRY_WORDS) * 4)
 
 /** Records the samples of one front end. */
 export class TopTalkers {
@@ -45,7 +45,7 @@ export class TopTalkers {
   private readonly key = new Int32Array(5)
   private lastHalvedMs = 0
   private sampleEvery = 1
-  private sinceSample = 0
+  private requestsSinceSample = 0
 
   constructor(buffer: SharedArrayBuffer) {
     this.words = new Int32Array(buffer)
@@ -54,10 +54,10 @@ export class TopTalkers {
   /** Halves the counts and adjusts the sampling rate when due. Call at least once per second. */
   update(nowMs: number): void {
     const elapsedMs = nowMs - this.lastHalvedMs
-    if (elapsedMs < HALVE_MS) return
+    if (elapsedMs < HALF_LIFE_MS) return
     const { words } = this
-    this.sampleEvery = Math.max(1, Math.floor(words[1]! / (HALVE_MS / 500) / SAMPLES_PER_SECOND))
-    const by = elapsedMs < HALVE_MS * 2 ? 1 : 31
+    this.sampleEvery = Math.max(1, Math.floor(words[1]! / (HALF_LIFE_MS / 500) / SAMPLES_PER_SECOND))
+    const by = elapsedMs < HALF_LIFE_MS * 2 ? 1 : 31
     words[1]! >>= by
     words[2]! >>= by
     for (let at = HEAD_WORDS; at < words.length; at += ENTRY_WORDS) {
@@ -72,46 +72,46 @@ export class TopTalkers {
    * Counts `n` more requests. Returns the weight with which to record one of them as a sample, or 0 if no
    * sample is due.
    */
-  weight(n: number): number {
-    this.sinceSample += n
-    if (this.sinceSample < this.sampleEvery) return 0
-    const weight = this.sinceSample
-    this.sinceSample = 0
+  sampleWeight(n: number): number {
+    this.requestsSinceSample += n
+    if (this.requestsSinceSample < this.sampleEvery) return 0
+    const weight = this.requestsSinceSample
+    this.requestsSinceSample = 0
     return weight
   }
 
   /** Counts one announce and samples it if due. The address is in the format of change records. */
-  announce(v6: boolean, address: Int32Array, infoHash: Int32Array, action: number): void {
-    const weight = this.weight(1)
+  recordAnnounce(v6: boolean, address: Int32Array, infoHash: Int32Array, action: number): void {
+    const weight = this.sampleWeight(1)
     if (weight === 0) return
-    this.network(address[0]!, address[1]!, v6, weight, action)
-    this.torrent(infoHash, 0, weight)
+    this.recordNetwork(address[0]!, address[1]!, v6, weight, action)
+    this.recordTorrent(infoHash, 0, weight)
   }
 
   /**
    * Records a sample for the network of an address. The address is given as words in network order; IPv4 uses
    * only `a0`.
    */
-  network(a0: number, a1: number, v6: boolean, weight: number, action: number): void {
+  recordNetwork(a0: number, a1: number, v6: boolean, weight: number, action: number): void {
     const { key } = this
     key.fill(0)
     key[0] = v6 ? a0 : a0 & 0xffffff
     key[1] = v6 ? a1 & 0xffff : 0
     this.words[1]! += weight
-    this.count(HEAD_WORDS, v6 ? 6 : 4, weight, action)
+    this.addSample(HEAD_WORDS, v6 ? 6 : 4, weight, action)
   }
 
   /** Records a sample for the info_hash at words[at..]. */
-  torrent(words: Int32Array, at: number, weight: number): void {
+  recordTorrent(words: Int32Array, at: number, weight: number): void {
     for (let i = 0; i < 5; i++) this.key[i] = words[at + i]!
     this.words[2]! += weight
-    this.count(TORRENTS, 1, weight, SERVED)
+    this.addSample(TORRENT_TABLE_OFFSET, 1, weight, SERVED)
   }
 
-  private count(from: number, kind: number, weight: number, action: number): void {
+  private addSample(from: number, kind: number, weight: number, action: number): void {
     const { words, key } = this
     let victim = from
-    for (let at = from; at < from + ENTRIES * ENTRY_WORDS; at += ENTRY_WORDS) {
+    for (let at = from; at < from + ENTRIES_PER_TABLE * ENTRY_WORDS; at += ENTRY_WORDS) {
       if (words[at + 1] === key[0] && words[at + 2] === key[1] && words[at] === kind && this.hasSameKey(at)) {
         words[at + 6]! += weight
         words[at + 7] = action
@@ -144,7 +144,7 @@ export type Talker = {
 }
 
 /** Formats a talker's network, for example as 192.0.2.0/24 or 2001:db8:1::/48. */
-export function networkOf({ kind, bytes }: Talker): string {
+export function formatTalkerNetwork({ kind, bytes }: Talker): string {
   const network = new Uint8Array(20)
   network[3] = kind === 4 ? 96 + 24 : 48
   if (kind === 4) network.fill(0xff, 14, 16)
@@ -153,7 +153,7 @@ export function networkOf({ kind, bytes }: Talker): string {
 }
 
 /** Merges the buffers of all front ends and returns the top networks and torrents, busiest first. */
-export function talkersOf(
+export function readTopTalkers(
   buffers: readonly SharedArrayBuffer[],
   nowMs: number,
 ): { readonly networks: Talker[]; readonly torrents: Talker[] } {
@@ -163,11 +163,11 @@ export function talkersOf(
     const words = new Int32Array(buffer)
     const elapsedMs = ((nowMs & 0x7fffffff) - words[0]!) & 0x7fffffff
     // The front end has been idle, so its counts were not halved and are stale.
-    if (elapsedMs > HALVE_MS * 4) continue
-    const seconds = (HALVE_MS + elapsedMs) / 1000
-    for (const [which, from] of [HEAD_WORDS, TORRENTS].entries()) {
+    if (elapsedMs > HALF_LIFE_MS * 4) continue
+    const seconds = (HALF_LIFE_MS + elapsedMs) / 1000
+    for (const [which, from] of [HEAD_WORDS, TORRENT_TABLE_OFFSET].entries()) {
       all[which]! += words[1 + which]! / seconds
-      for (let at = from; at < from + ENTRIES * ENTRY_WORDS; at += ENTRY_WORDS) {
+      for (let at = from; at < from + ENTRIES_PER_TABLE * ENTRY_WORDS; at += ENTRY_WORDS) {
         const count = words[at + 6]! - words[at + 8]!
         if (words[at] === 0 || count <= 0) continue
         const name = words.subarray(at, at + 6).join()
@@ -181,7 +181,7 @@ export function talkersOf(
   const [networks, torrents] = sums.map((found, which) =>
     [...found.values()]
       .sort((a, b) => b.perSecond - a.perSecond)
-      .slice(0, MAX_REPORTED)
+      .slice(0, MAX_REPORTED_TALKERS)
       .map((talker) => ({ ...talker, share: Math.min(1, talker.perSecond / all[which]!) })),
   )
   return { networks: networks!, torrents: torrents! }

@@ -27,7 +27,7 @@ import {
 } from './transport/frames/frame.ts'
 import { encodeBatchHead } from './transport/frames/frame-body.ts'
 
-const MINUTE = 60_000
+const MINUTE_MS = 60_000
 
 export type ClientRequest = {
   readonly memberId: number
@@ -99,7 +99,7 @@ class TestNode {
       },
       this.now,
     )
-    this.clients.onApplied = (number) => this.member.forwarder.applied(id, incarnation, number)
+    this.clients.onApplied = (number) => this.member.forwarder.onBatchApplied(id, incarnation, number)
   }
 
   /** This member's monotonic clock. Each member has a different offset. */
@@ -166,7 +166,7 @@ export type ClusterOptions = {
   readonly delayMs?: number
 }
 
-let shared: Promise<Core> | null = null
+let sharedCore: Promise<Core> | null = null
 
 export class Cluster {
   readonly core: Core
@@ -174,7 +174,7 @@ export class Cluster {
   readonly options: Partial<MemberOptions<unknown>>
   readonly nodes = new Map<number, TestNode>()
   readonly requests = new Map<number, ClientRequest>()
-  private readonly o: ClusterOptions
+  private readonly clusterOptions: ClusterOptions
   private inFlight: { atMs: number; frame: Frame }[] = []
   private readonly cutLinks = new Set<string>()
   nowMs = 0
@@ -183,11 +183,11 @@ export class Cluster {
   /** Called for every frame sent. Return false to drop the frame. */
   onFrame: (frame: Frame) => boolean = () => true
   /** The last value submitted by `submit`. */
-  private value = 0
+  private lastSubmittedValue = 0
 
   private constructor(core: Core, o: ClusterOptions) {
     this.core = core
-    this.o = o
+    this.clusterOptions = o
     this.random = new Random(o.seed ?? 1)
     this.options = o.options ?? {}
     this.loss = o.loss ?? 0
@@ -195,8 +195,8 @@ export class Cluster {
 
   static async of(ids: readonly number[], o: ClusterOptions = {}): Promise<Cluster> {
     const random = new Random((o.seed ?? 1) + 7)
-    shared ??= loadCore({ random: () => random.nextFraction(), now: () => 1 })
-    const cluster = new Cluster(await shared, o)
+    sharedCore ??= loadCore({ random: () => random.nextFraction(), now: () => 1 })
+    const cluster = new Cluster(await sharedCore, o)
     for (const id of ids) {
       const disk = memoryDisk(`m${id}`)
       const log = await openLog(disk, { group: 0, allowUnsyncedWrites: false })
@@ -249,11 +249,11 @@ export class Cluster {
       this.random.chance(this.loss)
     )
       return
-    const times = this.random.chance(this.o.duplication ?? 0) ? 2 : 1
+    const times = this.random.chance(this.clusterOptions.duplication ?? 0) ? 2 : 1
     for (let i = 0; i < times; i++)
       this.inFlight.push({
         frame,
-        atMs: this.nowMs + 0.2 + this.random.nextFraction() * (this.o.delayMs ?? 0.3),
+        atMs: this.nowMs + 0.2 + this.random.nextFraction() * (this.clusterOptions.delayMs ?? 0.3),
       })
   }
 
@@ -265,7 +265,7 @@ export class Cluster {
       from.member.reportSnapshot(to, false)
       return
     }
-    this.streams.push(
+    this.snapshotStreams.push(
       (async () => {
         const { index, term, confState } = record
         const writer = await node.log.createSnapshot({ index, term, confState }, false)
@@ -276,16 +276,21 @@ export class Cluster {
       })(),
     )
   }
-  private streams: Promise<void>[] = []
+  private snapshotStreams: Promise<void>[] = []
 
   /** Submits a client change to a member. Returns its unique value. */
   submit(memberId: number): number {
     const node = this.nodes.get(memberId)!
-    this.value++
+    this.lastSubmittedValue++
     node.clients.nowMs = node.now
-    this.requests.set(this.value, { memberId, requestedMs: this.nowMs, outcome: null, respondedMs: 0 })
-    node.clients.submit(this.value)
-    return this.value
+    this.requests.set(this.lastSubmittedValue, {
+      memberId,
+      requestedMs: this.nowMs,
+      outcome: null,
+      respondedMs: 0,
+    })
+    node.clients.submit(this.lastSubmittedValue)
+    return this.lastSubmittedValue
   }
 
   private recordOutcome(value: number, outcome: string): void {
@@ -295,7 +300,7 @@ export class Cluster {
     request.respondedMs = this.nowMs
   }
 
-  private check(): void {
+  private checkInvariants(): void {
     const leaders = this.liveNodes.filter(
       (l) => l.member.replica.status.role === 'leader' && l.member.canServeReads(l.now) && !l.paused,
     )
@@ -326,7 +331,7 @@ export class Cluster {
   }
 
   /** Runs until the condition is true. Returns false if that does not happen within `ms`. */
-  async until(until: () => boolean, ms = MINUTE): Promise<boolean> {
+  async runUntil(until: () => boolean, ms = MINUTE_MS): Promise<boolean> {
     const end = this.nowMs + ms
     for (;;) {
       await this.settle()
@@ -345,14 +350,14 @@ export class Cluster {
     }
   }
 
-  async run(ms: number): Promise<void> {
-    await this.until(() => false, ms)
+  async runFor(ms: number): Promise<void> {
+    await this.runUntil(() => false, ms)
   }
 
   private async settle(): Promise<void> {
     for (let busy = true; busy; ) {
       busy = false
-      await Promise.all(this.streams.splice(0))
+      await Promise.all(this.snapshotStreams.splice(0))
       const due = this.inFlight.filter(
         (a) => a.atMs <= this.nowMs && this.nodes.get(a.frame.to)?.paused !== true,
       )
@@ -369,7 +374,7 @@ export class Cluster {
         node.member.abandonTimedOut(node.now)
         await node.member.replica.snapshots.running
       }
-      this.check()
+      this.checkInvariants()
     }
   }
 
@@ -396,7 +401,7 @@ export class Cluster {
     }
   }
 
-  outcomes(): Record<string, number> {
+  countOutcomes(): Record<string, number> {
     const counts: Record<string, number> = {}
     for (const { outcome } of this.requests.values())
       counts[outcome ?? 'waiting'] = (counts[outcome ?? 'waiting'] ?? 0) + 1

@@ -6,10 +6,10 @@ import { loadCore } from '@skep/raft'
 import type { EntrySource } from './batches/source.ts'
 import { initializeLog } from './log/initialize.ts'
 import type { LogStore } from './log/log.ts'
-import type { StateMachine, MachineSnapshot } from './ready-loop/state-machine.ts'
 import type { ReplicaOptions } from './ready-loop/replica.ts'
 import { DONE, IDLE, Replica } from './ready-loop/replica.ts'
 import { restoreSnapshot } from './ready-loop/snapshots.ts'
+import type { MachineSnapshot, StateMachine } from './ready-loop/state-machine.ts'
 
 /** State machine that sums the uint32 at the start of each entry and records the calls that it receives. */
 export class Counter implements StateMachine {
@@ -41,7 +41,7 @@ export class Counter implements StateMachine {
 }
 
 /** Entry source that proposes each queued number immediately, one per entry. */
-export class Numbers implements EntrySource {
+export class NumberEntrySource implements EntrySource {
   queue: number[] = []
   size = 8
   events: string[] = []
@@ -65,17 +65,20 @@ export class Numbers implements EntrySource {
   }
 }
 
-let shared: Promise<Core> | null = null
+let sharedCore: Promise<Core> | null = null
 /** Returns a core shared by all tests of a file. Its groups are independent. */
-export const testCore = (): Promise<Core> => (shared ??= loadCore({ random: () => 0.5, now: () => 1 }))
+export const testCore = (): Promise<Core> => (sharedCore ??= loadCore({ random: () => 0.5, now: () => 1 }))
 
-export type World = { replica: Replica; counter: Counter; numbers: Numbers; now: number }
+export type ReplicaFixture = { replica: Replica; counter: Counter; numbers: NumberEntrySource; now: number }
 
-export const startReplica = async (log: LogStore, options: Partial<ReplicaOptions> = {}): Promise<World> => {
+export const startReplica = async (
+  log: LogStore,
+  options: Partial<ReplicaOptions> = {},
+): Promise<ReplicaFixture> => {
   await initializeLog(log, [1])
   const counter = new Counter()
   await restoreSnapshot(log, counter)
-  const numbers = new Numbers()
+  const numbers = new NumberEntrySource()
   const replica = new Replica(
     {
       core: await testCore(),
@@ -99,7 +102,7 @@ export const startReplica = async (log: LogStore, options: Partial<ReplicaOption
 }
 
 /** Runs the loop until it is idle. */
-export const settle = async (w: World): Promise<void> => {
+export const settle = async (w: ReplicaFixture): Promise<void> => {
   for (;;) {
     const what = w.replica.runOnce(w.now)
     if (what === IDLE) return

@@ -10,7 +10,7 @@ import type { LeaderBatcher } from './batches/leader.ts'
 import type { EventLog } from './events.ts'
 import type { DiskHealth } from './leadership/disk-health.ts'
 import type { MemberTransport } from './member-options.ts'
-import { heartbeat, heartbeatResponse, timeoutNow } from './ready-loop/raft-message.ts'
+import { encodeHeartbeat, encodeHeartbeatResponse, encodeTimeoutNow } from './ready-loop/raft-message.ts'
 
 /**
  * Time allowed for a leader's last appends to arrive before it transfers leadership. TimeoutNow uses another
@@ -96,10 +96,10 @@ export class DiskStall<T> {
     const successor = isLeader && !this.rejectingChanges ? this.options.successor() : 0
     if (successor !== 0) {
       this.options.releaseLease(successor)
-      transport.send(group, successor, timeoutNow(successor, id, term))
+      transport.send(group, successor, encodeTimeoutNow(successor, id, term))
     }
     for (const to of this.options.others()) {
-      if (isLeader && successor === 0) transport.send(group, to, heartbeat(to, id, term))
+      if (isLeader && successor === 0) transport.send(group, to, encodeHeartbeat(to, id, term))
       else transport.keepalive(group, to)
     }
   }
@@ -110,6 +110,6 @@ export class DiskStall<T> {
    */
   respondToHeartbeat(leader: number, term: number): void {
     const { transport, group, id } = this.options
-    transport.send(group, leader, heartbeatResponse(leader, id, term))
+    transport.send(group, leader, encodeHeartbeatResponse(leader, id, term))
   }
 }

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { newEventLoopStats, runEventLoop } from './event-loop.ts'
-import { entries, OPTIONS } from './log/log.case.ts'
+import { makeEntries, OPTIONS } from './log/log.case.ts'
 import { LogWriteFailed } from './log/log.ts'
 import { memoryDisk } from './log/memory.ts'
 import { openLog } from './log/store.ts'
@@ -12,7 +12,7 @@ import { DONE, IDLE, WRITING } from './ready-loop/replica.ts'
 test('after a failed write outside the loop, the log recovers before the next Ready is taken', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
-  await log.append({ hardState: null, entries: entries(1, 3, 1), sync: true })
+  await log.append({ hardState: null, entries: makeEntries(1, 3, 1), sync: true })
   disk.fault = 'fails'
   // This write is not the loop's own. It stands in for a snapshot or a compaction.
   await assert.rejects(log.nextIncarnation(), LogWriteFailed)
@@ -27,7 +27,7 @@ test('after a failed write outside the loop, the log recovers before the next Re
           turns++
           calls.push(`iteration with a log that ${log.failed === null ? 'works' : 'fails'}`)
           if (turns > 1) return turns === 2 ? DONE : IDLE
-          writing = log.append({ hardState: null, entries: entries(4, 5, 1), sync: true })
+          writing = log.append({ hardState: null, entries: makeEntries(4, 5, 1), sync: true })
           return WRITING
         },
         get writing() {

@@ -2,7 +2,7 @@
 // after write failures. It makes no Raft decisions, so the simulator can drive the same member in virtual
 // time.
 
-import { histogram, observe } from './histogram.ts'
+import { newHistogram, observe } from './histogram.ts'
 import type { LogStore } from './log/log.ts'
 import { LogWriteFailed } from './log/log.ts'
 import type { Member } from './member.ts'
@@ -34,7 +34,7 @@ export type EventLoopOptions = {
   shouldExit(): boolean
 }
 
-export type EventLoopStats = { readonly syncMs: ReturnType<typeof histogram>; failedWrites: number }
+export type EventLoopStats = { readonly syncMs: ReturnType<typeof newHistogram>; failedWrites: number }
 
 /**
  * Runs the loop until `shouldExit` returns true, updating the statistics in `loopStats`. Throws any error
@@ -101,4 +101,4 @@ const recoverLog = async (s: EventLoopOptions, loopStats: EventLoopStats): Promi
   return true
 }
 
-export const newEventLoopStats = (): EventLoopStats => ({ syncMs: histogram(), failedWrites: 0 })
+export const newEventLoopStats = (): EventLoopStats => ({ syncMs: newHistogram(), failedWrites: 0 })

@@ -44,10 +44,10 @@ const MAX_AUDIT_EVENTS = 500
 
 export class EventLog {
   private readonly events: ClusterEvent[] = []
-  private count = 0
+  private totalEventCount = 0
 
   add(atMs: number, kind: EventKind, term: number, member = 0, detail = ''): void {
-    this.events.push({ number: ++this.count, atMs, kind, term, member, detail })
+    this.events.push({ number: ++this.totalEventCount, atMs, kind, term, member, detail })
     if (kind === 'audit' && this.events.filter((e) => e.kind === 'audit').length > MAX_AUDIT_EVENTS)
       this.events.splice(
         this.events.findIndex((e) => e.kind === 'audit'),
@@ -57,7 +57,7 @@ export class EventLog {
   }
 
   /** Returns the events after number `since`, oldest first. */
-  after(since: number): readonly ClusterEvent[] {
+  eventsAfter(since: number): readonly ClusterEvent[] {
     return this.events.filter((e) => e.number > since)
   }
 }

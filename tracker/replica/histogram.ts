@@ -1,7 +1,7 @@
 // Duration histogram with fixed buckets, so that the histograms of several members can be summed.
 
 /** Upper bounds of the buckets. A final bucket holds everything above them. */
-const BOUNDS_MS = [
+const BUCKET_BOUNDS_MS = [
   0.1, 0.2, 0.3, 0.5, 0.75, 1, 1.5, 2, 3, 5, 7.5, 10, 20, 50, 100, 250, 500, 1000, 5000,
 ] as const
 
@@ -13,8 +13,8 @@ export type Histogram = {
   maxMs: number
 }
 
-export const histogram = (): Histogram => ({
-  counts: new Array<number>(BOUNDS_MS.length + 1).fill(0),
+export const newHistogram = (): Histogram => ({
+  counts: new Array<number>(BUCKET_BOUNDS_MS.length + 1).fill(0),
   sumMs: 0,
   count: 0,
   maxMs: 0,
@@ -22,7 +22,7 @@ export const histogram = (): Histogram => ({
 
 export const observe = (h: Histogram, ms: number): void => {
   let i = 0
-  while (i < BOUNDS_MS.length && ms > BOUNDS_MS[i]!) i++
+  while (i < BUCKET_BOUNDS_MS.length && ms > BUCKET_BOUNDS_MS[i]!) i++
   h.counts[i]!++
   h.count++
   h.sumMs += ms

@@ -1,14 +1,14 @@
 // A state machine and feed for member tests. Clients submit numbers in batches, and each batch is applied
 // once and in order. Entries are JSON.
 
-import type { FeedBatch, Feed } from './batches/feed.ts'
-import type { StateMachine, MachineSnapshot } from './ready-loop/state-machine.ts'
+import type { Feed, FeedBatch } from './batches/feed.ts'
+import type { MachineSnapshot, StateMachine } from './ready-loop/state-machine.ts'
 
 type Section = { member: number; incarnation: number; number: number; values: number[] }
 type Batch = { readonly values: number[]; abandoned: boolean }
 
-const json = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
-const parse = <T>(bytes: Uint8Array): T => JSON.parse(Buffer.from(bytes).toString()) as T
+const encodeJson = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value))
+const decodeJson = <T>(bytes: Uint8Array): T => JSON.parse(Buffer.from(bytes).toString()) as T
 
 /** State machine that holds all applied values in order, and each member's last batch. */
 export class Ledger implements StateMachine {
@@ -18,7 +18,7 @@ export class Ledger implements StateMachine {
   onBatch: (s: Section) => void = () => {}
 
   apply(_index: number, _term: number, data: Uint8Array): void {
-    const { timeMs, sections } = parse<{ timeMs: number; sections: Section[] }>(data)
+    const { timeMs, sections } = decodeJson<{ timeMs: number; sections: Section[] }>(data)
     this.timeMs = Math.max(this.timeMs, timeMs)
     for (const s of sections) {
       const last = this.last.get(s.member) ?? { incarnation: 0, number: 0 }
@@ -34,7 +34,7 @@ export class Ledger implements StateMachine {
   }
   applied(): void {}
   snapshot(): MachineSnapshot {
-    const text = json({ values: this.values, timeMs: this.timeMs, last: [...this.last] })
+    const text = encodeJson({ values: this.values, timeMs: this.timeMs, last: [...this.last] })
     return {
       bytes: text.length,
       async *chunks() {
@@ -46,7 +46,9 @@ export class Ledger implements StateMachine {
   async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     const parts: Uint8Array[] = []
     for await (const c of chunks) parts.push(Uint8Array.from(c))
-    const state = parse<{ values: number[]; timeMs: number; last: [number, never][] }>(Buffer.concat(parts))
+    const state = decodeJson<{ values: number[]; timeMs: number; last: [number, never][] }>(
+      Buffer.concat(parts),
+    )
     this.values = state.values
     this.timeMs = state.timeMs
     this.last = new Map(state.last)
@@ -64,8 +66,8 @@ export class Clients implements Feed<Batch> {
   waiting: { value: number; sinceMs: number }[] = []
   /** Outcomes not yet delivered to clients. Successful responses are sent only under a lease. */
   undeliveredOutcomes: { value: number; outcome: string }[] = []
-  private pending: Batch[] = []
-  private lastMs = Number.NEGATIVE_INFINITY
+  private pendingBatches: Batch[] = []
+  private lastBatchAtMs = Number.NEGATIVE_INFINITY
   nowMs = 0
 
   constructor(member: number, incarnation: number, ledger: Ledger) {
@@ -74,7 +76,7 @@ export class Clients implements Feed<Batch> {
     this.ledger = ledger
     ledger.onBatch = (s) => {
       if (s.member !== member || s.incarnation !== incarnation) return
-      const batch = this.pending.shift()!
+      const batch = this.pendingBatches.shift()!
       if (!batch.abandoned) this.reportAll(batch.values, 'applied')
       this.onApplied(s.number)
     }
@@ -89,23 +91,29 @@ export class Clients implements Feed<Batch> {
   }
 
   nextDueMs(nowMs: number, lingerMs: number): number {
-    return this.waiting.length === 0 ? Number.POSITIVE_INFINITY : Math.max(nowMs, this.lastMs + lingerMs)
+    return this.waiting.length === 0
+      ? Number.POSITIVE_INFINITY
+      : Math.max(nowMs, this.lastBatchAtMs + lingerMs)
   }
   next(number: number, nowMs: number): FeedBatch<Batch> | null {
     const taken = this.waiting.splice(0, 10)
     if (taken.length === 0) return null
-    this.lastMs = nowMs
+    this.lastBatchAtMs = nowMs
     const values = taken.map((t) => t.value)
     if (this.relaxed) this.reportAll(values, 'applied')
     const content = { values, abandoned: this.relaxed }
-    this.pending.push(content)
+    this.pendingBatches.push(content)
     const { member, incarnation } = this
-    return { section: json({ member, incarnation, number, values }), content, sinceMs: taken[0]!.sinceMs }
+    return {
+      section: encodeJson({ member, incarnation, number, values }),
+      content,
+      sinceMs: taken[0]!.sinceMs,
+    }
   }
   reportOutcome(content: Batch, outcome: 'applied' | 'refused' | 'unknown'): void {
     if (!content.abandoned) this.reportAll(content.values, outcome)
     if (outcome === 'unknown') content.abandoned = true
-    else this.pending.splice(this.pending.indexOf(content), 1)
+    else this.pendingBatches.splice(this.pendingBatches.indexOf(content), 1)
   }
   rejectWaiting(): number {
     const rejected = this.waiting.splice(0)
@@ -126,14 +134,14 @@ export class Clients implements Feed<Batch> {
   }
   publishOutcomes(): void {}
   encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
-    return json({ timeMs, sections: sections.map((s) => parse<Section>(s)) })
+    return encodeJson({ timeMs, sections: sections.map((s) => decodeJson<Section>(s)) })
   }
   bootstrapEntry(): null {
     return null
   }
   isValidSection(section: Uint8Array, member: number, incarnation: number, number: number): boolean {
     try {
-      const s = parse<Section>(section)
+      const s = decodeJson<Section>(section)
       return s.member === member && s.incarnation === incarnation && s.number === number
     } catch {
       return false

@@ -30,7 +30,7 @@ export const KEEPALIVE_TICKS = 10
 const HEARTBEAT_TICKS = 2
 
 /** Access from the components to the member. Hooks are not called until wiring is complete. */
-export type Hooks = {
+export type MemberHooks = {
   readonly events: EventLog
   readonly peers: Peers
   /** Returns the time of the current step. */
@@ -66,7 +66,11 @@ export const votersOf = ({ voters, votersOutgoing }: ConfState): number[] => [
   ...new Set([...voters, ...votersOutgoing]),
 ]
 
-export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: Hooks): MemberComponents<T> {
+export function wireMember<T>(
+  options: MemberOptions<T>,
+  nowMs: number,
+  hooks: MemberHooks,
+): MemberComponents<T> {
   const { id, feed, transport, group, keepaliveMs } = options
   const { events, isTooOld } = hooks
   const preference = options.preference ?? ((member: number) => member)
@@ -84,7 +88,7 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
     linger,
     canSendEntries: (to) => hooks.joint().canSendEntries(to, hooks.status().commit),
     snapshot: (to, message) => {
-      if (isTooOld(to)) return hooks.peers.withhold(to)
+      if (isTooOld(to)) return hooks.peers.withholdSnapshot(to)
       events.add(hooks.now(), 'snapshot sent', hooks.status().term, to)
       options.snapshots?.offer(to, message)
     },
@@ -98,7 +102,7 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
       tickMs,
       electionTicks,
       heartbeatTicks: HEARTBEAT_TICKS,
-      source: sourceOf(batcher, hooks),
+      source: createEntrySource(batcher, hooks),
       transport: { send: (_: number, to: number, m: Uint8Array) => outgoing.send(to, m, hooks.now()) },
     },
     nowMs,
@@ -153,7 +157,7 @@ export function wireMember<T>(options: MemberOptions<T>, nowMs: number, hooks: H
  */
 function wireBatching<T>(
   options: MemberOptions<T>,
-  hooks: Hooks,
+  hooks: MemberHooks,
   linger: Linger,
   replica: () => Replica,
 ): Pick<MemberComponents<T>, 'forwarder' | 'batcher'> {
@@ -186,9 +190,9 @@ function wireBatching<T>(
   return { forwarder, batcher }
 }
 
-const sourceOf = <T>(
+const createEntrySource = <T>(
   batcher: LeaderBatcher<T>,
-  hooks: Hooks,
+  hooks: MemberHooks,
 ): ConstructorParameters<typeof Replica>[0]['source'] => ({
   nextDueMs: (nowMs) => batcher.nextDueMs(nowMs),
   next: (nowMs) => batcher.next(nowMs),

@@ -5,62 +5,62 @@ import { test } from 'node:test'
 import { Cluster } from './cluster.case.ts'
 import { NOTICE, RAFT } from './transport/frames/frame.ts'
 
-const THREE = [11, 12, 13]
-const FIVE = [11, 12, 13, 14, 15]
+const THREE_MEMBER_IDS = [11, 12, 13]
+const FIVE_MEMBER_IDS = [11, 12, 13, 14, 15]
 
 const waitForLeader = async (c: Cluster): Promise<void> => {
-  assert.ok(await c.until(() => c.leader !== null, 5000), 'no leader was elected')
+  assert.ok(await c.runUntil(() => c.leader !== null, 5000), 'no leader was elected')
 }
 /** Runs until every live member holds a lease. */
 const waitForLeases = async (c: Cluster): Promise<void> => {
   const all = (): boolean => c.liveNodes.every((l) => l.member.canServeReads(l.now))
-  assert.ok(await c.until(all, 10_000), 'not every member holds a lease')
+  assert.ok(await c.runUntil(all, 10_000), 'not every member holds a lease')
 }
-const traffic = async (c: Cluster, rounds: number, everyMs = 3): Promise<void> => {
+const submitTraffic = async (c: Cluster, rounds: number, everyMs = 3): Promise<void> => {
   for (let i = 0; i < rounds; i++) {
     for (const l of c.liveNodes) c.submit(l.id)
-    await c.run(everyMs)
+    await c.runFor(everyMs)
   }
 }
 
 test('three members elect the highest ID, and each serves its own clients', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeader(c)
   assert.equal(c.leader!.id, 13)
-  await traffic(c, 30)
-  await c.run(1000)
-  assert.deepEqual(c.outcomes(), { applied: 90 })
+  await submitTraffic(c, 30)
+  await c.runFor(1000)
+  assert.deepEqual(c.countOutcomes(), { applied: 90 })
   c.assertConsistent()
 })
 
 test('all members of an idle cluster hold a lease without interruption', async () => {
-  const c = await Cluster.of(FIVE)
+  const c = await Cluster.of(FIVE_MEMBER_IDS)
   await waitForLeases(c)
-  const gap = await c.until(() => c.liveNodes.some((l) => !l.member.canServeReads(l.now)), 15_000)
+  const gap = await c.runUntil(() => c.liveNodes.some((l) => !l.member.canServeReads(l.now)), 15_000)
   assert.equal(gap, false, `at ${c.nowMs}`)
   // The cluster time advances too.
   assert.ok(c.leader!.ledger.timeMs > 13_000)
 })
 
 test('batches of several members share entries, and commit notifications are piggybacked on appends', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const before = c.leader!.member.replica.status.lastIndex
-  await traffic(c, 60, 1)
-  await c.run(100)
+  await submitTraffic(c, 60, 1)
+  await c.runFor(100)
   const entries = c.leader!.member.replica.status.lastIndex - before
-  assert.deepEqual(c.outcomes(), { applied: 180 })
+  assert.deepEqual(c.countOutcomes(), { applied: 180 })
   assert.ok(entries < 60, `${entries} entries for 180 changes`)
   assert.ok(c.leader!.member.mergedCommitNotifications > 20, `${c.leader!.member.mergedCommitNotifications}`)
 })
 
 test('under load an entry waits for the previous commit, unless the round trip is slow', async () => {
   const maxUncommitted = async (delayMs: number): Promise<number> => {
-    const c = await Cluster.of(THREE, { delayMs })
+    const c = await Cluster.of(THREE_MEMBER_IDS, { delayMs })
     await waitForLeases(c)
     let max = 0
     for (let i = 0; i < 200; i++) {
-      await traffic(c, 1)
+      await submitTraffic(c, 1)
       const { lastIndex, commit } = c.leader!.member.replica.status
       max = Math.max(max, lastIndex - commit)
     }
@@ -72,16 +72,16 @@ test('under load an entry waits for the previous commit, unless the round trip i
 
 test('killing the leader after any number of frames loses no acknowledged change and leaves none waiting', async () => {
   for (let frames = 1; frames < 40; frames += 3) {
-    const c = await Cluster.of(THREE, { seed: frames })
+    const c = await Cluster.of(THREE_MEMBER_IDS, { seed: frames })
     await waitForLeases(c)
     const leader = c.leader!
-    for (const id of THREE) for (let i = 0; i < 3; i++) c.submit(id)
+    for (const id of THREE_MEMBER_IDS) for (let i = 0; i < 3; i++) c.submit(id)
     let left = frames
     c.onFrame = () => {
       if (--left === 0) c.kill(leader.id)
       return left > 0 || leader.alive
     }
-    await c.until(() => !leader.alive, 500)
+    await c.runUntil(() => !leader.alive, 500)
     if (leader.alive) c.kill(leader.id)
     c.onFrame = () => true
     const killedMs = c.nowMs
@@ -89,47 +89,52 @@ test('killing the leader after any number of frames loses no acknowledged change
     // The 2 s election timeout, plus the margin and the vote.
     assert.ok(c.nowMs - killedMs < 2500, `silence of ${c.nowMs - killedMs} ms after ${frames} frames`)
     for (const l of c.liveNodes) c.submit(l.id)
-    await c.run(100)
+    await c.runFor(100)
     for (const [value, a] of c.requests)
       if (a.memberId !== leader.id) assert.equal(a.outcome, 'applied', `${value} after ${frames} frames`)
     await c.restart(leader.id)
-    await c.run(3000)
+    await c.runFor(3000)
     c.assertConsistent()
   }
 })
 
 test('with lost, duplicated and reordered frames, each change is resolved once and all tables agree', async () => {
   for (let seed = 1; seed <= 4; seed++) {
-    const c = await Cluster.of(seed % 2 === 0 ? THREE : FIVE, { seed, loss: 0.1, duplication: 0.1, delayMs: 30 })
-    await c.until(() => c.leader !== null, 60_000)
+    const c = await Cluster.of(seed % 2 === 0 ? THREE_MEMBER_IDS : FIVE_MEMBER_IDS, {
+      seed,
+      loss: 0.1,
+      duplication: 0.1,
+      delayMs: 30,
+    })
+    await c.runUntil(() => c.leader !== null, 60_000)
     for (let i = 0; i < 40; i++) {
       for (const l of c.liveNodes) c.submit(l.id)
-      await c.run(50)
+      await c.runFor(50)
       if (i === 20 && c.leader !== null) {
         const { id } = c.leader
         c.kill(id)
-        await c.run(1000)
+        await c.runFor(1000)
         await c.restart(id)
       }
     }
     c.loss = 0
-    await c.run(8000)
+    await c.runFor(8000)
     c.assertConsistent()
-    const { waiting } = c.outcomes()
-    assert.equal(waiting, undefined, `seed ${seed}: ${JSON.stringify(c.outcomes())}`)
+    const { waiting } = c.countOutcomes()
+    assert.equal(waiting, undefined, `seed ${seed}: ${JSON.stringify(c.countOutcomes())}`)
   }
 })
 
 test('a partitioned leader stops serving before another leader is elected', async () => {
   for (let seed = 1; seed <= 6; seed++) {
-    const c = await Cluster.of(FIVE, { seed })
+    const c = await Cluster.of(FIVE_MEMBER_IDS, { seed })
     await waitForLeases(c)
     const old = c.leader!
-    const others = FIVE.filter((id) => id !== old.id)
+    const others = FIVE_MEMBER_IDS.filter((id) => id !== old.id)
     c.partition([old.id], others)
     const cutMs = c.nowMs
     let endedMs = 0
-    const taken = await c.until(() => {
+    const taken = await c.runUntil(() => {
       if (endedMs === 0 && !old.member.canServeReads(old.now)) endedMs = c.nowMs
       return others.some((id) => c.nodes.get(id)!.member.replica.isLeader)
     }, 10_000)
@@ -139,65 +144,65 @@ test('a partitioned leader stops serving before another leader is elected', asyn
     // The old leader's clients wait, while the other members' clients are served.
     const there = c.submit(old.id)
     const here = c.submit(others[0]!)
-    await c.run(1000)
+    await c.runFor(1000)
     assert.equal(c.requests.get(there)!.outcome, null)
     assert.equal(c.requests.get(here)!.outcome, 'applied')
     c.partition([old.id], others, false)
-    await c.run(1000)
+    await c.runFor(1000)
     assert.equal(c.requests.get(there)!.outcome, 'applied', 'the change was forwarded to the new leader')
     c.assertConsistent()
   }
 })
 
 test('a partitioned follower stops serving, and its change times out as unknown', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   c.partition([11], [12, 13])
   const value = c.submit(11)
-  await c.until(() => !c.nodes.get(11)!.member.canServeReads(c.nodes.get(11)!.now), 5000)
+  await c.runUntil(() => !c.nodes.get(11)!.member.canServeReads(c.nodes.get(11)!.now), 5000)
   const endedMs = c.nowMs
   assert.ok(endedMs < 3000)
-  await c.run(5000)
+  await c.runFor(5000)
   assert.equal(c.requests.get(value)!.outcome, 'unknown')
   const { requestedMs, respondedMs } = c.requests.get(value)!
   assert.ok(respondedMs - requestedMs <= 3600, `${respondedMs - requestedMs}`)
   c.partition([11], [12, 13], false)
-  await c.run(3000)
+  await c.runFor(3000)
   c.assertConsistent()
 })
 
 test('a one-way partition or a paused leader never causes two leases, and the cluster recovers', async () => {
   for (let seed = 1; seed <= 4; seed++) {
-    const c = await Cluster.of(THREE, { seed })
+    const c = await Cluster.of(THREE_MEMBER_IDS, { seed })
     await waitForLeases(c)
     const old = c.leader!
     if (seed % 2 === 0) {
       // The leader receives frames, but its own are dropped.
       c.onFrame = (f) => f.from !== old.id
     } else old.paused = true
-    assert.ok(await c.until(() => c.leader !== null && c.leader !== old, 10_000))
+    assert.ok(await c.runUntil(() => c.leader !== null && c.leader !== old, 10_000))
     c.submit(c.leader!.id)
-    await c.run(500)
+    await c.runFor(500)
     old.paused = false
     c.onFrame = () => true
-    await c.run(3000)
+    await c.runFor(3000)
     c.submit(old.id)
-    await c.run(500)
-    assert.deepEqual(c.outcomes(), { applied: 2 })
+    await c.runFor(500)
+    assert.deepEqual(c.countOutcomes(), { applied: 2 })
     c.assertConsistent()
   }
 })
 
 test('a restarted voter neither votes nor campaigns for one election timeout', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const old = c.leader!
   // 12 is cut off from the leader and campaigns repeatedly with an up-to-date log. 11 still hears the leader,
   // so it does not vote for 12.
-  await c.run(500)
+  await c.runFor(500)
   old.member.batcher.pausedForTransfer = true
   c.partition([old.id], [12])
-  await c.run(4000)
+  await c.runFor(4000)
   assert.equal(c.leader, old)
   // Now 11 restarts and is cut off from the leader too. It must still withhold its vote, because the leader's
   // lease depends on it.
@@ -206,24 +211,24 @@ test('a restarted voter neither votes nor campaigns for one election timeout', a
   await c.restart(11)
   const cutMs = c.nowMs
   assert.ok(old.member.canServeReads(old.now))
-  assert.ok(await c.until(() => [11, 12].some((id) => c.nodes.get(id)!.member.replica.isLeader), 10_000))
+  assert.ok(await c.runUntil(() => [11, 12].some((id) => c.nodes.get(id)!.member.replica.isLeader), 10_000))
   assert.ok(c.nowMs - cutMs >= 2000, `${c.nowMs - cutMs}`)
   assert.ok(c.nodes.get(11)!.member.ignoredVoteRequests > 0)
 })
 
 test('a requested leadership transfer loses and rejects nothing, and delays changes by less than 50 ms', async () => {
   for (let seed = 1; seed <= 5; seed++) {
-    const c = await Cluster.of(THREE, { seed })
+    const c = await Cluster.of(THREE_MEMBER_IDS, { seed })
     await waitForLeases(c)
-    await traffic(c, 10)
+    await submitTraffic(c, 10)
     const moved = c.leader!.member.transfer(11, c.leader!.now)
     let done: string | null = null
     void moved.then((reason) => (done = reason))
-    await traffic(c, 30)
-    await c.run(100)
+    await submitTraffic(c, 30)
+    await c.runFor(100)
     assert.equal(done, '')
     assert.equal(c.leader!.id, 11)
-    assert.deepEqual(c.outcomes(), { applied: c.requests.size })
+    assert.deepEqual(c.countOutcomes(), { applied: c.requests.size })
     const worst = Math.max(...[...c.requests.values()].map((a) => a.respondedMs - a.requestedMs))
     assert.ok(worst < 50, `${worst} ms`)
     c.assertConsistent()
@@ -231,20 +236,20 @@ test('a requested leadership transfer loses and rejects nothing, and delays chan
 })
 
 test('a failed leadership transfer reports the reason, and the leader continues', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const leader = c.leader!
   const unknown = leader.member.transfer(99, leader.now)
-  await c.run(10)
+  await c.runFor(10)
   assert.match(await unknown, /not a voter/)
   c.partition([11], [12, 13])
   c.submit(13)
-  await c.run(20)
+  await c.runFor(20)
   const behind = leader.member.transfer(11, leader.now)
   const waits = c.submit(13)
-  await c.run(1000)
+  await c.runFor(1000)
   assert.equal(c.requests.get(waits)!.outcome, null)
-  await c.run(1500)
+  await c.runFor(1500)
   assert.match(await behind, /behind and did not catch up|is not responding/)
   assert.equal(c.requests.get(waits)!.outcome, 'applied', 'the cluster still commits changes')
   assert.equal(await c.nodes.get(12)!.member.transfer(0, 0), 'this member is not the leader')
@@ -253,30 +258,33 @@ test('a failed leadership transfer reports the reason, and the leader continues'
 test('a requested transfer overrides the leadership preference until the membership changes', async () => {
   // The term and target of the last requested transfer.
   const request = { term: 0, to: 0 }
-  const c = await Cluster.of(THREE, {
+  const c = await Cluster.of(THREE_MEMBER_IDS, {
     options: {
       preferHighest: true,
       leadsByRequest: () => c.leader?.id === request.to && c.leader.member.term > request.term,
     },
   })
   await waitForLeases(c)
-  assert.ok(await c.until(() => c.leader?.id === 13), 'the member with the highest preference becomes the leader automatically')
+  assert.ok(
+    await c.runUntil(() => c.leader?.id === 13),
+    'the member with the highest preference becomes the leader automatically',
+  )
   const leader = c.leader!
   Object.assign(request, { term: leader.member.term, to: 11 })
   const moved = leader.member.transfer(11, leader.now)
-  await c.run(1000)
+  await c.runFor(1000)
   assert.equal(await moved, '')
-  await c.run(15_000)
+  await c.runFor(15_000)
   assert.equal(c.leader!.id, 11)
   // Adding an existing voter has no effect, but counts as a membership change.
   const steps = [{ type: 'add-voter' as const, id: 12 }]
   const changed = c.leader!.member.proposeConfChange({ steps, transition: 'auto', context: new Uint8Array() })
-  assert.ok(await c.until(() => c.leader?.id === 13))
+  assert.ok(await c.runUntil(() => c.leader?.id === 13))
   assert.equal(await changed, 'committed')
 })
 
 test('a lost TimeoutNow is resent', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   let lost = 0
   c.onFrame = (f) => {
@@ -285,14 +293,14 @@ test('a lost TimeoutNow is resent', async () => {
     return !asks || lost >= 2
   }
   const moved = c.leader!.member.transfer(12, c.leader!.now)
-  await c.run(1000)
+  await c.runFor(1000)
   assert.equal(await moved, '')
   assert.equal(lost, 2)
   assert.equal(c.leader!.id, 12)
 })
 
 test("if the transfer target dies, another member takes over because this term's lease was given up", async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const old = c.leader!
   c.onFrame = (f) => {
@@ -303,62 +311,62 @@ test("if the transfer target dies, another member takes over because this term's
     return true
   }
   const moved = old.member.transfer(12, old.now)
-  await c.run(20)
+  await c.runFor(20)
   assert.equal(c.leader, null)
   await waitForLeader(c)
   assert.match(await moved, /leadership transfer to member \d+ timed out/)
   assert.equal(c.leader!.id, 11)
-  await traffic(c, 3)
-  await c.run(500)
+  await submitTraffic(c, 3)
+  await c.runFor(500)
   c.assertConsistent()
 })
 
 test("a leader with a failing disk transfers leadership at once and reports its clients' outcomes", async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
-  await traffic(c, 5)
+  await submitTraffic(c, 5)
   const old = c.leader!
   old.disk.fault = 'full'
   const there = c.submit(old.id)
   const failedMs = c.nowMs
-  await c.until(() => c.leader !== null && c.leader !== old, 10_000)
+  await c.runUntil(() => c.leader !== null && c.leader !== old, 10_000)
   assert.ok(c.nowMs - failedMs < 500, `${c.nowMs - failedMs}`)
   const refused = c.submit(old.id)
   const here = c.submit(c.leader!.id)
-  await c.run(300)
+  await c.runFor(300)
   assert.ok(['unknown', 'refused'].includes(c.requests.get(there)!.outcome!), 'the change that was in flight')
   assert.equal(c.requests.get(refused)!.outcome, 'refused')
   assert.equal(c.requests.get(here)!.outcome, 'applied')
-  assert.ok(old.member.events.after(0).some((e) => e.kind === 'disk failed'))
+  assert.ok(old.member.events.eventsAfter(0).some((e) => e.kind === 'disk failed'))
   old.disk.fault = 'none'
-  await c.run(1000)
+  await c.runFor(1000)
   const again = c.submit(old.id)
-  await c.run(200)
+  await c.runFor(200)
   assert.equal(c.requests.get(again)!.outcome, 'applied')
   c.assertConsistent()
 })
 
 test('if a majority cannot write, all members reject changes and keep serving reads until the disks recover', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
-  await traffic(c, 3)
+  await submitTraffic(c, 3)
   for (const id of [11, 12]) c.nodes.get(id)!.disk.fault = 'full'
-  for (const id of THREE) c.submit(id)
-  await c.run(1000)
-  const request = THREE.map((id) => c.submit(id))
-  await c.run(1000)
+  for (const id of THREE_MEMBER_IDS) c.submit(id)
+  await c.runFor(1000)
+  const request = THREE_MEMBER_IDS.map((id) => c.submit(id))
+  await c.runFor(1000)
   assert.deepEqual(
     request.map((v) => c.requests.get(v)!.outcome),
     ['refused', 'refused', 'refused'],
   )
   assert.ok(c.leader !== null, 'the leader keeps its leadership')
   assert.ok(c.leader.member.rejectingChanges)
-  await c.run(10_000)
+  await c.runFor(10_000)
   assert.ok(c.leader !== null, 'the leader still keeps its leadership')
   for (const id of [11, 12]) c.nodes.get(id)!.disk.fault = 'none'
-  await c.run(3000)
-  const again = THREE.map((id) => c.submit(id))
-  await c.run(300)
+  await c.runFor(3000)
+  const again = THREE_MEMBER_IDS.map((id) => c.submit(id))
+  await c.runFor(300)
   assert.deepEqual(
     again.map((v) => c.requests.get(v)!.outcome),
     ['applied', 'applied', 'applied'],
@@ -368,87 +376,87 @@ test('if a majority cannot write, all members reject changes and keep serving re
 
 test('a rejected change is never applied when rejections are lost or duplicated', async () => {
   for (let seed = 1; seed <= 6; seed++) {
-    const c = await Cluster.of(THREE, { seed, duplication: 0.3, delayMs: 20 })
+    const c = await Cluster.of(THREE_MEMBER_IDS, { seed, duplication: 0.3, delayMs: 20 })
     await waitForLeases(c)
     // Drop all rejection notices for a while.
     let drop = true
     c.onFrame = (f) => f.kind !== NOTICE || !drop
-    const failing = THREE.filter((id) => id !== c.leader!.id)[0]!
+    const failing = THREE_MEMBER_IDS.filter((id) => id !== c.leader!.id)[0]!
     c.nodes.get(failing)!.disk.fault = 'fails'
     c.nodes.get(c.leader!.id)!.member.batcher.setRejectingChanges(true)
     for (let i = 0; i < 20; i++) {
-      for (const id of THREE) c.submit(id)
-      await c.run(100)
+      for (const id of THREE_MEMBER_IDS) c.submit(id)
+      await c.runFor(100)
       if (i === 10) drop = false
     }
     c.nodes.get(failing)!.disk.fault = 'none'
-    await c.run(5000)
-    for (const id of THREE) c.submit(id)
-    await c.run(6000)
-    assert.equal(c.outcomes().waiting, undefined, JSON.stringify(c.outcomes()))
+    await c.runFor(5000)
+    for (const id of THREE_MEMBER_IDS) c.submit(id)
+    await c.runFor(6000)
+    assert.equal(c.countOutcomes().waiting, undefined, JSON.stringify(c.countOutcomes()))
     c.assertConsistent()
   }
 })
 
 test('with relaxed consistency, a change is acknowledged once, before the commit', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   for (const l of c.liveNodes) l.clients.relaxed = true
   c.partition([13], [11, 12])
   const value = c.submit(13)
-  await c.run(10)
+  await c.runFor(10)
   assert.equal(c.requests.get(value)!.outcome, 'applied')
   c.partition([13], [11, 12], false)
-  await c.run(500)
+  await c.runFor(500)
   c.assertConsistent()
 })
 
 test('a new member gets a snapshot, serves as a learner, and replaces a voter', async () => {
-  const c = await Cluster.of(THREE)
+  const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
-  await traffic(c, 20)
+  await submitTraffic(c, 20)
   const learner = await c.addEmptyMember(20)
   const leader = c.leader!
   const context = new Uint8Array()
   const change = (steps: { type: 'add-voter' | 'add-learner' | 'remove'; id: number }[]) =>
     leader.member.proposeConfChange({ steps, transition: 'auto', context })
   const added = change([{ type: 'add-learner', id: 20 }])
-  await c.run(200)
+  await c.runFor(200)
   assert.equal(await added, 'committed')
-  await c.until(() => learner.member.canServeReads(learner.now), 5000)
+  await c.runUntil(() => learner.member.canServeReads(learner.now), 5000)
   const value = c.submit(20)
-  await c.run(100)
+  await c.runFor(100)
   assert.equal(c.requests.get(value)!.outcome, 'applied', 'a learner forwards changes and serves reads')
-  assert.ok(learner.member.events.after(0).some((e) => e.kind === 'snapshot installed'))
+  assert.ok(learner.member.events.eventsAfter(0).some((e) => e.kind === 'snapshot installed'))
   const swapped = change([
     { type: 'add-voter', id: 20 },
     { type: 'remove', id: 11 },
   ])
-  await c.run(500)
+  await c.runFor(500)
   assert.equal(await swapped, 'committed')
   assert.deepEqual([...leader.member.replica.confState.voters].sort(), [12, 13, 20])
-  await c.run(3000)
+  await c.runFor(3000)
   c.kill(11)
-  await traffic(c, 5)
-  await c.run(500)
-  assert.equal(c.outcomes().waiting, undefined)
+  await submitTraffic(c, 5)
+  await c.runFor(500)
+  assert.equal(c.countOutcomes().waiting, undefined)
   c.assertConsistent()
 })
 
 test('a follower behind the compacted log gets a snapshot and resolves its own batches from it', async () => {
-  const c = await Cluster.of(THREE, { options: { snapshotLogBytes: 4000 } })
+  const c = await Cluster.of(THREE_MEMBER_IDS, { options: { snapshotLogBytes: 4000 } })
   await waitForLeases(c)
   const value = c.submit(11)
-  await c.run(3.2)
+  await c.runFor(3.2)
   c.partition([11], [12, 13])
   for (let i = 0; i < 60; i++) {
     for (const id of [12, 13]) for (let k = 0; k < 10; k++) c.submit(id)
-    await c.run(20)
+    await c.runFor(20)
   }
   c.partition([11], [12, 13], false)
-  await c.run(6000)
+  await c.runFor(6000)
   const node = c.nodes.get(11)!
-  assert.ok(node.member.events.after(0).some((e) => e.kind === 'snapshot installed'))
+  assert.ok(node.member.events.eventsAfter(0).some((e) => e.kind === 'snapshot installed'))
   assert.equal(c.requests.get(value)!.outcome, 'applied')
   assert.ok(node.member.canServeReads(node.now))
   c.assertConsistent()

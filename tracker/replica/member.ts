@@ -5,12 +5,12 @@
 
 import type { ConfChange, ConfState, Entry, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
-import { epochOf, numberOf } from './batches/batches.ts'
+import { batchNumberOf, epochOf } from './batches/batches.ts'
 import type { BatchForwarder } from './batches/forward.ts'
 import type { LeaderBatcher } from './batches/leader.ts'
 import type { Linger } from './batches/linger.ts'
 import type { Outcome } from './batches/proposals.ts'
-import { idsOf } from './directory/directory.ts'
+import { memberIdsOf } from './directory/directory.ts'
 import { checkHeartbeatCommit, IncarnationRejected } from './directory/incarnations.ts'
 import type { DiskStall } from './disk-stall.ts'
 import { EventLog } from './events.ts'
@@ -38,11 +38,11 @@ export class Member<T> {
   /** Time of the current step, shared by all components. */
   private nowMs: number
   /** True if entries arrived since the last turn, so an acknowledgement is about to be sent to the leader. */
-  private appended = false
+  private receivedEntriesThisTurn = false
   /** Start time of the last turn. */
   private iterationStartMs = 0
   private readonly linger: Linger
-  private joint: JointExit
+  private jointExit: JointExit
   private readonly leadershipTransfers: LeadershipTransfers
   private readonly diskStall: DiskStall<T>
   readonly leases: Leases
@@ -52,7 +52,7 @@ export class Member<T> {
   readonly events = new EventLog()
   readonly replica: Replica
   /** All members of the configuration, including this one. */
-  private members: ReadonlySet<number>
+  private memberIds: ReadonlySet<number>
   /** True once this member has been removed from the cluster. */
   removed = false
   private readonly isTooOld = (id: number): boolean =>
@@ -71,7 +71,7 @@ export class Member<T> {
       isTooOld: this.isTooOld,
       now: () => this.nowMs,
       status: () => this.status,
-      joint: () => this.joint,
+      joint: () => this.jointExit,
       others: () => this.others,
 
       releaseLease: () => this.releaseLease(),
@@ -90,18 +90,18 @@ export class Member<T> {
     this.leadershipTransfers = components.leadershipTransfers
     this.diskStall = components.diskStall
     this.status = this.replica.status
-    this.joint = new JointExit(this.replica.confState, this.replica.applied)
-    this.members = new Set(idsOf(this.replica.confState))
+    this.jointExit = new JointExit(this.replica.confState, this.replica.applied)
+    this.memberIds = new Set(memberIdsOf(this.replica.confState))
     this.leases.updateTerm(this.status)
     this.events.add(nowMs, 'started', this.status.term, options.id)
   }
 
   /** IDs of all other members, including learners. */
   get others(): number[] {
-    return [...this.members].filter((id) => id !== this.options.id)
+    return [...this.memberIds].filter((id) => id !== this.options.id)
   }
 
-  get campaigns(): number {
+  get campaignCount(): number {
     return this.candidacy.campaigns
   }
 
@@ -157,11 +157,11 @@ export class Member<T> {
     this.diskStall.updateRejecting(this.replica.confState, this.status.term, nowMs)
     this.maybeCampaign()
     this.leadershipTransfers.runOnce(this.status, nowMs)
-    if (!this.appended) this.forwarder.runOnce(nowMs)
-    this.appended = false
+    if (!this.receivedEntriesThisTurn) this.forwarder.runOnce(nowMs)
+    this.receivedEntriesThisTurn = false
     this.iterationStartMs = nowMs
     const didWork = this.replica.runOnce(nowMs)
-    this.outgoing.release(nowMs)
+    this.outgoing.sendDelayed(nowMs)
     this.refreshStatus()
     this.options.transport.flush()
     return didWork
@@ -184,7 +184,7 @@ export class Member<T> {
 
   /** Returns the time at which `runOnce` next has work, unless input arrives first. */
   nextDueMs(nowMs: number): number {
-    const campaignMs = this.status.role === 'leader' ? Number.POSITIVE_INFINITY : this.campaignAt()
+    const campaignMs = this.status.role === 'leader' ? Number.POSITIVE_INFINITY : this.nextCampaignAtMs()
     return Math.min(
       this.replica.nextDueMs(nowMs),
       this.outgoing.dueMs,
@@ -208,7 +208,7 @@ export class Member<T> {
   receive(frame: Frame, nowMs: number): void {
     this.nowMs = nowMs
     const { from } = frame
-    this.peers.heard(frame, nowMs)
+    this.peers.recordContact(frame, nowMs)
     if (this.isTooOld(from)) return
     // If a snapshot was withheld while the member's version was too old, make Raft offer it again.
     if (this.peers.admit(from)) this.reportSnapshot(from, false)
@@ -219,23 +219,23 @@ export class Member<T> {
         this.status.term,
         from,
       )
-    if (frame.kind === RAFT && !this.step(frame)) return
+    if (frame.kind === RAFT && !this.stepRaftMessage(frame)) return
     this.refreshStatus()
     if (frame.kind === BATCH) {
       const batch = decodeBatch(frame.body)
       // Ignore batches from removed members. A late one would recreate the member's state in every table.
-      if (batch === null || !this.members.has(from)) this.batcher.malformedSections++
+      if (batch === null || !this.memberIds.has(from)) this.batcher.malformedSections++
       else this.batcher.receive(frame.term, from, batch.incarnation, batch.number, batch.section)
     } else if (frame.kind === NOTICE) {
       const n = decodeNotice(frame.body)
       if (n?.verdict === NOTICE_REJECTED && from === this.status.leader)
-        this.forwarder.onRejection(frame.term, n.incarnation, epochOf(n.number), numberOf(n.number))
+        this.forwarder.onRejection(frame.term, n.incarnation, epochOf(n.number), batchNumberOf(n.number))
     }
     this.updateFromFrame(frame)
   }
 
   /** Steps a Raft message. Returns false if it was not passed to the core. */
-  private step(frame: Frame): boolean {
+  private stepRaftMessage(frame: Frame): boolean {
     const type = raftType(frame.body)
     const { nowMs } = this
     if (this.candidacy.shouldIgnore(type, nowMs)) return false
@@ -245,7 +245,7 @@ export class Member<T> {
     }
     if (type === MSG_HEARTBEAT) this.rejectIncarnation(checkHeartbeatCommit(frame.body, this.status))
     if (this.rejectionReason !== '') return false
-    if (type === MSG_APP && frame.body.length >= EMPTY_APPEND_BYTES) this.appended = true
+    if (type === MSG_APP && frame.body.length >= EMPTY_APPEND_BYTES) this.receivedEntriesThisTurn = true
     const stepped = this.replica.step(frame.body, nowMs)
     if (!stepped.ok && stepped.code !== 'step-peer-not-found') this.badMessages++
     if (this.diskStall.failing && type === MSG_HEARTBEAT && frame.term === this.status.term)
@@ -294,7 +294,7 @@ export class Member<T> {
     const { status } = replica
     this.status = status
     if (this.leases.updateTerm(status)) {
-      this.outgoing.forget()
+      this.outgoing.discardDelayed()
       this.leadershipTransfers.timeoutNowSent = false
     }
     if (status.role === 'leader') this.candidacy.election.resetTimer(nowMs)
@@ -321,19 +321,19 @@ export class Member<T> {
   }
 
   private onLeadershipChange(isLeader: boolean, nowMs: number): void {
-    this.joint.forget()
+    this.jointExit.forget()
     this.leadershipTransfers.onBecameLeader(isLeader ? nowMs : Number.POSITIVE_INFINITY)
     this.options.onLeading?.(isLeader)
   }
 
-  private campaignAt(): number {
+  private nextCampaignAtMs(): number {
     if (this.diskStall.failing || this.removed || this.replica.installing !== null)
       return Number.POSITIVE_INFINITY
     return this.candidacy.nextCampaignMs(() => votersOf(this.replica.confState), this.nowMs)
   }
 
   private maybeCampaign(): void {
-    if (this.status.role === 'leader' || this.nowMs < this.campaignAt()) return
+    if (this.status.role === 'leader' || this.nowMs < this.nextCampaignAtMs()) return
     if (this.candidacy.recordCampaign(this.nowMs))
       this.events.add(this.nowMs, 'campaign', this.status.term, this.options.id)
     this.replica.campaign()
@@ -407,26 +407,26 @@ export class Member<T> {
 
   /** Proposes a standalone entry (see `Replica.propose`). */
   async propose(data: Uint8Array): Promise<Outcome> {
-    await this.joint.inProgress
+    await this.jointExit.inProgress
     return this.replica.propose(data)
   }
 
   proposeConfChange(change: ConfChange): Promise<Outcome> {
     const outcome = this.replica.proposeConfChange(change)
-    if (change.steps.length === 0) this.joint.proposed(outcome)
+    if (change.steps.length === 0) this.jointExit.onExitProposed(outcome)
     return outcome
   }
 
   private onConfigurationChange(confState: ConfState, entry: Entry | null): void {
-    const was = this.members.has(this.options.id)
-    this.members = new Set(idsOf(confState))
-    const is = this.members.has(this.options.id)
+    const was = this.memberIds.has(this.options.id)
+    this.memberIds = new Set(memberIdsOf(confState))
+    const is = this.memberIds.has(this.options.id)
     if (was && !is && entry !== null) this.leave(this.nowMs)
     if (is) this.removed = false
     if (entry !== null) this.leadershipTransfers.onMembershipChange()
-    this.batcher.retainOnly(this.members)
-    if (entry === null) this.joint = new JointExit(confState, this.replica.applied)
-    else this.joint.onConfigurationChange(confState, entry.index)
+    this.batcher.retainOnly(this.memberIds)
+    if (entry === null) this.jointExit = new JointExit(confState, this.replica.applied)
+    else this.jointExit.onConfigurationChange(confState, entry.index)
     this.options.onConfState?.(confState, entry)
   }
 

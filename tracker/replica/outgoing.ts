@@ -24,8 +24,8 @@ export type OutgoingMessagesOptions = {
 
 export class OutgoingMessages {
   private readonly options: OutgoingMessagesOptions
-  private readonly held = new Map<number, Uint8Array>()
-  private heldMs = Number.POSITIVE_INFINITY
+  private readonly delayedMessages = new Map<number, Uint8Array>()
+  private delayedSinceMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
   mergedCommitNotifications = 0
@@ -39,15 +39,15 @@ export class OutgoingMessages {
     switch (raftType(message)) {
       case MSG_APP:
         if (message.length < EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
-          if (this.held.has(to)) this.mergedCommitNotifications++
-          this.held.set(to, Uint8Array.from(message))
-          this.heldMs = Math.min(this.heldMs, nowMs + this.options.linger.ms)
+          if (this.delayedMessages.has(to)) this.mergedCommitNotifications++
+          this.delayedMessages.set(to, Uint8Array.from(message))
+          this.delayedSinceMs = Math.min(this.delayedSinceMs, nowMs + this.options.linger.ms)
           return
         }
         // Dropping the append is safe, because Raft retransmits.
         if (!this.options.canSendEntries(to)) return
         // Every append carries the current commit index, so the delayed one is redundant.
-        if (this.held.delete(to)) this.mergedCommitNotifications++
+        if (this.delayedMessages.delete(to)) this.mergedCommitNotifications++
         break
       case MSG_SNAP:
         this.options.snapshot(to, message)
@@ -68,20 +68,20 @@ export class OutgoingMessages {
   }
 
   /** Discards all delayed messages. Called when the term changes. */
-  forget(): void {
-    this.held.clear()
-    this.heldMs = Number.POSITIVE_INFINITY
+  discardDelayed(): void {
+    this.delayedMessages.clear()
+    this.delayedSinceMs = Number.POSITIVE_INFINITY
     this.lastTimeoutNow = null
   }
 
   get dueMs(): number {
-    return this.heldMs
+    return this.delayedSinceMs
   }
 
-  release(nowMs: number): void {
-    if (nowMs < this.heldMs) return
-    for (const [to, message] of this.held) this.options.send(to, message)
-    this.held.clear()
-    this.heldMs = Number.POSITIVE_INFINITY
+  sendDelayed(nowMs: number): void {
+    if (nowMs < this.delayedSinceMs) return
+    for (const [to, message] of this.delayedMessages) this.options.send(to, message)
+    this.delayedMessages.clear()
+    this.delayedSinceMs = Number.POSITIVE_INFINITY
   }
 }

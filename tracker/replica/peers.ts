@@ -13,17 +13,17 @@ export type MemberContact = {
 }
 
 export class Peers {
-  private readonly byId = new Map<number, MemberContact>()
+  private readonly contactsById = new Map<number, MemberContact>()
   private readonly maxClusterVersions = new Map<number, number>()
   /** Members from which a snapshot was withheld because their version is too old. */
-  private readonly withheld = new Set<number>()
+  private readonly snapshotWithheldFrom = new Set<number>()
 
-  heard(frame: Frame, nowMs: number): void {
+  recordContact(frame: Frame, nowMs: number): void {
     const { from: id, diskFailing, maxClusterVersion: clusterVersion, term } = frame
     this.maxClusterVersions.set(id, clusterVersion)
-    const known = this.byId.get(id)
+    const known = this.contactsById.get(id)
     if (known === undefined) {
-      this.byId.set(id, { id, lastContactMs: nowMs, diskFailing, term })
+      this.contactsById.set(id, { id, lastContactMs: nowMs, diskFailing, term })
       return
     }
     known.lastContactMs = nowMs
@@ -50,22 +50,22 @@ export class Peers {
     return supported > 0 && supported < clusterVersion
   }
 
-  withhold(id: number): void {
-    this.withheld.add(id)
+  withholdSnapshot(id: number): void {
+    this.snapshotWithheldFrom.add(id)
   }
 
   /** Marks a member's version as supported. Returns true if a snapshot was withheld from it. */
   admit(id: number): boolean {
-    return this.withheld.delete(id)
+    return this.snapshotWithheldFrom.delete(id)
   }
 
   /** Returns a text such as `silent for 812 ms`, or '' if the member was never heard from. */
   describeSilence(id: number, nowMs: number): string {
-    const contact = this.of(id)
+    const contact = this.contactOf(id)
     return contact === null ? '' : `silent for ${Math.round(nowMs - contact.lastContactMs)} ms`
   }
 
-  of(id: number): MemberContact | null {
-    return this.byId.get(id) ?? null
+  contactOf(id: number): MemberContact | null {
+    return this.contactsById.get(id) ?? null
   }
 }

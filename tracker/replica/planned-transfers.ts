@@ -5,7 +5,7 @@
 import type { Status } from '@skep/raft'
 import type { EventLog } from './events.ts'
 import type { DiskHealth } from './leadership/disk-health.ts'
-import { LeadershipTransfer, successor } from './leadership/transfer.ts'
+import { LeadershipTransfer, pickSuccessor } from './leadership/transfer.ts'
 import type { OutgoingMessages } from './outgoing.ts'
 import type { Replica } from './ready-loop/replica.ts'
 
@@ -33,8 +33,10 @@ export type LeadershipTransfersOptions = {
 
 export class LeadershipTransfers {
   private readonly options: LeadershipTransfersOptions
-  private current: { readonly transfer: LeadershipTransfer; readonly done: (reason: string) => void } | null =
-    null
+  private activeTransfer: {
+    readonly transfer: LeadershipTransfer
+    readonly done: (reason: string) => void
+  } | null = null
   private timeoutNowSentMs = 0
   private preferenceCheckedMs = Number.POSITIVE_INFINITY
   /**
@@ -51,7 +53,7 @@ export class LeadershipTransfers {
   }
 
   get inProgress(): boolean {
-    return this.current !== null
+    return this.activeTransfer !== null
   }
 
   /**
@@ -76,7 +78,7 @@ export class LeadershipTransfers {
   transfer(to: number, nowMs: number): Promise<string> {
     const { replica, diskHealth, id } = this.options
     if (!replica.isLeader) return Promise.resolve('this member is not the leader')
-    if (this.current !== null) return Promise.resolve('a leadership transfer is already in progress')
+    if (this.activeTransfer !== null) return Promise.resolve('a leadership transfer is already in progress')
     const target = to === 0 ? this.successor(nowMs) : to
     if (target === 0) return Promise.resolve('no other voter is reachable and up to date')
     if (target === id) return Promise.resolve('')
@@ -92,7 +94,7 @@ export class LeadershipTransfers {
     this.options.pauseProposals(true)
     events.add(nowMs, 'transfer', term, target)
     return new Promise((done) => {
-      this.current = { transfer, done }
+      this.activeTransfer = { transfer, done }
     })
   }
 
@@ -100,17 +102,17 @@ export class LeadershipTransfers {
   successor(nowMs: number): number {
     const { id, replica, diskHealth, preference } = this.options
     const fit = (other: number): boolean => diskHealth.isReady(other, nowMs)
-    return successor(id, replica.status.lastIndex, MAX_SUCCESSOR_LAG, replica.progress(), fit, preference)
+    return pickSuccessor(id, replica.status.lastIndex, MAX_SUCCESSOR_LAG, replica.progress(), fit, preference)
   }
 
   /** Advances the transfer in progress, or starts an automatic one. `status` is the core's current status. */
   runOnce(status: Status, nowMs: number): void {
-    if (this.current === null) {
+    if (this.activeTransfer === null) {
       this.startAutomaticTransfer(nowMs)
       return
     }
     const { replica, outgoing, events, keepaliveMs } = this.options
-    const { transfer, done } = this.current
+    const { transfer, done } = this.activeTransfer
     const step = transfer.step({
       nowMs,
       isLeader: status.role === 'leader',
@@ -129,7 +131,7 @@ export class LeadershipTransfers {
       this.timeoutNowSentMs = nowMs
       outgoing.resendTimeoutNow()
     } else {
-      this.current = null
+      this.activeTransfer = null
       this.options.pauseProposals(false)
       const reason = step.kind === 'failed' ? step.reason : ''
       if (reason !== '') events.add(nowMs, 'transfer failed', status.term, transfer.to, reason)

@@ -9,7 +9,7 @@ import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
 import { hasPeers, replicaAddressOf } from '../config/validation.ts'
 import { createEventFd, nativeUdp, type UdpWorkers } from '../frontend/udp/start.ts'
-import { addressOf } from '../replica/directory/directory.ts'
+import { parseMemberAddress } from '../replica/directory/directory.ts'
 import type { ClusterOptions } from '../replica/thread/common/messages.ts'
 import type { Pem } from '../replica/transport/auth/certificates.ts'
 import { WINDOW_MS } from '../swarm/credentials/connection-id.ts'
@@ -169,7 +169,7 @@ export const clusterOptionsOf = (
 
 /** Returns the host names that the control API accepts in addition to the machine's own. */
 export const controlNamesOf = (config: TrackerConfig): string[] => {
-  const address = addressOf(replicaAddressOf(config) ?? '')
+  const address = parseMemberAddress(replicaAddressOf(config) ?? '')
   return [config.name, ...(address === null ? [] : [address.host])]
 }
 
@@ -181,7 +181,7 @@ const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(h
  */
 export function controlAddressOf(config: TrackerConfig, port: number): string {
   const { controlHost } = config
-  const known = addressOf(replicaAddressOf(config) ?? '')?.host ?? ''
+  const known = parseMemberAddress(replicaAddressOf(config) ?? '')?.host ?? ''
   const host = controlHost === '0.0.0.0' || controlHost === '::' ? known : controlHost
   if (host === '' || (isLoopback(host) && !isLoopback(known))) return ''
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`

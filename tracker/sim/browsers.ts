@@ -4,37 +4,37 @@
 
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { CLOSE_ALL_SOCKETS, COMPLETED, LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
 import { WEBSOCKET_MIN_VERSION } from '../swarm/peers/socket-owners.ts'
+import { writeWebChangeRecord } from '../swarm/queries/web-announce.ts'
+import { CLOSE_ALL_SOCKETS, COMPLETED, LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
 import type { Store } from '../swarm/table/store.ts'
-import { webRecord } from '../swarm/queries/web-announce.ts'
 import { producerBuffers } from '../threads/producer.ts'
 import { ChangeRing, RECORD_WORDS } from '../threads/ring.ts'
 import type { Control } from '../threads/state.ts'
 
 const TICK_MS = 200
-const TICKS = 40
+const TICK_COUNT = 40
 const MAX_CHANGES_PER_TICK = 6
-const SWARMS = 3
-const IDS = 40
+const SWARM_COUNT = 3
+const PEER_ID_COUNT = 40
 
 export class Browsers {
   readonly producer = producerBuffers(256, 64)
   private readonly ring = new ChangeRing(this.producer.changes)
   private readonly random: Random
   private readonly parts: { readonly clock: MemberClock; readonly store: Store; readonly control: Control }
-  private readonly published: () => void
-  private ticks = 0
+  private readonly onPublished: () => void
+  private tickCount = 0
 
   constructor(parts: Browsers['parts'], seed: number, published: () => void) {
     this.parts = parts
     this.random = new Random(seed)
-    this.published = published
-    this.sleep()
+    this.onPublished = published
+    this.scheduleNextTick()
   }
 
-  private sleep(): void {
-    if (this.ticks++ < TICKS) this.parts.clock.after(TICK_MS, () => this.tick())
+  private scheduleNextTick(): void {
+    if (this.tickCount++ < TICK_COUNT) this.parts.clock.after(TICK_MS, () => this.tick())
   }
 
   private tick(): void {
@@ -48,16 +48,16 @@ export class Browsers {
       else {
         const flags = (random.chance(0.5) ? SEEDER : 0) | (random.chance(0.2) ? COMPLETED : 0)
         const leaves = random.chance(0.3)
-        const infoHash = new Uint8Array(20).fill(0xb0 + random.below(SWARMS))
-        const peerId = new Uint8Array(20).fill(random.below(IDS))
-        webRecord(record, leaves ? LEAVE : PUT, leaves ? 0 : flags, peerId, infoHash)
+        const infoHash = new Uint8Array(20).fill(0xb0 + random.below(SWARM_COUNT))
+        const peerId = new Uint8Array(20).fill(random.below(PEER_ID_COUNT))
+        writeWebChangeRecord(record, leaves ? LEAVE : PUT, leaves ? 0 : flags, peerId, infoHash)
       }
       ring.tail = (ring.tail + 1) | 0
     }
     if (ring.available() > 0 || canSubmit) {
       ring.publish()
-      this.published()
+      this.onPublished()
     }
-    this.sleep()
+    this.scheduleNextTick()
   }
 }

@@ -3,8 +3,8 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Fault } from './runner/faults.ts'
 import { CANARIES, type Canary } from './host.ts'
+import type { Fault } from './runner/faults.ts'
 import { runSeed } from './runner/run.ts'
 
 const MAX_SEEDS = 100
@@ -13,7 +13,7 @@ const MAX_SEEDS = 100
  * For each canary, the expected violation. Where random runs would take too long, also the faults, length,
  * cluster size and first seed to use.
  */
-const EXPECTED: Record<
+const EXPECTED_VIOLATIONS: Record<
   Canary,
   readonly [
     check: RegExp,
@@ -46,7 +46,7 @@ const EXPECTED: Record<
 
 for (const canary of Object.keys(CANARIES) as Canary[])
   test(`detects canary: ${CANARIES[canary]}`, async () => {
-    const [check, faults = null, { from = 1, ...run } = {}] = EXPECTED[canary]
+    const [check, faults = null, { from = 1, ...run } = {}] = EXPECTED_VIOLATIONS[canary]
     for (let seed = from; seed < from + MAX_SEEDS; seed++) {
       const { violation } = await runSeed({
         seed,

@@ -6,13 +6,13 @@ import { CANARIES, type Canary } from './host.ts'
 import { runSeed } from './runner/run.ts'
 
 const MAX_SEEDS = 100
-const EXPECTED: Partial<Record<Canary, RegExp>> = {
+const EXPECTED_VIOLATIONS: Partial<Record<Canary, RegExp>> = {
   'acks-before-commit': /its change is not in the history/,
   'keeps-incarnation': /share incarnation/,
   'sends-old-changes': /a stale proposal overwrites a newer change/,
 }
 
-for (const [canary, check] of Object.entries(EXPECTED) as [Canary, RegExp][])
+for (const [canary, check] of Object.entries(EXPECTED_VIOLATIONS) as [Canary, RegExp][])
   test(`detects canary: ${CANARIES[canary]}`, async () => {
     for (let seed = 1; seed <= MAX_SEEDS; seed++) {
       const { violation } = await runSeed({ seed, members: 3, ticks: 80, canary, faults: null, print: null })

@@ -51,11 +51,11 @@ export const canaryIncarnation = (canary: Canary | null, rejection: Rejection | 
   canary === 'admits-copies' ? null : rejection
 
 /** Intervals, in entries, at which entries are swapped or skipped. */
-const SWAPPED = 12
-const SKIPPED = 50
+const SWAP_EVERY_ENTRIES = 12
+const SKIP_EVERY_ENTRIES = 50
 
 export const canaryMachine = (canary: Canary | null, store: Store, machine: StateMachine): StateMachine => {
-  if (canary === 'skips-entries') return skipping(machine)
+  if (canary === 'skips-entries') return withSkippedEntries(machine)
   if (canary !== 'snapshot-not-isolated') return machine
   return {
     apply: (index, term, data) => machine.apply(index, term, data),
@@ -71,12 +71,12 @@ export const canaryMachine = (canary: Canary | null, store: Store, machine: Stat
 
 /** apply-out-of-order: wraps both the state machine and its observer. */
 export const canaryOrder = (canary: Canary | null, machine: StateMachine): StateMachine =>
-  canary === 'apply-out-of-order' ? swapping(machine) : machine
+  canary === 'apply-out-of-order' ? withSwappedEntries(machine) : machine
 
 /** Skips the same entries on all members, so that their tables are equal but wrong. */
-const skipping = (machine: StateMachine): StateMachine => ({
+const withSkippedEntries = (machine: StateMachine): StateMachine => ({
   apply: (index, term, data) => {
-    if (index % SKIPPED !== 0) machine.apply(index, term, data)
+    if (index % SKIP_EVERY_ENTRIES !== 0) machine.apply(index, term, data)
   },
   applied: (index) => machine.applied(index),
   snapshot: () => machine.snapshot(),
@@ -84,7 +84,7 @@ const skipping = (machine: StateMachine): StateMachine => ({
 })
 
 /** Delays an entry until the next one of the same Ready has been applied. */
-const swapping = (machine: StateMachine): StateMachine => {
+const withSwappedEntries = (machine: StateMachine): StateMachine => {
   let held: { index: number; term: number; data: Uint8Array } | null = null
   const release = (): void => {
     if (held !== null) machine.apply(held.index, held.term, held.data)
@@ -92,7 +92,7 @@ const swapping = (machine: StateMachine): StateMachine => {
   }
   return {
     apply: (index, term, data) => {
-      if (held === null && index % SWAPPED === 0) {
+      if (held === null && index % SWAP_EVERY_ENTRIES === 0) {
         held = { index, term, data: Uint8Array.from(data) }
         return
       }
@@ -109,7 +109,7 @@ const swapping = (machine: StateMachine): StateMachine => {
 }
 
 /** One in this many forwarded batches is replaced. */
-const REPEATED = 20
+const REPEAT_EVERY_BATCHES = 20
 
 /** sends-old-changes: sends the previous section's contents under the current batch number. */
 export const canarySections = (canary: Canary | null): ((section: Uint8Array) => Uint8Array) => {
@@ -119,7 +119,7 @@ export const canarySections = (canary: Canary | null): ((section: Uint8Array) =>
   return (section) => {
     const old = before
     before = Uint8Array.from(section)
-    if (old === null || ++count % REPEATED !== 0) return section
+    if (old === null || ++count % REPEAT_EVERY_BATCHES !== 0) return section
     old.set(section.subarray(0, NAME_BYTES))
     return old
   }

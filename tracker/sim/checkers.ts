@@ -3,15 +3,22 @@
 // The first violation is recorded, and the caller decides when to stop.
 
 import { Announcer } from '../swarm/queries/announce.ts'
-import { LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
 import { digest, usedBytes } from '../swarm/snapshot/snapshot.ts'
+import { LEAVE, PUT, SEEDER } from '../swarm/table/change.ts'
 import { BUFFER_NAMES, type Store } from '../swarm/table/store.ts'
 import type { ChangeRing } from '../threads/ring.ts'
-import { type Change, decode, peerName, type HistoryEntry, ReferenceModel, type Section } from './history.ts'
-import type { ByteTotals } from './passkeys.ts'
-import type { MemberObserver } from './host.ts'
 import type { Trace } from './env/trace.ts'
 import { ROLES } from './env/trace.ts'
+import {
+  type Change,
+  decodeHistoryEntry,
+  type HistoryEntry,
+  peerName,
+  ReferenceModel,
+  type Section,
+} from './history.ts'
+import type { MemberObserver } from './host.ts'
+import type { ByteTotals } from './passkeys.ts'
 
 /** One logical client request, across all its retransmissions and recipients. */
 export type Operation = {
@@ -47,7 +54,7 @@ type MemberState = {
 type IncarnationRef = { readonly number: number; readonly startCount: number }
 
 /** Tables are compared and recounted at each index that is a multiple of this. */
-const COMPARE_EVERY = 32
+const COMPARE_EVERY_ENTRIES = 32
 const RECORD_WORDS = 24
 const MAX_PEERS = 1000
 
@@ -76,18 +83,20 @@ export class Checkers {
   private readonly options: CheckerOptions
   private readonly memberStates: MemberState[] = []
   private readonly history = new Map<number, HistoryEntry>()
-  private readonly order: number[] = []
+  private readonly appliedIndexes: number[] = []
   private readonly globalModel = new ReferenceModel()
-  private readonly digests = new Map<number, number>()
+  private readonly digestsByIndex = new Map<number, number>()
   /** Removed members, with the index of the entry that removed them. */
-  private readonly removed: { id: number; index: number }[] = []
-  private readonly leaders = new Map<number, number>()
+  private readonly removedMembers: { id: number; index: number }[] = []
+  private readonly leadersByTerm = new Map<number, number>()
   /** The highest index that any response has reflected, recorded each time it rises. */
-  private readonly reflected: { ms: number; index: number }[] = [{ ms: Number.NEGATIVE_INFINITY, index: 0 }]
+  private readonly reflectedIndexHistory: { ms: number; index: number }[] = [
+    { ms: Number.NEGATIVE_INFINITY, index: 0 },
+  ]
   private highestResponseTerm = 0
   private readonly operations = new Map<number, Operation>()
   /** Acknowledged announces by swarm and peer, in the order of their first responses. */
-  private readonly acknowledged = new Map<string, Operation[]>()
+  private readonly acknowledgedOperations = new Map<string, Operation[]>()
   private readonly incarnations = new Map<string, IncarnationRef>()
   private readonly lastSequence = new Map<string, number>()
   private readonly words = new Int32Array(RECORD_WORDS)
@@ -124,16 +133,16 @@ export class Checkers {
   }
 
   /** Number of non-empty entries that any member has applied. */
-  get length(): number {
-    return this.order.length
+  get appliedEntryCount(): number {
+    return this.appliedIndexes.length
   }
 
   /** Returns the number of history entries that a member has applied. */
-  appliedBy(number: number): number {
+  appliedIndexOf(number: number): number {
     return this.memberState(number).applied
   }
 
-  observer(number: number, startCount: number, store: Store): MemberObserver {
+  createObserver(number: number, startCount: number, store: Store): MemberObserver {
     const memberState = this.memberState(number)
     Object.assign(memberState, {
       startCount,
@@ -144,11 +153,11 @@ export class Checkers {
     })
     const mine = () => memberState.startCount === startCount
     return {
-      restored: (index) => mine() && this.restored(memberState, index),
-      incarnation: (incarnation) => this.incarnation(number, startCount, incarnation),
-      applied: (index, term, data) => mine() && this.applied(number, memberState, index, term, data),
+      restored: (index) => mine() && this.onSnapshotRestored(memberState, index),
+      incarnation: (incarnation) => this.onIncarnationStarted(number, startCount, incarnation),
+      applied: (index, term, data) => mine() && this.onEntryApplied(number, memberState, index, term, data),
       onMemberRemoved: (id, index) => mine() && this.onMemberRemoved(memberState, id, index),
-      role: (role, term, leader) => this.role(number, role, term, leader),
+      role: (role, term, leader) => this.onRoleChanged(number, role, term, leader),
       onRemovalNotice: () => {
         if (!this.wasRemoved(memberState.id))
           this.fail(`m${number} was notified of its removal but is still a member`)
@@ -175,30 +184,30 @@ export class Checkers {
   }
 
   wasRemoved(id: number): boolean {
-    return this.removed.some((r) => r.id === id)
+    return this.removedMembers.some((r) => r.id === id)
   }
 
-  private restored(memberState: MemberState, index: number): void {
+  private onSnapshotRestored(memberState: MemberState, index: number): void {
     memberState.model = new ReferenceModel()
     memberState.applied = 0
-    const gone = this.removed.filter((r) => r.index <= index)
-    for (const at of this.order) {
+    const gone = this.removedMembers.filter((r) => r.index <= index)
+    for (const at of this.appliedIndexes) {
       if (at > index) break
-      while (gone[0] !== undefined && gone[0].index < at) memberState.model.forget(gone.shift()!.id)
+      while (gone[0] !== undefined && gone[0].index < at) memberState.model.forgetMember(gone.shift()!.id)
       memberState.model.apply(this.history.get(at)!)
       memberState.applied++
     }
-    for (const { id } of gone) memberState.model.forget(id)
+    for (const { id } of gone) memberState.model.forgetMember(id)
   }
 
   private onMemberRemoved(memberState: MemberState, id: number, index: number): void {
-    memberState.model.forget(id)
-    if (this.removed.some((r) => r.index === index && r.id === id)) return
-    this.removed.push({ id, index })
-    this.globalModel.forget(id)
+    memberState.model.forgetMember(id)
+    if (this.removedMembers.some((r) => r.index === index && r.id === id)) return
+    this.removedMembers.push({ id, index })
+    this.globalModel.forgetMember(id)
   }
 
-  private incarnation(number: number, startCount: number, incarnation: number): void {
+  private onIncarnationStarted(number: number, startCount: number, incarnation: number): void {
     const key = `${this.memberState(number).id} ${incarnation}`
     const other = this.incarnations.get(key)
     if (other !== undefined && other.startCount !== startCount)
@@ -206,16 +215,16 @@ export class Checkers {
     this.incarnations.set(key, { number, startCount })
   }
 
-  private role(number: number, role: string, term: number, leader: number): void {
+  private onRoleChanged(number: number, role: string, term: number, leader: number): void {
     this.options.trace.note(number, 'role', ROLES.indexOf(role as 'leader'), term, leader)
     if (role !== 'leader') return
-    const other = this.leaders.get(term)
+    const other = this.leadersByTerm.get(term)
     if (other !== undefined && other !== number)
       this.fail(`term ${term} has two leaders: m${other} and m${number}`)
-    this.leaders.set(term, number)
+    this.leadersByTerm.set(term, number)
   }
 
-  private applied(
+  private onEntryApplied(
     number: number,
     memberState: MemberState,
     index: number,
@@ -223,11 +232,11 @@ export class Checkers {
     data: Uint8Array,
   ): void {
     let entry = this.history.get(index)
-    const next = this.order[memberState.applied]
+    const next = this.appliedIndexes[memberState.applied]
     if (entry === undefined && next === undefined) {
-      entry = decode(index, term, data)
+      entry = decodeHistoryEntry(index, term, data)
       this.history.set(index, entry)
-      this.order.push(index)
+      this.appliedIndexes.push(index)
       this.globalModel.apply(entry, (section, change) => this.checkCommitted(entry!, section, change))
     } else if (entry === undefined || next !== index) {
       this.fail(
@@ -235,7 +244,7 @@ export class Checkers {
       )
       return
     } else {
-      const mine = decode(index, term, data)
+      const mine = decodeHistoryEntry(index, term, data)
       if (mine.term !== entry.term || mine.crc !== entry.crc)
         this.fail(
           `entry ${index} differs between m${number} (term ${mine.term}) and other members (term ${entry.term})`,
@@ -244,7 +253,7 @@ export class Checkers {
     memberState.applied++
     memberState.model.apply(entry)
     this.options.trace.note(number, 'apply', index, term, entry.crc)
-    if (index % COMPARE_EVERY === 0) this.compare(number, memberState, index)
+    if (index % COMPARE_EVERY_ENTRIES === 0) this.compareTables(number, memberState, index)
   }
 
   /** Checks a change that has been committed. */
@@ -278,17 +287,17 @@ export class Checkers {
   }
 
   /** Checks that the table matches other members' at this index and agrees with the reference model. */
-  private compare(number: number, memberState: MemberState, index: number): void {
+  private compareTables(number: number, memberState: MemberState, index: number): void {
     const mine = digest(memberState.store!)
-    const other = this.digests.get(index)
-    this.digests.set(index, mine)
+    const other = this.digestsByIndex.get(index)
+    this.digestsByIndex.set(index, mine)
     this.options.trace.note(number, 'digest', index, mine)
     if (other !== undefined && other !== mine)
       this.fail(`tables differ at entry ${index}: m${number} has a different digest than the other members`)
-    this.recount(number, memberState)
+    this.recountSwarms(number, memberState)
   }
 
-  private recount(number: number, memberState: MemberState): void {
+  private recountSwarms(number: number, memberState: MemberState): void {
     const announcer = new Announcer(memberState.store!, 1)
     const { words, peers } = this
     for (const swarm of this.options.swarms) {
@@ -298,8 +307,8 @@ export class Checkers {
       words.set(swarm, 5)
       announcer.buildResponse(words, 0, MAX_PEERS, 3, peers, 0)
       const listed = [
-        ...names4(peers, 0, announcer.count4),
-        ...names6(peers, announcer.count4 * 3, announcer),
+        ...ipv4PeerNames(peers, 0, announcer.count4),
+        ...ipv6PeerNames(peers, announcer.count4 * 3, announcer),
       ]
       const counts = { seeders: announcer.seeders, leechers: announcer.leechers }
       const mismatch = this.findMismatch(memberState.model, swarm[0]!, listed, counts, null)
@@ -382,18 +391,18 @@ export class Checkers {
   }
 
   /** Returns the highest index that any response had reflected by `ms`. */
-  private reflectedBy(ms: number): number {
-    let at = this.reflected.length - 1
-    while (this.reflected[at]!.ms > ms) at--
-    return this.reflected[at]!.index
+  private reflectedIndexAt(ms: number): number {
+    let at = this.reflectedIndexHistory.length - 1
+    while (this.reflectedIndexHistory[at]!.ms > ms) at--
+    return this.reflectedIndexHistory[at]!.index
   }
 
   private recordReflected(index: number): void {
-    const last = this.reflected.at(-1)!
+    const last = this.reflectedIndexHistory.at(-1)!
     if (index <= last.index) return
     const ms = this.options.now()
     if (ms === last.ms) last.index = index
-    else this.reflected.push({ ms, index })
+    else this.reflectedIndexHistory.push({ ms, index })
   }
 
   /** Checks a response as it leaves a member. `term` is the member's term if it leads, otherwise 0. */
@@ -419,9 +428,9 @@ export class Checkers {
       term > 0
         ? operation.requestedMs
         : Math.min(operation.requestedMs, this.options.now() - this.options.maxStalenessMs)
-    if (model.index < this.reflectedBy(since))
+    if (model.index < this.reflectedIndexAt(since))
       this.fail(
-        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.reflectedBy(since)}`,
+        `${name} ${term > 0 ? 'as leader' : 'as follower'}: stale, an earlier response reflected entry ${this.reflectedIndexAt(since)}`,
       )
     if (action === 1) this.checkAnnounce(name, model, operation, b)
     else this.checkScrape(name, model, operation, b)
@@ -449,8 +458,8 @@ export class Checkers {
     const counts = { leechers: b.readUInt32BE(12), seeders: b.readUInt32BE(16) }
     const halves = new Uint16Array(b.buffer.slice(b.byteOffset + 20, b.byteOffset + b.length))
     const peers = operation.v6
-      ? names6(halves, 0, { count6: (b.length - 20) / 18 })
-      : names4(halves, 0, (b.length - 20) / 6)
+      ? ipv6PeerNames(halves, 0, { count6: (b.length - 20) / 18 })
+      : ipv4PeerNames(halves, 0, (b.length - 20) / 6)
     const mismatch = this.findMismatch(model, swarm, operation.leave ? null : peers, counts, operation)
     if (mismatch !== null) this.fail(`${name}: ${mismatch}`)
     if (peers.includes(operation.peer)) this.fail(`${name}: the peer list contains the requesting client`)
@@ -458,8 +467,8 @@ export class Checkers {
 
   private recordAcknowledged(operation: Operation): void {
     const key = `${operation.swarms[0]} ${operation.peer}`
-    const acknowledged = this.acknowledged.get(key)
-    if (acknowledged === undefined) this.acknowledged.set(key, [operation])
+    const acknowledged = this.acknowledgedOperations.get(key)
+    if (acknowledged === undefined) this.acknowledgedOperations.set(key, [operation])
     else acknowledged.push(operation)
   }
 
@@ -468,7 +477,7 @@ export class Checkers {
    * of this peer may be applied later and override it.
    */
   private checkNotOverridden(name: string, model: ReferenceModel, operation: Operation): void {
-    const before = this.acknowledged
+    const before = this.acknowledgedOperations
       .get(`${operation.swarms[0]} ${operation.peer}`)
       ?.findLast(({ respondedMs, records }) => respondedMs < operation.requestedMs && records.length > 0)
     if (before === undefined) return
@@ -505,20 +514,20 @@ export class Checkers {
       )
     for (const number of numbers) {
       const memberState = this.memberState(number)
-      if (memberState.applied !== this.order.length)
-        this.fail(`m${number} has applied ${memberState.applied} of ${this.order.length} entries`)
-      this.recount(number, memberState)
+      if (memberState.applied !== this.appliedIndexes.length)
+        this.fail(`m${number} has applied ${memberState.applied} of ${this.appliedIndexes.length} entries`)
+      this.recountSwarms(number, memberState)
       const first = this.memberState(numbers[0]!).store!
       if (digest(memberState.store!) !== digest(first))
         this.fail(
-          `tables differ at the end: m${numbers[0]} and m${number} ${difference(first, memberState.store!)}`,
+          `tables differ at the end: m${numbers[0]} and m${number} ${describeStoreDifference(first, memberState.store!)}`,
         )
     }
   }
 }
 
 /** Describes the first difference between two tables. */
-const difference = (a: Store, b: Store): string => {
+const describeStoreDifference = (a: Store, b: Store): string => {
   const [usedA, usedB] = [usedBytes(a), usedBytes(b)]
   for (const [i, name] of BUFFER_NAMES.entries()) {
     if (usedA[i] !== usedB[i]) return `use ${usedA[i]} and ${usedB[i]} bytes of ${name}`
@@ -534,13 +543,13 @@ const difference = (a: Store, b: Store): string => {
   return 'nowhere'
 }
 
-const names4 = (halves: Uint16Array, at: number, count: number): string[] =>
+const ipv4PeerNames = (halves: Uint16Array, at: number, count: number): string[] =>
   Array.from({ length: count }, (_, i) => {
     const o = at + 3 * i
     return peerName(false, [halves[o]! | (halves[o + 1]! << 16)], 0, halves[o + 2]!)
   })
 
-const names6 = (halves: Uint16Array, at: number, { count6 }: { count6: number }): string[] =>
+const ipv6PeerNames = (halves: Uint16Array, at: number, { count6 }: { count6: number }): string[] =>
   Array.from({ length: count6 }, (_, i) => {
     const o = at + 9 * i
     const address = [0, 2, 4, 6].map((w) => halves[o + w]! | (halves[o + w + 1]! << 16))

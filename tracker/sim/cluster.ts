@@ -28,7 +28,7 @@ import { addressOfMember, type Frame, KEEPALIVE_MS, MAX_MISSED_KEEPALIVES, type 
 import type { ClusterOptions, SimulatedNode } from './node.ts'
 import { SimulatedPasskey } from './passkeys.ts'
 import { Restores } from './restores.ts'
-import { drawUpgrade, maxClusterVersionAt } from './upgrade.ts'
+import { drawUpgradeTimeMs, maxClusterVersionAt } from './upgrade.ts'
 import { Client, clientOfTransaction, type SimulatedClient, type WorkloadWorld } from './workload.ts'
 
 const MAX_PENDING_COMMITS = 64
@@ -36,8 +36,8 @@ const MAX_QUEUED_REFRESHES = 256
 /** Maximum number of nodes ever created. It is below the first client number. */
 const MAX_NODES = 16
 /** Offset of the clients' network numbers, which follow those of the members. */
-const CLIENTS_FROM = 1000
-const INTERNET = { delayMs: 1, jitterMs: 4, loss: 0.01, repeat: 0.01, reorder: 0.2 }
+const FIRST_CLIENT_NUMBER = 1000
+const INTERNET_CONDITIONS = { delayMs: 1, jitterMs: 4, loss: 0.01, repeat: 0.01, reorder: 0.2 }
 /** Delay before a process that has exited or stopped is restarted. */
 const RESTART_DELAY_MS = 1000
 
@@ -61,7 +61,7 @@ export class Cluster {
   postponeUpgrades = false
   private readonly options: ClusterOptions
   private readonly bootstrap: BootstrapRecord
-  private readonly initial: readonly { readonly name: string; readonly address: string }[]
+  private readonly initialMembers: readonly { readonly name: string; readonly address: string }[]
   private readonly internet: Network<() => void>
   private readonly memberSeeds: Random
 
@@ -71,7 +71,7 @@ export class Cluster {
     const { random, clock } = this
     this.trace = new Trace(() => clock.now(), options.print)
     const numbers = Array.from({ length: options.members }, (_, i) => i + 1)
-    this.initial = numbers.map((n) => ({ name: nameOf(n), address: addressOfMember(n) }))
+    this.initialMembers = numbers.map((n) => ({ name: nameOf(n), address: addressOfMember(n) }))
     this.infoHashes = Array.from({ length: options.swarms }, () => random.bytes(20))
     this.bootstrap = drawBootstrapRecord(random, options.expires)
     this.checkers = new Checkers({
@@ -85,9 +85,9 @@ export class Cluster {
       now: () => clock.now(),
       trace: this.trace,
     })
-    this.connections = this.connect(random.fork())
+    this.connections = this.createConnections(random.fork())
     this.internet = new Network(clock, random.fork(), { deliver: (_from, _to, arrive) => arrive() })
-    this.internet.conditions = INTERNET
+    this.internet.conditions = INTERNET_CONDITIONS
     this.memberSeeds = random.fork()
     for (const number of numbers) this.addNode(nameOf(number), false)
     this.world = this.makeWorld()
@@ -98,7 +98,7 @@ export class Cluster {
     )
   }
 
-  private connect(random: Random): Connections {
+  private createConnections(random: Random): Connections {
     return new Connections({
       clock: this.clock,
       random,
@@ -128,7 +128,7 @@ export class Cluster {
       frontEnd: null,
       startCount: 0,
       // A copy runs the newest version, which may have written its disk.
-      upgradedMs: copy === null ? drawUpgrade(this.random, this.options.upgrades, joins) : 0,
+      upgradedMs: copy === null ? drawUpgradeTimeMs(this.random, this.options.upgrades, joins) : 0,
       lost: false,
       stopping: false,
       copied: false,
@@ -190,10 +190,10 @@ export class Cluster {
       passkeys: this.passkeys,
       random: this.random.fork(),
       // Clients may also reach a copy that runs alongside its original.
-      members: () => [...this.members(), ...this.nodes.filter(isRunningCopy).map((s) => s.number)],
+      members: () => [...this.memberNodeNumbers(), ...this.nodes.filter(isRunningCopy).map((s) => s.number)],
       send: (client: number, member: number, from: Endpoint, bytes: Uint8Array) =>
-        this.internet.send(CLIENTS_FROM + client, member, () =>
-          this.request(client, member, { from, bytes }),
+        this.internet.send(FIRST_CLIENT_NUMBER + client, member, () =>
+          this.sendClientRequest(client, member, { from, bytes }),
         ),
     }
   }
@@ -224,7 +224,7 @@ export class Cluster {
     })
   }
 
-  private request(client: number, to: number, datagram: Datagram): void {
+  private sendClientRequest(client: number, to: number, datagram: Datagram): void {
     const node = this.node(to)
     const { frontEnd } = node
     if (frontEnd === null) return
@@ -245,7 +245,7 @@ export class Cluster {
     this.trace.note(number, 'answer', client, action, transaction, member.applied)
     this.checkers.checkResponse(number, member.isLeader ? member.term : 0, bytes)
     const source = this.clients[client - 1] ?? this.floodClients.get(client)!
-    this.internet.send(number, CLIENTS_FROM + client, () => source.receive(number, to, bytes))
+    this.internet.send(number, FIRST_CLIENT_NUMBER + client, () => source.receive(number, to, bytes))
   }
 
   private runWhenResumed(node: SimulatedNode, run: () => void): void {
@@ -258,12 +258,12 @@ export class Cluster {
   }
 
   /** Returns the nodes whose process is running or paused. */
-  running(): number[] {
+  runningNodeNumbers(): number[] {
     return this.nodes.filter((s) => s.member !== null).map((s) => s.number)
   }
 
   /** Returns the current members according to the leader, excluding those that are permanently lost. */
-  members(): number[] {
+  memberNodeNumbers(): number[] {
     const leader = this.leader()
     const all = leader === 0 ? this.nodesWithDisk() : this.node(leader).member!.others
     const misplaced = all.find((n) => this.node(n).copyOf !== 0)
@@ -274,7 +274,7 @@ export class Cluster {
 
   /** Returns the addresses of all members except one, as DNS would. */
   private addresses(except: number): string[] {
-    return this.members()
+    return this.memberNodeNumbers()
       .filter((n) => n !== except)
       .map(addressOfMember)
   }
@@ -329,7 +329,7 @@ export class Cluster {
       startCount,
       name: node.name,
       address: addressOfMember(this.connections.addressOwner(number)),
-      initialMembers: node.joins ? [] : this.initial,
+      initialMembers: node.joins ? [] : this.initialMembers,
       join: node.joins ? this.addresses(number) : null,
       maxVoters: options.maxVoters,
       maxClusterVersion: maxClusterVersionAt(node.upgradedMs, this.clock.now()),
@@ -351,7 +351,7 @@ export class Cluster {
       isDown: (to, channel) => this.connections.isDown(number, to, channel),
       observer: node.copied
         ? this.checkers.copyObserver(number)
-        : this.checkers.observer(number, startCount, store),
+        : this.checkers.createObserver(number, startCount, store),
       canary: options.canary,
       note: (kind, ...numbers) => trace.note(number, kind, ...numbers),
       send: (to, frame) => mine() && this.connections.send(number, to, frame),
@@ -359,7 +359,7 @@ export class Cluster {
       signalPendingWork: () => {
         this.hasPendingWork = true
       },
-      ended: (error, bug) => mine() && this.ended(node, error, bug),
+      ended: (error, bug) => mine() && this.onMemberExited(node, error, bug),
       stopped: () => {
         if (!mine()) return
         trace.note(number, 'stopped')
@@ -369,7 +369,7 @@ export class Cluster {
     })
   }
 
-  private ended(node: SimulatedNode, error: unknown, bug: boolean): void {
+  private onMemberExited(node: SimulatedNode, error: unknown, bug: boolean): void {
     const gone =
       error instanceof BootstrapError ? /^member (\d+) .* was removed by/.exec(error.message) : null
     if (gone !== null && this.checkers.wasRemoved(Number(gone[1]))) {
@@ -441,7 +441,7 @@ export class Cluster {
   }
 
   /** Sends a membership or leadership request to the leader. */
-  change(request: MembershipRequest): void {
+  requestMembershipChange(request: MembershipRequest): void {
     const leader = this.leader()
     if (leader === 0) return
     this.node(leader).member!.change(request)
@@ -482,7 +482,7 @@ export class Cluster {
     this.trace.note(number, 'jumpClock', ms)
   }
 
-  cut(from: number, to: number): void {
+  cutLink(from: number, to: number): void {
     this.connections.network.cut(from, to)
     this.trace.note(from, 'cut', to)
   }

@@ -9,16 +9,20 @@ import type { Trace } from './env/trace.ts'
 import type { Frame, Member } from './host.ts'
 
 /** Interval between reconnection attempts. */
-const DIAL_MS = 150
+const REDIAL_INTERVAL_MS = 150
 
 /** The network's view of a node. */
-export type End = { readonly startCount: number; readonly lost: boolean; readonly member: Member | null }
+export type ConnectionEnd = {
+  readonly startCount: number
+  readonly lost: boolean
+  readonly member: Member | null
+}
 
 export type ConnectionsOptions = {
   readonly clock: VirtualClock
   readonly random: Random
   readonly trace: Trace
-  readonly end: (number: number) => End
+  readonly end: (number: number) => ConnectionEnd
   /** Delivers a message to `member`. */
   readonly deliver: (from: number, to: number, frame: Frame, member: Member) => void
   /** Signals that asynchronous work is pending. */
@@ -32,16 +36,16 @@ export class Connections {
   private readonly receivers = new WeakMap<Frame, Member | null>()
   /** Maps a node's number to the copy that has taken over its address. */
   private readonly takenAddresses = new Map<number, number>()
-  private readonly dialing = new Set<number>()
+  private readonly redialingNodes = new Set<number>()
   /** Connections that are broken and being redialed. */
-  private readonly down = new Set<string>()
+  private readonly downLinks = new Set<string>()
 
   constructor(options: ConnectionsOptions) {
     this.options = options
     const { clock, random, trace } = options
     this.network = new Network<Frame>(clock, random, {
-      deliver: (from, to, frame) => this.arrive(from, to, frame),
-      broken: (from, to, channel) => this.broken(from, to, channel),
+      deliver: (from, to, frame) => this.deliverFrame(from, to, frame),
+      broken: (from, to, channel) => this.onLinkBroken(from, to, channel),
       result: (outcome, from, to, frame) => {
         if (outcome === 'waits') trace.note(from, 'send', to, ...frame.label)
         else if (outcome === 'repeated') trace.note(from, 'repeated', to, ...frame.label)
@@ -53,11 +57,11 @@ export class Connections {
 
   send(from: number, to: number, frame: Frame): void {
     const { channel } = frame
-    this.dialing.add(from)
+    this.redialingNodes.add(from)
     if (channel === null) this.network.send(from, to, frame)
     else if (this.isDown(from, to, channel)) this.options.trace.note(from, 'lost', to, ...frame.label)
     else {
-      this.receivers.set(frame, this.listener(to).member)
+      this.receivers.set(frame, this.listenerAt(to).member)
       this.network.sendInOrder(from, to, frame, channel)
     }
   }
@@ -66,12 +70,12 @@ export class Connections {
   isDown(from: number, to: number, channel: number): boolean {
     return (
       this.network.isCut(from, to) ||
-      this.listener(to).member?.serving !== true ||
-      this.down.has(this.key(from, to, channel))
+      this.listenerAt(to).member?.serving !== true ||
+      this.downLinks.has(this.linkKey(from, to, channel))
     )
   }
 
-  private key(from: number, to: number, channel: number): string {
+  private linkKey(from: number, to: number, channel: number): string {
     return `${from} ${this.options.end(from).startCount} ${to} ${channel}`
   }
 
@@ -96,15 +100,15 @@ export class Connections {
   }
 
   private breakAll(to: number): void {
-    for (const from of this.dialing)
+    for (const from of this.redialingNodes)
       if (from !== to) for (const channel of CHANNELS) this.network.break(from, to, channel)
   }
 
-  private listener(number: number): End {
+  private listenerAt(number: number): ConnectionEnd {
     return this.options.end(this.takenAddresses.get(number) ?? number)
   }
 
-  private arrive(from: number, to: number, frame: Frame): void {
+  private deliverFrame(from: number, to: number, frame: Frame): void {
     const at = frame.reply === true ? to : (this.takenAddresses.get(to) ?? to)
     const { member } = this.options.end(at)
     const ended = member?.serving !== true || this.receivers.get(frame) !== member
@@ -115,27 +119,27 @@ export class Connections {
   }
 
   /** Notifies both ends of a broken connection and starts redialing. */
-  private broken(from: number, to: number, channel: number): void {
+  private onLinkBroken(from: number, to: number, channel: number): void {
     const { clock, trace, end, signalPendingWork } = this.options
-    const key = this.key(from, to, channel)
-    if (this.down.has(key)) return
-    this.down.add(key)
+    const key = this.linkKey(from, to, channel)
+    if (this.downLinks.has(key)) return
+    this.downLinks.add(key)
     trace.note(from, 'broken', to, channel)
     const { member } = end(from)
     member?.broken(to, channel)
-    this.listener(to).member?.broken(from, channel)
+    this.listenerAt(to).member?.broken(from, channel)
     signalPendingWork()
     const dial = (): void => {
       if (member === null || end(from).member !== member || end(to).lost) return
-      if (this.network.isCut(from, to) || this.listener(to).member?.serving !== true)
-        clock.after(DIAL_MS, dial)
+      if (this.network.isCut(from, to) || this.listenerAt(to).member?.serving !== true)
+        clock.after(REDIAL_INTERVAL_MS, dial)
       else {
-        this.down.delete(key)
+        this.downLinks.delete(key)
         trace.note(from, 'connected', to, channel)
         member.connected(to, channel)
         signalPendingWork()
       }
     }
-    clock.after(DIAL_MS, dial)
+    clock.after(REDIAL_INTERVAL_MS, dial)
   }
 }

@@ -24,14 +24,14 @@ import type { Canary } from './host.ts'
 export type Endpoint = { readonly family: 4 | 6; readonly address: readonly number[]; readonly port: number }
 export type Datagram = { readonly from: Endpoint; readonly bytes: Uint8Array }
 
-const BATCH = 16
+const DATAGRAMS_PER_BATCH = 16
 const RESPONSE_BYTES = 1200
 const MAX_WAITING = 64
 const COMMIT_TIMEOUT_MS = 3500
 /** Minimum sleep of an idle worker. It is 5 ms in production, and longer here to save events. */
 const MIN_SLEEP_MS = 25
 /** Latency of a wakeup. */
-const WAKE_MS = 0.05
+const WAKEUP_LATENCY_MS = 0.05
 /** Capacity of a socket's receive queue in datagrams. Further ones are dropped, as by a kernel. */
 const SOCKET_CAPACITY = 256
 
@@ -43,17 +43,17 @@ class ArraySocket implements UdpSocket {
   readonly inbox: Inbox
   readonly outbox: Outbox
   readonly arrived: Datagram[] = []
-  private readonly sent: (to: Endpoint, bytes: Uint8Array) => void
+  private readonly onSent: (to: Endpoint, bytes: Uint8Array) => void
 
   constructor(family: 4 | 6, sent: (to: Endpoint, bytes: Uint8Array) => void) {
     this.family = family
-    this.sent = sent
-    this.inbox = new Inbox(family, BATCH)
-    this.outbox = new Outbox(family, BATCH, RESPONSE_BYTES)
+    this.onSent = sent
+    this.inbox = new Inbox(family, DATAGRAMS_PER_BATCH)
+    this.outbox = new Outbox(family, DATAGRAMS_PER_BATCH, RESPONSE_BYTES)
   }
 
   receive(): number {
-    const taken = this.arrived.splice(0, BATCH)
+    const taken = this.arrived.splice(0, DATAGRAMS_PER_BATCH)
     const { inbox } = this
     taken.forEach(({ from, bytes }, i) => {
       inbox.bytes.set(bytes, i * inbox.strideWords * 4)
@@ -76,7 +76,7 @@ class ArraySocket implements UdpSocket {
       const address = family === 4 ? [outbox.to[at + 1]!] : [...outbox.to.subarray(at + 2, at + 6)]
       const from = o * outbox.strideWords * 4
       const bytes = outbox.bytes.slice(from, from + outbox.lengths[o * 4 + 2]!)
-      this.sent({ family, address, port: outbox.to[at]! >>> 16 }, bytes)
+      this.onSent({ family, address, port: outbox.to[at]! >>> 16 }, bytes)
     }
     return n
   }
@@ -122,7 +122,7 @@ export class FrontEnd {
   /** The ring buffers of UDP clients and of browsers. */
   readonly producers: readonly ProducerBuffers[]
   private timer: Timer | null = null
-  private wakeMs = Number.POSITIVE_INFINITY
+  private nextWakeAtMs = Number.POSITIVE_INFINITY
 
   constructor(parts: FrontEndParts) {
     const { store, control, producer, clock, seed } = parts
@@ -176,17 +176,17 @@ export class FrontEnd {
 
   /** Schedules an iteration because a datagram or an outcome has arrived. */
   wake(): void {
-    this.sleep(WAKE_MS)
+    this.sleep(WAKEUP_LATENCY_MS)
   }
 
   private sleep(ms: number): void {
     const { clock } = this.parts
     const at = clock.now() + ms
     if (this.timer !== null) {
-      if (this.wakeMs <= at) return
+      if (this.nextWakeAtMs <= at) return
       clock.cancel(this.timer)
     }
-    this.wakeMs = at
+    this.nextWakeAtMs = at
     this.timer = clock.after(ms, () => {
       this.timer = null
       this.run()
@@ -200,7 +200,7 @@ export class FrontEnd {
       const first = ring.tail
       const busy = loop.run()
       if (ring.tail !== first) {
-        parts.pendingCommits(ring, (slot) => bigEndian(this.pending.transactions[slot]!), first, ring.tail)
+        parts.pendingCommits(ring, (slot) => toBigEndian(this.pending.transactions[slot]!), first, ring.tail)
         parts.published()
       }
       if (!busy) break
@@ -209,5 +209,5 @@ export class FrontEnd {
   }
 }
 
-const bigEndian = (raw: number): number =>
+const toBigEndian = (raw: number): number =>
   (((raw & 0xff) << 24) | ((raw & 0xff00) << 8) | ((raw >>> 8) & 0xff00) | (raw >>> 24)) >>> 0

@@ -3,13 +3,13 @@
 // code.
 
 import { crc32 } from 'node:zlib'
-import { tagIn } from '../swarm/credentials/accounts.ts'
+import { peerTagIn } from '../swarm/credentials/accounts.ts'
 import {
   BATCH,
   BOOTSTRAP,
   CLUSTER_VERSION,
+  decodeJsonEntry,
   ENTRY_WORDS,
-  jsonOf,
   PART_WORDS,
   REPLACE,
   RESTORE_CHUNK,
@@ -32,7 +32,7 @@ import { BUCKET_MS } from '../swarm/table/layout.ts'
 import { Account, type ReportedTotals } from './passkeys.ts'
 
 /** A staged restore is dropped after this much cluster time without a new chunk. */
-const STAGED_MS = 60_000
+const STAGED_RESTORE_TIMEOUT_MS = 60_000
 
 export type Change = {
   /** The first 32-bit word of the info hash, which is unique among the simulation's swarms. */
@@ -78,7 +78,7 @@ export const peerName = (v6: boolean, address: ArrayLike<number>, at: number, po
     ? `6:${address[at]}.${address[at + 1]}.${address[at + 2]}.${address[at + 3]}:${port}`
     : `4:${address[at]}:${port}`
 
-export const decode = (index: number, term: number, data: Uint8Array): HistoryEntry => {
+export const decodeHistoryEntry = (index: number, term: number, data: Uint8Array): HistoryEntry => {
   const words = new Int32Array(data.slice().buffer, 0, data.length >>> 2)
   const timeMs = (words[1]! >>> 0) + words[2]! * 2 ** 32
   const sections: Section[] = []
@@ -86,8 +86,8 @@ export const decode = (index: number, term: number, data: Uint8Array): HistoryEn
   const kind = words.length < ENTRY_WORDS ? 0 : words[0]! & 0xff
   const count = kind === BATCH ? words[3]! : 0
   const clusterVersion =
-    kind === BOOTSTRAP || kind === CLUSTER_VERSION ? (jsonOf(words) as { level: number }).level : 0
-  for (let n = 0; n < count; n++, at += words[at + 4]!) sections.push(section(words, at))
+    kind === BOOTSTRAP || kind === CLUSTER_VERSION ? (decodeJsonEntry(words) as { level: number }).level : 0
+  for (let n = 0; n < count; n++, at += words[at + 4]!) sections.push(decodeSection(words, at))
   const restoreChunk =
     kind === RESTORE_CHUNK || kind === REPLACE
       ? {
@@ -99,7 +99,7 @@ export const decode = (index: number, term: number, data: Uint8Array): HistoryEn
   return { index, term, crc: crc32(data, term), timeMs, clusterVersion, sections, restoreChunk }
 }
 
-const section = (words: Int32Array, at: number): Section => {
+const decodeSection = (words: Int32Array, at: number): Section => {
   const changes: Change[] = []
   let o = at + SECTION_WORDS
   for (let part = 0; part < words[at + 5]!; part++) {
@@ -109,7 +109,7 @@ const section = (words: Int32Array, at: number): Section => {
     const end = o + PART_WORDS + words[o + 3]!
     if (isChanges)
       for (let i = 0, c = o + PART_WORDS; i < count; i++, c += loggedWords(words[c]!))
-        if (!isBrowserChange(words[c]!)) changes.push(change(words, c, (first + i) | 0))
+        if (!isBrowserChange(words[c]!)) changes.push(decodeChange(words, c, (first + i) | 0))
     o = end
   }
   const member = (words[at]! >>> 0) + words[at + 1]! * 2 ** 32
@@ -122,7 +122,7 @@ const section = (words: Int32Array, at: number): Section => {
 const isBrowserChange = (word0: number): boolean =>
   (word0 & WEB) !== 0 || (word0 & KIND_MASK) === CLOSE_ALL_SOCKETS
 
-const change = (words: Int32Array, at: number, sequence: number): Change => {
+const decodeChange = (words: Int32Array, at: number, sequence: number): Change => {
   const word0 = words[at]!
   const v6 = (word0 & IPV6) !== 0
   const hash = at + (v6 ? 5 : 2)
@@ -133,13 +133,14 @@ const change = (words: Int32Array, at: number, sequence: number): Change => {
     leave: (word0 & KIND_MASK) === LEAVE,
     seeder: (word0 & SEEDER) !== 0,
     completed: (word0 & COMPLETED) !== 0,
-    tag: tagIn(words, at, hash),
-    reportedTotals: (word0 & HAS_PASSKEY) === 0 ? null : reportedTotals(words, hash, (word0 & STARTED) !== 0),
+    tag: peerTagIn(words, at, hash),
+    reportedTotals:
+      (word0 & HAS_PASSKEY) === 0 ? null : decodeReportedTotals(words, hash, (word0 & STARTED) !== 0),
     sequence,
   }
 }
 
-const reportedTotals = (words: Int32Array, hash: number, started: boolean): ReportedTotals => {
+const decodeReportedTotals = (words: Int32Array, hash: number, started: boolean): ReportedTotals => {
   const view = new DataView(words.buffer, words.byteOffset + hash * 4)
   const clientKey = `${words[hash]} ${words.subarray(hash + 6, hash + 11).join()}`
   return { clientKey, started, down: Number(view.getBigUint64(48)), up: Number(view.getBigUint64(64)) }
@@ -153,19 +154,20 @@ export class ReferenceModel {
   readonly last = new Map<string, { change: Change; index: number; timeMs: number }>()
   index = 0
   timeMs = 0
-  private staged: { restore: string; chunks: Int32Array[]; timeMs: number } | null = null
-  private readonly batches = new Map<number, { incarnation: number; number: number }>()
+  private stagedRestore: { restore: string; chunks: Int32Array[]; timeMs: number } | null = null
+  private readonly lastBatchByMember = new Map<number, { incarnation: number; number: number }>()
 
   apply(entry: HistoryEntry, onChange?: (section: Section, change: Change) => void): void {
     this.index = entry.index
     this.model.clusterVersion = Math.max(this.model.clusterVersion, entry.clusterVersion)
     if (entry.timeMs > this.timeMs) this.timeMs = Math.min(entry.timeMs, this.timeMs + 2000)
-    if (this.staged !== null && this.timeMs - this.staged.timeMs > STAGED_MS) this.staged = null
+    if (this.stagedRestore !== null && this.timeMs - this.stagedRestore.timeMs > STAGED_RESTORE_TIMEOUT_MS)
+      this.stagedRestore = null
     if (entry.restoreChunk !== null) this.restoreChunk(entry.restoreChunk)
     for (const s of entry.sections) {
-      if (!this.isNext(s)) continue
+      if (!this.isNextBatch(s)) continue
       for (const c of s.changes) {
-        this.change(c)
+        this.applyChange(c)
         this.last.set(`${c.swarm} ${c.peer}`, { change: c, index: entry.index, timeMs: this.timeMs })
         onChange?.(s, c)
       }
@@ -173,22 +175,22 @@ export class ReferenceModel {
   }
 
   /** Drops a removed member's batch numbers. */
-  forget(member: number): void {
-    this.batches.delete(member)
+  forgetMember(member: number): void {
+    this.lastBatchByMember.delete(member)
   }
 
   private restoreChunk({ restore, number, words }: RestoreChunk): void {
-    if (number === 0 && words !== null) this.staged = { restore, chunks: [], timeMs: this.timeMs }
-    const { staged } = this
-    if (staged?.restore !== restore || staged.chunks.length !== number) return
-    staged.timeMs = this.timeMs
+    if (number === 0 && words !== null) this.stagedRestore = { restore, chunks: [], timeMs: this.timeMs }
+    const { stagedRestore } = this
+    if (stagedRestore?.restore !== restore || stagedRestore.chunks.length !== number) return
+    stagedRestore.timeMs = this.timeMs
     if (words !== null) {
-      staged.chunks.push(words)
+      stagedRestore.chunks.push(words)
       return
     }
-    this.staged = null
+    this.stagedRestore = null
     this.model.swarms.clear()
-    for (const restoreChunk of staged.chunks) this.restore(restoreChunk)
+    for (const restoreChunk of stagedRestore.chunks) this.restore(restoreChunk)
   }
 
   /** Restores one torrent from a chunk in the format of swarm/snapshot/restore-chunks.ts. */
@@ -213,17 +215,17 @@ export class ReferenceModel {
     this.model.swarms.set(String(swarm), { peers, browsers: new Map(), completed: words[6]! })
   }
 
-  private isNext({ member, incarnation, number }: Section): boolean {
-    const last = this.batches.get(member) ?? { incarnation: 0, number: 0 }
+  private isNextBatch({ member, incarnation, number }: Section): boolean {
+    const last = this.lastBatchByMember.get(member) ?? { incarnation: 0, number: 0 }
     const next =
       incarnation > last.incarnation
         ? number === 1
         : incarnation === last.incarnation && number === ((last.number + 1) | 0)
-    if (next) this.batches.set(member, { incarnation, number })
+    if (next) this.lastBatchByMember.set(member, { incarnation, number })
     return next
   }
 
-  private change(c: Change): void {
+  private applyChange(c: Change): void {
     const swarm = String(c.swarm)
     if (c.reportedTotals !== null) this.account.change(c.reportedTotals, c.leave)
     if (c.leave) this.model.leave(swarm, c.peer, c.v6, c.tag)

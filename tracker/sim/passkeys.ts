@@ -6,11 +6,11 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { EVENT_STARTED, EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { encodePasskey } from '../frontend/auth/passkey.ts'
 import type { Member } from '../replica/member.ts'
-import { addEntry } from '../swarm/credentials/credential-entry.ts'
+import { addCredentialEntry } from '../swarm/credentials/credential-entry.ts'
 import {
   CREDENTIALS_MIN_VERSION,
   credentialKeys,
-  credentialNamed,
+  findCredentialByName,
   PASSKEYS_OFF,
   passkeyMode,
 } from '../swarm/credentials/credentials.ts'
@@ -18,7 +18,7 @@ import { settingsEntry } from '../swarm/entries/entry.ts'
 import type { Store } from '../swarm/table/store.ts'
 import type { NodeEnvironment } from './host.ts'
 
-const NAME = 'crowd'
+const PASSKEY_NAME = 'crowd'
 /** Time after which every serving member has applied a new setting. */
 const PROPAGATION_MS = 3000
 
@@ -30,36 +30,44 @@ export class SimulatedPasskey {
   enabled = false
   /** Totals acknowledged to clients, which are a lower bound for the passkey's account. */
   readonly acknowledged: ByteTotals = { down: 0, up: 0 }
-  private text: string | null = null
+  private passkeyText: string | null = null
   /**
    * True if passkeys were enabled after bootstrap, so that some members may not have applied the setting yet.
    */
   private enabledLater = false
-  private sinceMs = Number.POSITIVE_INFINITY
+  private availableSinceMs = Number.POSITIVE_INFINITY
 
   /** The leader's periodic task: enables passkeys and creates one. */
   runOnce({ store, canary, random }: NodeEnvironment, member: Pick<Member<unknown>, 'propose'>): void {
-    if (!this.enabled || canary !== null || this.text !== null || store.clusterVersion < CREDENTIALS_MIN_VERSION) return
+    if (
+      !this.enabled ||
+      canary !== null ||
+      this.passkeyText !== null ||
+      store.clusterVersion < CREDENTIALS_MIN_VERSION
+    )
+      return
     if (passkeyMode(store) === PASSKEYS_OFF) {
       this.enabledLater = true
       void member.propose(settingsEntry({ passkeys: 'optional' }))
       return
     }
-    const passkey = credentialNamed(store, 'passkey', NAME)
+    const passkey = findCredentialByName(store, 'passkey', PASSKEY_NAME)
     if (passkey === null) {
       const spare = random.bytes(64)
-      void member.propose(addEntry({ kind: 'passkey', name: NAME, madeSeconds: 0, mark: 0, spare }))
+      void member.propose(
+        addCredentialEntry({ kind: 'passkey', name: PASSKEY_NAME, madeSeconds: 0, mark: 0, spare }),
+      )
       return
     }
     const { generation, passkeyKey } = credentialKeys(store)
-    this.text = encodePasskey({ ...passkey, key: passkeyKey!, generation })
+    this.passkeyText = encodePasskey({ ...passkey, key: passkeyKey!, generation })
   }
 
   /** Returns the passkey for a client that starts now, or null if there is none yet. */
-  at(nowMs: number): string | null {
-    if (this.text === null) return null
-    this.sinceMs = Math.min(this.sinceMs, nowMs)
-    return this.enabledLater && nowMs < this.sinceMs + PROPAGATION_MS ? null : this.text
+  passkeyAt(nowMs: number): string | null {
+    if (this.passkeyText === null) return null
+    this.availableSinceMs = Math.min(this.availableSinceMs, nowMs)
+    return this.enabledLater && nowMs < this.availableSinceMs + PROPAGATION_MS ? null : this.passkeyText
   }
 }
 
@@ -87,7 +95,7 @@ export class TransferCounter {
   nextTotals(event: number, nowMs: number): { downloaded: bigint; uploaded: bigint } {
     const { random, reported: reportedTotals } = this
     if (event === EVENT_STARTED) {
-      const passkey = this.passkeys.at(nowMs)
+      const passkey = this.passkeys.passkeyAt(nowMs)
       this.startAcknowledged = false
       this.reported = { down: 0, up: 0 }
       this.acknowledged = { down: 0, up: 0 }
@@ -132,7 +140,7 @@ export class Account {
 
   /** Compares the account with a table's. Returns the difference, or null if they agree. */
   findMismatch(store: Store): string | null {
-    const passkey = credentialNamed(store, 'passkey', NAME)
+    const passkey = findCredentialByName(store, 'passkey', PASSKEY_NAME)
     const { down, up } = this.sums
     const actual = [passkey?.downloadedBytes ?? 0, passkey?.uploadedBytes ?? 0, passkey?.peers ?? 0]
     const expected = [down, up, this.peers.size]

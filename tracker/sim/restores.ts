@@ -14,7 +14,7 @@ type Leader = Pick<Member<unknown>, 'peers' | 'others' | 'propose'>
 
 export class Restores {
   private requested = false
-  private saved: readonly Int32Array[] | null = null
+  private savedChunks: readonly Int32Array[] | null = null
 
   /** Requests a restore, which the next leader to check performs. */
   request(): void {
@@ -28,13 +28,13 @@ export class Restores {
   runOnce(environment: NodeEnvironment, member: Leader): void {
     if (!this.requested || environment.store.clusterVersion < RESTORE_MIN_VERSION) return
     this.requested = false
-    const chunks = this.saved
-    this.saved = [...restoreChunksOf(environment.store)].flatMap(splitRecords)
-    if (chunks !== null) void restore(environment, member, chunks)
+    const chunks = this.savedChunks
+    this.savedChunks = [...restoreChunksOf(environment.store)].flatMap(splitRecords)
+    if (chunks !== null) void proposeRestore(environment, member, chunks)
   }
 }
 
-async function restore(
+async function proposeRestore(
   environment: NodeEnvironment,
   member: Leader,
   chunks: readonly Int32Array[],
@@ -55,7 +55,7 @@ function splitRecords(chunk: Int32Array): Int32Array[] {
 }
 
 /** Runs the leader's periodic tasks: version upgrade, restore and passkey creation. */
-export function leaderTurn(
+export function runLeaderTasks(
   environment: NodeEnvironment,
   member: Leader,
   directory: Directory,

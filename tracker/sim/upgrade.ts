@@ -17,7 +17,7 @@ const UPGRADED_BY_MS = 7000
  * Draws a replica's upgrade time. Returns 0, the newest version from the start, for a joining replica or if
  * `upgrades` is false.
  */
-export const drawUpgrade = (random: Random, upgrades: boolean, joins: boolean): number =>
+export const drawUpgradeTimeMs = (random: Random, upgrades: boolean, joins: boolean): number =>
   upgrades && !joins ? random.between(0, UPGRADED_BY_MS) : 0
 
 /** Returns the highest cluster version that a replica supports at `nowMs`. */
@@ -35,7 +35,7 @@ export const raiseClusterVersion = (
   const { random, store, maxClusterVersion: clusterVersion } = environment
   const known = others.map((id) => {
     const supportedVersion = peers.maxClusterVersionOf(id)
-    const contact = peers.of(id)
+    const contact = peers.contactOf(id)
     const msSinceContact = contact === null ? null : environment.clock.now() - contact.lastContactMs
     return { id, supportedVersion, agreedVersion: supportedVersion, msSinceContact }
   })

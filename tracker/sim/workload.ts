@@ -44,23 +44,24 @@ export interface SimulatedClient {
 }
 
 /** Client n's transaction IDs are n * 2^20 plus a counter. */
-const COUNT_BITS = 20
-export const transactionOf = (source: number, count: number): number => source * 2 ** COUNT_BITS + count
-export const clientOfTransaction = (transaction: number): number => transaction >>> COUNT_BITS
+const REQUEST_COUNT_BITS = 20
+export const transactionOf = (source: number, count: number): number =>
+  source * 2 ** REQUEST_COUNT_BITS + count
+export const clientOfTransaction = (transaction: number): number => transaction >>> REQUEST_COUNT_BITS
 
-type State = 'absent' | 'leecher' | 'seeder' | 'unknown'
+type PeerState = 'absent' | 'leecher' | 'seeder' | 'unknown'
 /** A planned announce. `to` is the client's state once it is acknowledged. */
-type PlannedAnnounce = { readonly to: State; readonly event: number; readonly left: bigint }
+type PlannedAnnounce = { readonly to: PeerState; readonly event: number; readonly left: bigint }
 
 /** Age at which a connection ID is renewed. IDs are valid for at least two minutes of cluster time. */
-const ID_MS = 60_000
+const CONNECTION_ID_RENEWAL_MS = 60_000
 /** Minimum retry delay; the maximum is twice this. It is shorter than real clients' to cover more cases. */
 const RETRY_MS = 1000
 /** Number of attempts after which a request is abandoned. */
 const MAX_ATTEMPTS = 8
 /** Fraction of clients that hop, and the probability that one hops after a response. */
-const SWITCHING_CLIENTS = 0.3
-const SWITCHES = 0.6
+const SWITCHING_CLIENT_FRACTION = 0.3
+const MEMBER_SWITCH_PROBABILITY = 0.6
 
 export class Client implements SimulatedClient {
   readonly number: number
@@ -68,17 +69,17 @@ export class Client implements SimulatedClient {
   private readonly options: WorkloadOptions
   private readonly random: Random
   private readonly infoHash: Uint8Array
-  private readonly transfer: TransferCounter
+  private readonly transferCounter: TransferCounter
   private readonly key: number
   private readonly switchesMembers: boolean
   private endpoint: Endpoint
-  private state: State = 'absent'
+  private state: PeerState = 'absent'
   private member: number
-  private id = 0n
-  private idMs = Number.NEGATIVE_INFINITY
+  private connectionId = 0n
+  private connectionIdObtainedAtMs = Number.NEGATIVE_INFINITY
   private operation: Operation | null = null
   private request: Request | null = null
-  private planned: PlannedAnnounce | null = null
+  private plannedAnnounce: PlannedAnnounce | null = null
   private attempts = 0
   private timer: Timer | null = null
   private stopping = false
@@ -93,19 +94,19 @@ export class Client implements SimulatedClient {
     this.random = world.random.fork()
     const { random } = this
     this.infoHash = random.pick(options.infoHashes)
-    this.transfer = new TransferCounter(world.passkeys, new Random(number), random.bytes(20))
+    this.transferCounter = new TransferCounter(world.passkeys, new Random(number), random.bytes(20))
     this.key = random.chance(0.3) ? 0 : random.nextUint32() | 1
     const v6 = random.chance(0.25)
     // Public addresses in 30.0.0.0/8 and 2a00::/16, as raw words in memory order.
     const address = v6 ? [0x0000002a, 0, 0, number << 24] : [0x1e | (number << 24)]
     this.endpoint = { family: v6 ? 6 : 4, address, port: 1000 + random.below(50_000) }
     this.member = random.pick(world.members())
-    this.switchesMembers = random.chance(SWITCHING_CLIENTS)
+    this.switchesMembers = random.chance(SWITCHING_CLIENT_FRACTION)
   }
 
   /** Starts the client. Its first request follows after a pause. */
   begin(): void {
-    this.next()
+    this.scheduleNextRequest()
   }
 
   /** Stops starting new requests. The current one continues. */
@@ -117,19 +118,19 @@ export class Client implements SimulatedClient {
     return this.operation !== null
   }
 
-  private next(): void {
+  private scheduleNextRequest(): void {
     if (this.stopping) return
     const ms = this.random.exponential(this.options.pauseMs)
     this.world.clock.after(ms, () => {
-      if (!this.stopping) this.start()
+      if (!this.stopping) this.startRequest()
     })
   }
 
-  private start(): void {
+  private startRequest(): void {
     const { random } = this
     this.attempts = 0
     if (random.chance(0.4)) this.prepareRequest('scrape', null)
-    else this.prepareRequest('announce', this.draw())
+    else this.prepareRequest('announce', this.drawAnnounce())
     this.transmit()
   }
 
@@ -140,17 +141,17 @@ export class Client implements SimulatedClient {
   private switchMember(): void {
     const others = this.world.members().filter((number) => number !== this.member)
     if (this.stopping || others.length === 0) {
-      this.next()
+      this.scheduleNextRequest()
       return
     }
     this.member = this.random.pick(others)
     this.attempts = 0
-    this.prepareRequest('announce', this.draw(true))
+    this.prepareRequest('announce', this.drawAnnounce(true))
     this.transmit()
   }
 
   /** Draws the next announce. After an unknown outcome, the client sends an explicit event. */
-  private draw(switchesMembers = false): PlannedAnnounce {
+  private drawAnnounce(switchesMembers = false): PlannedAnnounce {
     const { random } = this
     const join: PlannedAnnounce = { to: 'leecher', event: EVENT_STARTED, left: 1000n }
     const seed: PlannedAnnounce = { to: 'seeder', event: EVENT_STARTED, left: 0n }
@@ -167,15 +168,15 @@ export class Client implements SimulatedClient {
       case 'leecher':
         if (random.chance(0.25)) return { to: 'seeder', event: EVENT_COMPLETED, left: 0n }
     }
-    if (random.chance(0.05)) this.move()
+    if (random.chance(0.05)) this.changePort()
     if (random.chance(switchesMembers ? 0.6 : 0.25)) return leave
     return { to: this.state, event: EVENT_NONE, left: this.state === 'seeder' ? 0n : 1000n }
   }
 
   /** Changes the port, as after a NAT rebinding. With a key, the tracker still recognizes the client. */
-  private move(): void {
+  private changePort(): void {
     this.endpoint = { ...this.endpoint, port: 1000 + this.random.below(50_000) }
-    this.idMs = Number.NEGATIVE_INFINITY
+    this.connectionIdObtainedAtMs = Number.NEGATIVE_INFINITY
   }
 
   private prepareRequest(kind: Operation['kind'], planned: PlannedAnnounce | null): void {
@@ -184,7 +185,7 @@ export class Client implements SimulatedClient {
     const v6 = endpoint.family === 6
     const hashes =
       kind === 'scrape' ? this.random.shuffle([...this.options.infoHashes]).slice(0, 2) : [this.infoHash]
-    this.planned = planned
+    this.plannedAnnounce = planned
     this.operation = checkers.registerRequest({
       transaction: transactionOf(this.number, ++this.requestCount),
       kind,
@@ -203,8 +204,8 @@ export class Client implements SimulatedClient {
             connectionId: 0n,
             transactionId,
             infoHash: this.infoHash,
-            ...this.transfer.nextTotals(planned.event, this.world.clock.now()),
-            peerId: this.transfer.peerId,
+            ...this.transferCounter.nextTotals(planned.event, this.world.clock.now()),
+            peerId: this.transferCounter.peerId,
             left: planned.left,
             event: planned.event,
             ip: 0,
@@ -212,7 +213,7 @@ export class Client implements SimulatedClient {
             numWant: 200,
             // Swap the bytes, because the checkers read ports in memory order.
             port: ((endpoint.port & 0xff) << 8) | (endpoint.port >>> 8),
-            urlData: this.transfer.urlData,
+            urlData: this.transferCounter.urlData,
           }
   }
 
@@ -226,9 +227,9 @@ export class Client implements SimulatedClient {
     }
     // Try each member twice, because a lost response is as likely as a dead member.
     if (this.attempts > 0 && this.attempts % 2 === 0) this.nextMember()
-    const known = clock.now() - this.idMs < ID_MS
+    const known = clock.now() - this.connectionIdObtainedAtMs < CONNECTION_ID_RENEWAL_MS
     const request: Request = known
-      ? ({ ...this.request!, connectionId: this.id } as Request)
+      ? ({ ...this.request!, connectionId: this.connectionId } as Request)
       : { kind: 'connect', transactionId: operation.transaction }
     this.world.send(this.number, this.member, this.endpoint, encodeRequest(request))
     this.attempts++
@@ -237,10 +238,10 @@ export class Client implements SimulatedClient {
   }
 
   private abandon(): void {
-    if (this.planned !== null) this.state = 'unknown'
+    if (this.plannedAnnounce !== null) this.state = 'unknown'
     this.operation = null
     this.nextMember()
-    this.next()
+    this.scheduleNextRequest()
   }
 
   private nextMember(): void {
@@ -257,8 +258,8 @@ export class Client implements SimulatedClient {
     if (this.timer !== null) world.clock.cancel(this.timer)
     switch (response.kind) {
       case 'connect':
-        this.id = response.connectionId
-        this.idMs = world.clock.now()
+        this.connectionId = response.connectionId
+        this.connectionIdObtainedAtMs = world.clock.now()
         this.member = member
         this.attempts = 0
         this.transmit()
@@ -266,17 +267,17 @@ export class Client implements SimulatedClient {
       case 'error':
         // This request was rejected and never appended, but a copy sent to another member may still take
         // effect.
-        if (this.planned !== null) this.state = 'unknown'
+        if (this.plannedAnnounce !== null) this.state = 'unknown'
         break
       default:
-        if (this.planned !== null) this.state = this.planned.to
-        if (this.planned !== null) this.transfer.acknowledge()
+        if (this.plannedAnnounce !== null) this.state = this.plannedAnnounce.to
+        if (this.plannedAnnounce !== null) this.transferCounter.acknowledge()
         this.member = member
         this.responded++
     }
     this.operation = null
-    if (this.switchesMembers && this.random.chance(SWITCHES)) this.switchMember()
-    else this.next()
+    if (this.switchesMembers && this.random.chance(MEMBER_SWITCH_PROBABILITY)) this.switchMember()
+    else this.scheduleNextRequest()
   }
 }
 

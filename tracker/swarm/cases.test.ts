@@ -18,13 +18,13 @@
 import { test } from 'node:test'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
-import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
-import { type Credential, credentialNamed, credentialsOf } from './credentials/credentials.ts'
+import { addCredentialEntry, revokeCredentialEntry } from './credentials/credential-entry.ts'
+import { type Credential, findCredentialByName, listCredentials } from './credentials/credentials.ts'
 import { accessEntry, BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from './entries/entry.ts'
 import { EntryApplier } from './machine/apply.ts'
-import { memberAt } from './peers/socket-owners.ts'
+import { memberOfOwnerBit } from './peers/socket-owners.ts'
 import { Announcer } from './queries/announce.ts'
-import { WebAnnouncer, webRecord } from './queries/web-announce.ts'
+import { WebAnnouncer, writeWebChangeRecord } from './queries/web-announce.ts'
 import { type AccessOperation, ALLOW, DENY } from './table/access.ts'
 import {
   CLOSE_ALL_SOCKETS,
@@ -39,15 +39,15 @@ import {
   WORD_DETAILS,
   WORD_PASSKEY,
 } from './table/change.ts'
-import { allocate, limitsFor, PAGE } from './table/layout.ts'
+import { allocate, limitsFor, UNITS_PER_PAGE } from './table/layout.ts'
 import { publicationRecord, readPublication } from './table/publications.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { Store } from './table/store.ts'
 
 const DECISION_NAMES = ['none', 'refresh', 'change', 'denied', 'busy']
-const WORDS = 24
+const RECORD_WORDS = 24
 
-type Line = { readonly swarm: string; readonly address: string; readonly rest: readonly string[] }
+type CaseLine = { readonly swarm: string; readonly address: string; readonly rest: readonly string[] }
 
 const optionOf = (rest: readonly string[], key: string): string | undefined =>
   rest.find((r) => r.startsWith(`${key}=`))?.slice(key.length + 1)
@@ -65,13 +65,13 @@ function putAddress(text: string, words: Int32Array): void {
 const hashOf = (swarm: string): Int32Array => new Int32Array(5).fill(swarm.charCodeAt(0))
 
 /** Returns the peer_id for a browser @NAME: "-NAME" padded with zeros. */
-const browser = (address: string): Uint8Array => Buffer.from(`-${address.slice(1)}`.padEnd(20, '\0'))
+const browserPeerId = (address: string): Uint8Array => Buffer.from(`-${address.slice(1)}`.padEnd(20, '\0'))
 
-function record(kind: number, line: Line): Int32Array {
-  const words = new Int32Array(WORDS)
+function buildChangeRecord(kind: number, line: CaseLine): Int32Array {
+  const words = new Int32Array(RECORD_WORDS)
   if (line.address.startsWith('@')) {
     const infoHash = new Uint8Array(hashOf(line.swarm).buffer)
-    webRecord(words, kind as typeof PUT, 0, browser(line.address), infoHash)
+    writeWebChangeRecord(words, kind as typeof PUT, 0, browserPeerId(line.address), infoHash)
   } else {
     words[0] = kind
     putAddress(line.address, words)
@@ -92,17 +92,17 @@ function record(kind: number, line: Line): Int32Array {
 const formatTotals = (c: Credential): string =>
   `${c.name} peers=${c.peers} announces=${c.announces} down=${c.downloadedBytes} up=${c.uploadedBytes}`
 
-class World {
+class CaseRunner {
   private store!: Store
   private apply!: EntryApplier
   private announcer!: Announcer
   /** Last batch number of each member incarnation. */
-  private batches = new Map<string, number>()
+  private lastBatchNumbers = new Map<string, number>()
   /** The member that proposes the next entry. */
   private self = { id: 7, incarnation: 1 }
   private timeMs = 0
   /** Passkey numbers by name, including revoked passkeys. */
-  private readonly numbers = new Map<string, number>()
+  private readonly passkeyNumbers = new Map<string, number>()
   private readonly names = new Set<string>()
 
   handle(c: Case): string {
@@ -110,25 +110,25 @@ class World {
       case 'store':
         return this.open(c)
       case 'apply':
-        return this.change(c)
+        return this.applyChanges(c)
       case 'announce':
         return this.announce(c)
       case 'publish':
         return this.publish(c)
       case 'published':
-        return c.args.map((swarm) => `${swarm} ${this.published(swarm)}`).join('\n')
+        return c.args.map((swarm) => `${swarm} ${this.describePublication(swarm)}`).join('\n')
       case 'passkeys':
         this.apply.apply(settingsEntry({ passkeys: c.args[0] as 'off' }))
         return ''
       case 'passkey':
         return this.addPasskey(c)
       case 'revoke':
-        this.apply.apply(revokeEntry({ kind: 'passkey', name: c.args[0]! }))
+        this.apply.apply(revokeCredentialEntry({ kind: 'passkey', name: c.args[0]! }))
         return ''
       case 'totals':
-        return credentialsOf(this.store, 'passkey').map(formatTotals).join('\n')
+        return listCredentials(this.store, 'passkey').map(formatTotals).join('\n')
       case 'scrape':
-        return c.args.map((swarm) => `${swarm} ${this.counts(swarm)}`).join('\n')
+        return c.args.map((swarm) => `${swarm} ${this.formatCounts(swarm)}`).join('\n')
       case 'allow':
       case 'deny': {
         const [operation, ...swarms] = c.args
@@ -143,7 +143,7 @@ class World {
   }
 
   private open(c: Case): string {
-    const pages = Math.ceil(integerOption(c, 'peers', 4096) / PAGE)
+    const pages = Math.ceil(integerOption(c, 'peers', 4096) / UNITS_PER_PAGE)
     const limits = {
       ...limitsFor(8 << 20, c.options.get('details') === 'on'),
       pages4: pages,
@@ -154,7 +154,7 @@ class World {
     this.store = new Store(allocate(limits, true))
     this.apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
     this.announcer = new Announcer(this.store, 1)
-    this.batches = new Map()
+    this.lastBatchNumbers = new Map()
     this.self = { id: 7, incarnation: 1 }
     this.timeMs = 0
     const allowPrivate = (c.options.get('allow-private-ips') ?? 'auto') as 'auto'
@@ -175,8 +175,8 @@ class World {
     const name = c.args[0]!
     const spare = new Uint8Array(64).fill(1)
     const maxPeers = integerOption(c, 'peers', 0)
-    this.apply.apply(addEntry({ kind: 'passkey', name, maxPeers, madeSeconds: 0, mark: 0, spare }))
-    this.numbers.set(name, credentialNamed(this.store, 'passkey', name)!.number)
+    this.apply.apply(addCredentialEntry({ kind: 'passkey', name, maxPeers, madeSeconds: 0, mark: 0, spare }))
+    this.passkeyNumbers.set(name, findCredentialByName(this.store, 'passkey', name)!.number)
     return ''
   }
 
@@ -189,7 +189,7 @@ class World {
     ;['down', 'left', 'up'].forEach((key, i) => {
       view.setBigUint64((WORD_DETAILS + 6 + 2 * i) * 4, BigInt(optionOf(rest, key) ?? 0))
     })
-    words[WORD_PASSKEY] = this.numbers.get(name)!
+    words[WORD_PASSKEY] = this.passkeyNumbers.get(name)!
     return words
   }
 
@@ -204,13 +204,13 @@ class World {
       private: flags.includes('private'),
       byToken: flags.includes('token'),
     }
-    const writer = this.begin()
+    const writer = this.beginBatch()
     writer.addPublications(0, [publicationRecord(new Uint8Array(hashOf(swarm).buffer), metadata)], 1)
     this.apply.apply(batchEntry(this.timeMs, [writer.bytes()]))
     return this.counterChanges(before)
   }
 
-  private published(swarm: string): string {
+  private describePublication(swarm: string): string {
     const k = this.store.torrent(hashOf(swarm), 0)
     const read = k < 0 ? null : readPublication(this.store, k)
     if (read === null) return 'nothing'
@@ -230,55 +230,62 @@ class World {
    * Runs the `apply` command. Cluster time advances by two seconds per entry, so empty entries are applied
    * first as needed.
    */
-  private change(c: Case): string {
+  private applyChanges(c: Case): string {
     const before = this.store.counters()
     const until = integerOption(c, 't', this.timeMs / 1000) * 1000
     this.self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'incarnation', 1) }
-    while (this.timeMs + 2000 < until) this.entry((this.timeMs += 2000), [], [])
+    while (this.timeMs + 2000 < until) this.applyBatchEntry((this.timeMs += 2000), [], [])
     this.timeMs = until
     const changes: Int32Array[] = []
     const refreshes: number[] = []
     const swarms = new Set<string>()
     for (const text of c.input.split('\n').filter((l) => l !== '')) {
-      if (text === 'close-sockets') changes.push(new Int32Array(WORDS).fill(CLOSE_ALL_SOCKETS, 0, 1))
+      if (text === 'close-sockets') changes.push(new Int32Array(RECORD_WORDS).fill(CLOSE_ALL_SOCKETS, 0, 1))
       if (text === 'close-sockets') continue
       const [kind, swarm, address, ...rest] = text.split(' ') as [string, string, string]
       swarms.add(swarm)
-      const words = this.withPasskey(record(kind === 'leave' ? LEAVE : PUT, { swarm, address, rest }), rest)
+      const words = this.withPasskey(
+        buildChangeRecord(kind === 'leave' ? LEAVE : PUT, { swarm, address, rest }),
+        rest,
+      )
       if (kind !== 'refresh') changes.push(words)
       else if (this.announcer.announce(words, 0, 0, 1, new Uint16Array(900), 0) === 1)
         refreshes.push(this.announcer.refreshWord)
     }
     for (const s of swarms) this.names.add(s)
-    this.entry(this.timeMs, changes, refreshes)
+    this.applyBatchEntry(this.timeMs, changes, refreshes)
     const shown = swarms.size > 0 ? [...swarms] : [...this.names]
-    return [...shown.map((s) => `${s} ${this.counts(s)}`), this.counterChanges(before)]
+    return [...shown.map((s) => `${s} ${this.formatCounts(s)}`), this.counterChanges(before)]
       .filter((l) => l !== '')
       .join('\n')
   }
 
   /** Starts the current member's next batch. */
-  private begin(): BatchWriter {
+  private beginBatch(): BatchWriter {
     const { id, incarnation } = this.self
-    const number = (this.batches.get(`${id}/${incarnation}`) ?? 0) + 1
-    this.batches.set(`${id}/${incarnation}`, number)
+    const number = (this.lastBatchNumbers.get(`${id}/${incarnation}`) ?? 0) + 1
+    this.lastBatchNumbers.set(`${id}/${incarnation}`, number)
     const writer = new BatchWriter(1 << 16)
     writer.begin(id, incarnation, number)
     return writer
   }
 
-  private entry(timeMs: number, changes: readonly Int32Array[], refreshes: readonly number[]): void {
-    const writer = this.begin()
-    const words = new Int32Array(WORDS * Math.max(1, changes.length))
+  private applyBatchEntry(
+    timeMs: number,
+    changes: readonly Int32Array[],
+    refreshes: readonly number[],
+  ): void {
+    const writer = this.beginBatch()
+    const words = new Int32Array(RECORD_WORDS * Math.max(1, changes.length))
     changes.forEach((record, i) => {
-      words.set(record, i * WORDS)
+      words.set(record, i * RECORD_WORDS)
     })
-    writer.addChanges(0, { words, at: (n) => n * WORDS }, 0, changes.length)
+    writer.addChanges(0, { words, at: (n) => n * RECORD_WORDS }, 0, changes.length)
     if (refreshes.length > 0) writer.addRefreshes(0, Int32Array.from(refreshes), refreshes.length)
     this.apply.apply(batchEntry(timeMs, [writer.bytes()]))
   }
 
-  private counts(swarm: string): string {
+  private formatCounts(swarm: string): string {
     const a = this.announcer
     a.scrape(hashOf(swarm), 0)
     return `seeders=${a.seeders} leechers=${a.leechers} completed=${a.completed}`
@@ -298,7 +305,7 @@ class World {
         .toString()
         .replace(/\0+$/, '')
       const bits = [...Array(16).keys()].map((bit) => a.owners[i]! & (1 << bit)).filter((bit) => bit !== 0)
-      return `@${name} at ${bits.map((bit) => memberAt(this.store, bit)).join()}`
+      return `@${name} at ${bits.map((bit) => memberOfOwnerBit(this.store, bit)).join()}`
     })
     return [`${DECISION_NAMES[what]} seeders=${a.seeders} leechers=${a.leechers}`, ...found.sort()].join('\n')
   }
@@ -308,7 +315,7 @@ class World {
     const rest = [...flags]
     for (const [key, value] of c.options) rest.push(`${key}=${value}`)
     const kind = rest.includes('stopped') ? LEAVE : PUT
-    const words = this.withPasskey(record(kind, { swarm, address, rest }), rest)
+    const words = this.withPasskey(buildChangeRecord(kind, { swarm, address, rest }), rest)
     if (address.startsWith('@')) return this.announceBrowser(c, words)
     const out = new Uint16Array(4000)
     const a = this.announcer
@@ -345,6 +352,6 @@ for (const name of [
   'passkeys',
 ])
   test(`cases: ${name}`, async () => {
-    const world = new World()
+    const world = new CaseRunner()
     await runCases(new URL(`./testdata/${name}.txt`, import.meta.url), (c) => world.handle(c))
   })

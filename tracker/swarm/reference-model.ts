@@ -55,7 +55,7 @@ export class Model {
     event: boolean,
     peerId = '',
   ): void {
-    const swarm = this.swarm(hash)
+    const swarm = this.getOrCreateSwarm(hash)
     const old = swarm.peers.get(address)
     let known = old !== undefined
     let wasSeeder = old?.seeder ?? false
@@ -64,7 +64,7 @@ export class Model {
     if (tag !== 0 && !sameTag)
       for (const [key, peer] of swarm.peers)
         if (peer.tag === tag && peer.v6 === v6 && key !== address) {
-          if (!this.moved(key, address)) own = 0
+          if (!this.isMove(key, address)) own = 0
           else {
             swarm.peers.delete(key)
             if (!known) wasSeeder = peer.seeder
@@ -78,7 +78,7 @@ export class Model {
     swarm.peers.set(address, { address, v6, seeder, tag: own, bucket: this.bucket, peerId })
   }
 
-  private swarm(hash: string): ModelSwarm {
+  private getOrCreateSwarm(hash: string): ModelSwarm {
     const known = this.swarms.get(hash)
     if (known !== undefined) return known
     const created = { peers: new Map(), browsers: new Map(), completed: 0 }
@@ -87,7 +87,7 @@ export class Model {
   }
 
   putBrowser(hash: string, peerId: string, seeder: boolean, event: boolean, owner: string): void {
-    const swarm = this.swarm(hash)
+    const swarm = this.getOrCreateSwarm(hash)
     const old = swarm.browsers.get(peerId)
     if (seeder && old?.seeder !== true && (old !== undefined || event)) swarm.completed++
     swarm.browsers.set(peerId, { seeder, owners: new Set([...(old?.owners ?? []), owner]) })
@@ -110,10 +110,10 @@ export class Model {
     const peers = this.swarms.get(hash)?.peers
     if (peers === undefined || peers.delete(address) || this.clusterVersion < 2 || tag === 0) return
     for (const [key, peer] of peers)
-      if (peer.tag === tag && peer.v6 === v6 && this.moved(key, address)) peers.delete(key)
+      if (peer.tag === tag && peer.v6 === v6 && this.isMove(key, address)) peers.delete(key)
   }
 
-  private moved(from: string, to: string): boolean {
+  private isMove(from: string, to: string): boolean {
     return portOf(from) === portOf(to) || (this.clusterVersion >= 2 && hostOf(from) === hostOf(to))
   }
 

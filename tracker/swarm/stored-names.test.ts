@@ -2,15 +2,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addEntry, revokeEntry } from './credentials/credential-entry.ts'
+import { addCredentialEntry, revokeCredentialEntry } from './credentials/credential-entry.ts'
 import { bootstrapEntry, readBootstrapRecord, settingsEntry } from './entries/entry.ts'
 import { limitsFor } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 
-const payload = (entry: Uint8Array): string => /\{".*\}/.exec(Buffer.from(entry).toString('latin1'))![0]
+const jsonPayloadOf = (entry: Uint8Array): string => /\{".*\}/.exec(Buffer.from(entry).toString('latin1'))![0]
 
 test('settings and bootstrap entries store the passkey mode as `tickets`', () => {
-  assert.equal(payload(settingsEntry({ passkeys: 'required' })), '{"tickets":"required"}')
+  assert.equal(jsonPayloadOf(settingsEntry({ passkeys: 'required' })), '{"tickets":"required"}')
   const record = {
     clusterId: 'c'.repeat(32),
     hashSeed: 5,
@@ -20,7 +20,7 @@ test('settings and bootstrap entries store the passkey mode as `tickets`', () =>
     settings: { ...DEFAULT_SETTINGS, passkeys: 'required' },
     level: 4,
   } as const
-  assert.deepEqual(JSON.parse(payload(bootstrapEntry(record))).settings, {
+  assert.deepEqual(JSON.parse(jsonPayloadOf(bootstrapEntry(record))).settings, {
     intervalSeconds: 1800,
     intervalMaxSeconds: 3600,
     numwantDefault: 50,
@@ -36,12 +36,14 @@ test('settings and bootstrap entries store the passkey mode as `tickets`', () =>
 test('credential entries store a passkey as a `ticket` with `peersMost`', () => {
   const spare = Uint8Array.of(9)
   assert.equal(
-    payload(addEntry({ kind: 'passkey', name: 'ada', maxPeers: 3, madeSeconds: 1, mark: 2, spare })),
+    jsonPayloadOf(
+      addCredentialEntry({ kind: 'passkey', name: 'ada', maxPeers: 3, madeSeconds: 1, mark: 2, spare }),
+    ),
     '{"do":"add","kind":"ticket","name":"ada","infoHash":"","role":"","tokenHash":"","expirySeconds":0,' +
       '"peersMost":3,"madeSeconds":1,"mark":2,"spare":"09"}',
   )
   assert.equal(
-    payload(revokeEntry({ kind: 'passkey', name: 'ada' })),
+    jsonPayloadOf(revokeCredentialEntry({ kind: 'passkey', name: 'ada' })),
     '{"do":"revoke","kind":"ticket","name":"ada"}',
   )
 })

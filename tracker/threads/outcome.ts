@@ -14,7 +14,7 @@ export const REFUSED = 2
 export const UNKNOWN = 3
 export type Outcome = typeof APPLIED | typeof REFUSED | typeof UNKNOWN
 
-const WORDS = 4
+const WORDS_PER_OUTCOME = 4
 
 /** Each record is one outcome for `count` changes, starting at sequence number `first` (mod 2^32). */
 export class OutcomeRing {
@@ -34,7 +34,7 @@ export class OutcomeRing {
    */
   push(first: number, count: number, outcome: Outcome): boolean {
     const r = this.ring
-    if (r.freeWords(WORDS) < WORDS) return false
+    if (r.freeWords(WORDS_PER_OUTCOME) < WORDS_PER_OUTCOME) return false
     r.push(first)
     r.push(count)
     r.push(outcome)
@@ -52,18 +52,18 @@ export class OutcomeRing {
    */
   next(): boolean {
     const r = this.ring
-    if (r.available() < WORDS) return false
+    if (r.available() < WORDS_PER_OUTCOME) return false
     const at = r.head & r.mask
     this.first = r.words[at]!
     this.count = r.words[at + 1]!
     this.outcome = r.words[at + 2]!
-    r.head = (r.head + WORDS) | 0
+    r.head = (r.head + WORDS_PER_OUTCOME) | 0
     Atomics.store(r.control, 0, r.head)
     return true
   }
 
   available(): boolean {
-    return this.ring.available() >= WORDS
+    return this.ring.available() >= WORDS_PER_OUTCOME
   }
 
   setSleeping(isSleeping: boolean): void {

@@ -7,7 +7,7 @@ import { ChangeRing } from './ring.ts'
 import type { Control } from './state.ts'
 
 /** Maximum sleep on the outcome ring, which bounds the cost of a lost wakeup. */
-const SLEEP_MS = 1000
+const MAX_SLEEP_MS = 1000
 
 /** The minimum state of a change that awaits its outcome. */
 export type PendingCommit = {
@@ -24,19 +24,19 @@ export class PendingChanges<P extends PendingCommit> {
   /** Pending changes by slot. Null if the slot is free or its outcome has been handled. */
   private readonly slots: (P | null)[]
   /** Sequence number of the oldest change that is still pending. */
-  private oldest: number
+  private oldestSequence: number
   private asleep = false
 
   constructor(producer: ProducerBuffers) {
     this.changes = new ChangeRing(producer.changes)
     this.outcomes = new OutcomeRing(producer.outcomes)
     this.slots = new Array<P | null>(this.changes.slots).fill(null)
-    this.oldest = this.changes.tail
+    this.oldestSequence = this.changes.tail
   }
 
   /** Number of slots in use, from the oldest pending change to the newest. */
   get size(): number {
-    return (this.changes.tail - this.oldest) | 0
+    return (this.changes.tail - this.oldestSequence) | 0
   }
 
   /** Copies the record into the next slot. Returns false if the ring is full. */
@@ -72,7 +72,7 @@ export class PendingChanges<P extends PendingCommit> {
         setImmediate(wake)
       } else this.watchOutcomes(drain)
     }
-    const wait = this.sleep() ? Atomics.waitAsync(this.outcomes.control, 32, 1, SLEEP_MS) : null
+    const wait = this.sleep() ? Atomics.waitAsync(this.outcomes.control, 32, 1, MAX_SLEEP_MS) : null
     if (wait?.async) void wait.value.then(wake)
     else setImmediate(wake)
   }
@@ -94,8 +94,8 @@ export class PendingChanges<P extends PendingCommit> {
       const { first, count, outcome } = outcomes
       for (let i = 0; i < count; i++) settle((first + i) | 0, outcome)
     }
-    while (this.oldest !== changes.tail && this.slots[this.oldest & changes.mask] === null)
-      this.oldest = (this.oldest + 1) | 0
+    while (this.oldestSequence !== changes.tail && this.slots[this.oldestSequence & changes.mask] === null)
+      this.oldestSequence = (this.oldestSequence + 1) | 0
   }
 
   get(sequence: number): P | null {
@@ -108,9 +108,9 @@ export class PendingChanges<P extends PendingCommit> {
   }
 
   /** Calls `abandon` once for each change that has waited longer than `waitMs`. */
-  timedOut(nowMs: number, waitMs: number, abandon: (change: P) => void): void {
+  abandonTimedOut(nowMs: number, waitMs: number, abandon: (change: P) => void): void {
     const { changes } = this
-    for (let n = this.oldest; n !== changes.tail; n = (n + 1) | 0) {
+    for (let n = this.oldestSequence; n !== changes.tail; n = (n + 1) | 0) {
       const change = this.get(n)
       if (change === null || change.timedOut) continue
       if (nowMs - change.sinceMs <= waitMs) return

@@ -18,14 +18,14 @@ export type ProducerBuffers = {
  * refreshes. Both must be powers of two.
  */
 export const producerBuffers = (maxPending: number, maxRefreshes: number, eventFd = -1): ProducerBuffers => ({
-  changes: resident(changeRingBuffer(maxPending)),
-  refreshes: resident(ringBuffer(maxRefreshes)),
-  outcomes: resident(ringBuffer(Math.max(4096, maxPending * 4))),
+  changes: makeResident(changeRingBuffer(maxPending)),
+  refreshes: makeResident(ringBuffer(maxRefreshes)),
+  outcomes: makeResident(ringBuffer(Math.max(4096, maxPending * 4))),
   eventFd,
 })
 
 /** Pre-faults a buffer. A ring soon touches all its pages anyway, so the memory shows up at startup. */
-const resident = (buffer: SharedArrayBuffer): SharedArrayBuffer => {
+const makeResident = (buffer: SharedArrayBuffer): SharedArrayBuffer => {
   new Uint8Array(buffer).fill(0)
   return buffer
 }

@@ -24,12 +24,12 @@ const refreshes = new WordRing(producer.refreshes)
 const outcomes = new OutcomeRing(producer.outcomes)
 const sums = new Int32Array(options.sums)
 const scratch = new Int32Array(64)
-let seen = 0
-let words = 0
+let consumedChanges = 0
+let consumedWords = 0
 
 // Atomics.waitAsync alone does not keep the event loop alive.
-const alive = setInterval(() => {}, 60_000)
-while (seen < options.changes || words < options.words) {
+const keepAliveTimer = setInterval(() => {}, 60_000)
+while (consumedChanges < options.changes || consumedWords < options.words) {
   const n = changes.available()
   for (let i = 0; i < n; i++) {
     const at = changes.at(changes.head + i)
@@ -38,7 +38,7 @@ while (seen < options.changes || words < options.words) {
   if (n > 0) {
     const first = changes.head
     changes.consume(n)
-    seen += n
+    consumedChanges += n
     while (!outcomes.push(first, n, (first & 1) === 0 ? APPLIED : REFUSED))
       throw new Error('outcome ring full')
     outcomes.publish()
@@ -46,7 +46,7 @@ while (seen < options.changes || words < options.words) {
   }
   const m = refreshes.drain(scratch, 0, 7)
   for (let i = 0; i < m; i++) sums[1] = (Math.imul(sums[1]!, 31) + scratch[i]!) | 0
-  words += m
+  consumedWords += m
   if (n + m > 0) continue
   const sleep = control.sleepReplica(1000)
   if (changes.available() > 0 || refreshes.available() > 0) {
@@ -56,4 +56,4 @@ while (seen < options.changes || words < options.words) {
   if (sleep.async) await sleep.value
   control.clearReplicaSleepFlag()
 }
-clearInterval(alive)
+clearInterval(keepAliveTimer)

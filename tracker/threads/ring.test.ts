@@ -10,15 +10,15 @@ import { ChangeRing, changeRingBuffer, RECORD_WORDS, ringBuffer, WordRing } from
 import type { ConsumerOptions } from './ring-thread.case.ts'
 import { Control, controlBuffer, SERVING, STOPPING, WAITING } from './state.ts'
 
-const CHANGES = 60_000
-const WORDS = 60_000
+const CHANGE_COUNT = 60_000
+const WORD_COUNT = 60_000
 
 test('changes and words reach a second thread, and outcomes come back', async () => {
   const producer = producerBuffers(64, 128)
   const control = controlBuffer()
   const shared = new Control(control)
   const sums = new SharedArrayBuffer(8)
-  const options: ConsumerOptions = { producer, control, changes: CHANGES, words: WORDS, sums }
+  const options: ConsumerOptions = { producer, control, changes: CHANGE_COUNT, words: WORD_COUNT, sums }
   const thread = new Worker(new URL('./ring-thread.case.ts', import.meta.url), { workerData: options })
   let over = false
   const ended = new Promise<number>((resolve) => {
@@ -41,9 +41,9 @@ test('changes and words reach a second thread, and outcomes come back', async ()
       freed += outcomes.count
     }
   }
-  while (!over && (freed < CHANGES || pushed < WORDS)) {
+  while (!over && (freed < CHANGE_COUNT || pushed < WORD_COUNT)) {
     let busy = false
-    while (changes.tail < CHANGES && changes.tail - freed < changes.slots) {
+    while (changes.tail < CHANGE_COUNT && changes.tail - freed < changes.slots) {
       const at = changes.at(changes.tail)
       changes.words[at] = Math.imul(changes.tail, 0x9e3779b1)
       changes.words[at + 23] = changes.tail
@@ -51,7 +51,7 @@ test('changes and words reach a second thread, and outcomes come back', async ()
       changes.tail++
       busy = true
     }
-    while (pushed < WORDS && refreshes.freeWords(1) > 0) {
+    while (pushed < WORD_COUNT && refreshes.freeWords(1) > 0) {
       refreshes.push(pushed)
       wordSum = (Math.imul(wordSum, 31) + pushed) | 0
       pushed++

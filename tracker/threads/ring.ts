@@ -6,15 +6,16 @@
  * (32), each on its own cache line.
  */
 const CONTROL_BYTES = 256
-const HEAD = 0
-const TAIL = 16
-const SLEEPING = 32
+const HEAD_WORD = 0
+const TAIL_WORD = 16
+const SLEEP_FLAG_WORD = 32
 
 /** Size of a change record in words. The layout is in swarm/table/change.ts. */
 export const RECORD_WORDS = 24
 
 export const ringBuffer = (words: number): SharedArrayBuffer => {
-  if ((words & (words - 1)) !== 0) throw new RangeError(`the ring size must be a power of two, got ${words} words`)
+  if ((words & (words - 1)) !== 0)
+    throw new RangeError(`the ring size must be a power of two, got ${words} words`)
   return new SharedArrayBuffer(CONTROL_BYTES + words * 4)
 }
 
@@ -34,8 +35,8 @@ export class WordRing {
     this.control = new Int32Array(buffer, 0, CONTROL_BYTES / 4)
     this.words = new Int32Array(buffer, CONTROL_BYTES)
     this.mask = this.words.length - 1
-    this.head = this.cachedHead = Atomics.load(this.control, HEAD)
-    this.tail = Atomics.load(this.control, TAIL)
+    this.head = this.cachedHead = Atomics.load(this.control, HEAD_WORD)
+    this.tail = Atomics.load(this.control, TAIL_WORD)
   }
 
   /**
@@ -45,7 +46,7 @@ export class WordRing {
   freeWords(need: number): number {
     let free = this.words.length - ((this.tail - this.cachedHead) | 0)
     if (free < need) {
-      this.cachedHead = Atomics.load(this.control, HEAD)
+      this.cachedHead = Atomics.load(this.control, HEAD_WORD)
       free = this.words.length - ((this.tail - this.cachedHead) | 0)
     }
     return free
@@ -59,12 +60,12 @@ export class WordRing {
 
   /** Producer: makes all pushed words visible to the consumer. */
   publish(): void {
-    Atomics.store(this.control, TAIL, this.tail)
+    Atomics.store(this.control, TAIL_WORD, this.tail)
   }
 
   /** Consumer: returns the number of readable words. */
   available(): number {
-    return (Atomics.load(this.control, TAIL) - this.head) | 0
+    return (Atomics.load(this.control, TAIL_WORD) - this.head) | 0
   }
 
   /** Consumer: moves up to `max` words to `target` at `at`. Returns their number. */
@@ -76,20 +77,23 @@ export class WordRing {
     target.set(this.words.subarray(from, from + first), at)
     if (n > first) target.set(this.words.subarray(0, n - first), at + first)
     this.head = (this.head + n) | 0
-    Atomics.store(this.control, HEAD, this.head)
+    Atomics.store(this.control, HEAD_WORD, this.head)
     return n
   }
 
   /** Consumer: sets or clears the sleep flag. After setting it, check `available` once more. */
   setSleeping(isSleeping: boolean): void {
-    Atomics.store(this.control, SLEEPING, isSleeping ? 1 : 0)
+    Atomics.store(this.control, SLEEP_FLAG_WORD, isSleeping ? 1 : 0)
   }
 
   /**
    * Producer: clears the sleep flag and returns true if it was set. The caller must then wake the consumer.
    */
   clearSleepFlag(): boolean {
-    return Atomics.load(this.control, SLEEPING) === 1 && Atomics.exchange(this.control, SLEEPING, 0) === 1
+    return (
+      Atomics.load(this.control, SLEEP_FLAG_WORD) === 1 &&
+      Atomics.exchange(this.control, SLEEP_FLAG_WORD, 0) === 1
+    )
   }
 }
 
@@ -113,10 +117,11 @@ export class ChangeRing {
     this.control = new Int32Array(buffer, 0, CONTROL_BYTES / 4)
     this.words = new Int32Array(buffer, CONTROL_BYTES)
     this.slots = Math.floor(this.words.length / RECORD_WORDS)
-    if ((this.slots & (this.slots - 1)) !== 0) throw new RangeError(`the number of ring slots must be a power of two, got ${this.slots}`)
+    if ((this.slots & (this.slots - 1)) !== 0)
+      throw new RangeError(`the number of ring slots must be a power of two, got ${this.slots}`)
     this.mask = this.slots - 1
-    this.head = Atomics.load(this.control, HEAD)
-    this.tail = Atomics.load(this.control, TAIL)
+    this.head = Atomics.load(this.control, HEAD_WORD)
+    this.tail = Atomics.load(this.control, TAIL_WORD)
   }
 
   /** Returns the word offset of record `sequence`. */
@@ -126,18 +131,18 @@ export class ChangeRing {
 
   /** Producer: makes all records before `tail` visible to the consumer. */
   publish(): void {
-    Atomics.store(this.control, TAIL, this.tail)
+    Atomics.store(this.control, TAIL_WORD, this.tail)
   }
 
   /** Consumer: returns the number of readable records. */
   available(): number {
-    return (Atomics.load(this.control, TAIL) - this.head) | 0
+    return (Atomics.load(this.control, TAIL_WORD) - this.head) | 0
   }
 
   /** Consumer: marks `n` records as read. The producer still owns their slots. */
   consume(n: number): void {
     this.head = (this.head + n) | 0
-    Atomics.store(this.control, HEAD, this.head)
+    Atomics.store(this.control, HEAD_WORD, this.head)
   }
 }
 

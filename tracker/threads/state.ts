@@ -11,17 +11,17 @@ export const WAITING = 2
 export const STOPPING = 3
 
 /** Offsets of the 32-bit words in the control buffer. */
-const STATE = 0
-const INTERVAL_SECONDS = 1
-const ID_GRACE_WINDOWS = 2
-const DISK_FULL = 3
-const REPLICA_SLEEPING = 16
+const STATE_WORD = 0
+const INTERVAL_SECONDS_WORD = 1
+const ID_GRACE_WINDOWS_WORD = 2
+const DISK_FULL_WORD = 3
+const REPLICA_SLEEPING_WORD = 16
 const LEASE_UNTIL_MS = 8 // a float64 in words 8 and 9
-const PAUSED = 24
+const PAUSED_WORD = 24
 /** Number of this member's current leadership period, or 0 if it is not the leader. */
-const TENURE = 20
+const CURRENT_TENURE_WORD = 20
 /** Two float64 values for each recent leadership period: its start time and its lease expiry. */
-const TENURES = 32
+const TENURE_TIMES_WORD = 32
 const MAX_TENURES = 4
 
 export const controlBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024)
@@ -30,13 +30,13 @@ export const controlBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024
 export const monotonicMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000
 
 /** Returns the index of a leadership period's two floats. */
-const tenureAt = (tenure: number): number => TENURES / 2 + (tenure % MAX_TENURES) * 2
+const tenureTimesIndex = (tenure: number): number => TENURE_TIMES_WORD / 2 + (tenure % MAX_TENURES) * 2
 
 export class Control {
   private readonly words: Int32Array<SharedArrayBuffer>
   private readonly floats: Float64Array<SharedArrayBuffer>
   /** Number of leadership periods so far. Used only by the replica thread. */
-  private tenures = 0
+  private tenureCount = 0
 
   constructor(buffer: SharedArrayBuffer) {
     this.words = new Int32Array(buffer)
@@ -45,11 +45,11 @@ export class Control {
 
   /** Sets the replica state (replica thread only). */
   setState(state: number): void {
-    Atomics.store(this.words, STATE, state)
+    Atomics.store(this.words, STATE_WORD, state)
   }
 
   get state(): number {
-    return Atomics.load(this.words, STATE)
+    return Atomics.load(this.words, STATE_WORD)
   }
 
   /**
@@ -63,7 +63,7 @@ export class Control {
    * Returns true if refreshes and scrapes may be served now. Checked before each batch of responses is sent.
    */
   canServeReads(nowMs: number): boolean {
-    return Atomics.load(this.words, STATE) === SERVING && nowMs < this.floats[LEASE_UNTIL_MS / 2]!
+    return Atomics.load(this.words, STATE_WORD) === SERVING && nowMs < this.floats[LEASE_UNTIL_MS / 2]!
   }
 
   /**
@@ -71,7 +71,7 @@ export class Control {
    * holds while stopping.
    */
   canSendCommitted(nowMs: number): boolean {
-    const state = Atomics.load(this.words, STATE)
+    const state = Atomics.load(this.words, STATE_WORD)
     return (state === SERVING || state === STOPPING) && nowMs < this.floats[LEASE_UNTIL_MS / 2]!
   }
 
@@ -82,59 +82,59 @@ export class Control {
    */
   setTenure(sinceMs: number, untilMs: number): void {
     const { words, floats } = this
-    const tenure = Atomics.load(words, TENURE)
-    const at = tenureAt(tenure)
+    const tenure = Atomics.load(words, CURRENT_TENURE_WORD)
+    const at = tenureTimesIndex(tenure)
     if (tenure !== 0 && floats[at] === sinceMs) {
       floats[at + 1] = untilMs
       return
     }
     if (tenure !== 0) {
-      Atomics.store(words, TENURE, 0)
+      Atomics.store(words, CURRENT_TENURE_WORD, 0)
       floats[at + 1] = Number.NEGATIVE_INFINITY
     }
     if (sinceMs === Number.POSITIVE_INFINITY) return
-    this.tenures++
-    floats[tenureAt(this.tenures)] = sinceMs
-    floats[tenureAt(this.tenures) + 1] = untilMs
-    Atomics.store(words, TENURE, this.tenures)
+    this.tenureCount++
+    floats[tenureTimesIndex(this.tenureCount)] = sinceMs
+    floats[tenureTimesIndex(this.tenureCount) + 1] = untilMs
+    Atomics.store(words, CURRENT_TENURE_WORD, this.tenureCount)
   }
 
   /** Returns the start of this member's leadership if its lease is valid now, otherwise Infinity. */
   leaderSinceMs(nowMs: number): number {
     const { words, floats } = this
-    const tenure = Atomics.load(words, TENURE)
+    const tenure = Atomics.load(words, CURRENT_TENURE_WORD)
     if (tenure === 0) return Number.POSITIVE_INFINITY
-    const at = tenureAt(tenure)
+    const at = tenureTimesIndex(tenure)
     return nowMs < floats[at + 1]! ? floats[at]! : Number.POSITIVE_INFINITY
   }
 
   /** Sets the current announce interval, before jitter (main thread only). */
   setIntervalSeconds(seconds: number): void {
-    Atomics.store(this.words, INTERVAL_SECONDS, seconds)
+    Atomics.store(this.words, INTERVAL_SECONDS_WORD, seconds)
   }
 
   get intervalSeconds(): number {
-    return Atomics.load(this.words, INTERVAL_SECONDS)
+    return Atomics.load(this.words, INTERVAL_SECONDS_WORD)
   }
 
   /** Sets how many windows before the previous one still have valid connection IDs (main thread only). */
   setIdGraceWindows(windows: number): void {
-    Atomics.store(this.words, ID_GRACE_WINDOWS, windows)
+    Atomics.store(this.words, ID_GRACE_WINDOWS_WORD, windows)
   }
 
   get idGraceWindows(): number {
-    return Atomics.load(this.words, ID_GRACE_WINDOWS)
+    return Atomics.load(this.words, ID_GRACE_WINDOWS_WORD)
   }
 
   /**
    * Sets whether the disk is full or failing, so that changes are rejected immediately (replica thread only).
    */
   setDiskFull(full: boolean): void {
-    Atomics.store(this.words, DISK_FULL, full ? 1 : 0)
+    Atomics.store(this.words, DISK_FULL_WORD, full ? 1 : 0)
   }
 
   get diskFull(): boolean {
-    return Atomics.load(this.words, DISK_FULL) === 1
+    return Atomics.load(this.words, DISK_FULL_WORD) === 1
   }
 
   /**
@@ -142,31 +142,31 @@ export class Control {
    * it.
    */
   sleepReplica(timeoutMs: number): { async: boolean; value: Promise<string> | string } {
-    Atomics.store(this.words, REPLICA_SLEEPING, 1)
-    return Atomics.waitAsync(this.words, REPLICA_SLEEPING, 1, timeoutMs)
+    Atomics.store(this.words, REPLICA_SLEEPING_WORD, 1)
+    return Atomics.waitAsync(this.words, REPLICA_SLEEPING_WORD, 1, timeoutMs)
   }
 
   /** Clears the sleep flag, so that producers skip the wakeup (replica thread only). */
   clearReplicaSleepFlag(): void {
-    Atomics.store(this.words, REPLICA_SLEEPING, 0)
+    Atomics.store(this.words, REPLICA_SLEEPING_WORD, 0)
   }
 
   /** Blocks the replica thread for `forMs`, or until `resume` is called. */
   pause(forMs: number): void {
-    Atomics.wait(this.words, PAUSED, 0, forMs)
+    Atomics.wait(this.words, PAUSED_WORD, 0, forMs)
   }
 
   /** Ends a pause. Called from another thread. */
   resume(): void {
-    Atomics.notify(this.words, PAUSED)
+    Atomics.notify(this.words, PAUSED_WORD)
   }
 
   /** Wakes the replica thread if it is asleep. A front end calls this after publishing to a ring. */
   wakeReplica(): void {
     if (
-      Atomics.load(this.words, REPLICA_SLEEPING) === 1 &&
-      Atomics.exchange(this.words, REPLICA_SLEEPING, 0) === 1
+      Atomics.load(this.words, REPLICA_SLEEPING_WORD) === 1 &&
+      Atomics.exchange(this.words, REPLICA_SLEEPING_WORD, 0) === 1
     )
-      Atomics.notify(this.words, REPLICA_SLEEPING)
+      Atomics.notify(this.words, REPLICA_SLEEPING_WORD)
   }
 }

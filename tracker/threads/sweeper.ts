@@ -2,7 +2,7 @@
 // wakeups are the only cost of an idle front end.
 
 /** Sweep interval while idle, and the time without clients after which the sweeper becomes idle. */
-const IDLE_MS = 1000
+const IDLE_INTERVAL_MS = 1000
 
 export class Sweeper {
   private readonly intervalMs: number
@@ -37,12 +37,12 @@ export class Sweeper {
   private reschedule(idle: boolean): void {
     clearInterval(this.timer)
     this.idle = idle
-    this.timer = setInterval(() => this.tick(), idle ? IDLE_MS : this.intervalMs).unref()
+    this.timer = setInterval(() => this.tick(), idle ? IDLE_INTERVAL_MS : this.intervalMs).unref()
   }
 
   private tick(): void {
     this.emptySweeps = this.sweep() ? 0 : this.emptySweeps + 1
-    const idle = this.emptySweeps * this.intervalMs >= IDLE_MS
+    const idle = this.emptySweeps * this.intervalMs >= IDLE_INTERVAL_MS
     if (idle !== this.idle) this.reschedule(idle)
   }
 }

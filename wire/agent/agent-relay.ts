@@ -12,7 +12,7 @@
 //   nameplate  from the agent: prefix of the current pairing code, or empty
 //   heartbeat  to the agent, periodically
 //
-// A client connects with the web UI's subprotocol. Its first message starts with a `TARGET` byte:
+// A client connects with the web UI's subprotocol. Its first message starts with a `TARGET_KIND` byte:
 // - `key`: the agent's 32-byte public key, then a Noise handshake message.
 // - `nameplate`: the nameplate, then the session ID and share of a CPace exchange (wire/crypto/cpace.ts) over
 //   the whole code.

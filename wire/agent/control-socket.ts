@@ -1,7 +1,7 @@
 // Connection setup and close codes of the agent's control WebSocket. They are separate from the message
 // schemas (control.ts), so that the web UI need not bundle those.
 //
-// A client offers two subprotocols: `PROTOCOL` and its token (`tokenProtocol`). The agent then sends
+// A client offers two subprotocols: `PROTOCOL` and its token (`tokenSubprotocol`). The agent then sends
 // `welcome` or closes with a `CLOSE` code.
 
 /** The protocol version. It changes only for incompatible changes, not for additions. */

@@ -55,7 +55,7 @@ export const Command = v.variant('command', [
   /**
    * Adds a torrent. With `start: 'metadata'` it fetches the file list and then waits, so that files can be
    * selected. `folder` is the download folder. Adding an existing torrent succeeds with `known` set. Result:
-   * `Added`.
+   * `AddResult`.
    */
   v.strictObject({
     ...commonFields,
@@ -138,7 +138,7 @@ export const Command = v.variant('command', [
   }),
   /**
    * Creates a torrent from a file or folder on the agent's machine and seeds it in place. Sends `progress`
-   * messages while hashing. Result: `Published`.
+   * messages while hashing. Result: `PublishResult`.
    */
   v.strictObject({
     ...commonFields,
@@ -153,7 +153,7 @@ export const Command = v.variant('command', [
     pieceLengthBytes: v.optional(nonNegativeIntegerSchema),
     passkeys: includePasskeysSchema,
   }),
-  /** Result: `Exported`. */
+  /** Result: `ExportResult`. */
   v.strictObject({
     ...commonFields,
     command: v.literal('export'),
@@ -193,7 +193,7 @@ export const Command = v.variant('command', [
     command: v.literal('settings'),
     ...v.partial(v.strictObject(settingsFields)).entries,
   }),
-  /** Result: `Listed`. */
+  /** Result: `ListResult`. */
   v.strictObject({ ...commonFields, command: v.literal('list') }),
   /** Result: `Details`, with all rows. */
   v.strictObject({
@@ -235,7 +235,9 @@ export const Command = v.variant('command', [
   v.strictObject({ ...commonFields, command: v.literal('pair') }),
   /** Result: `Devices`. */
   v.strictObject({ ...commonFields, command: v.literal('devices') }),
-  /** Revokes a device and the devices paired through it, and closes their connections. Result: `Revoked`. */
+  /**
+   * Revokes a device and the devices paired through it, and closes their connections. Result: `RevokeResult`.
+   */
   v.strictObject({ ...commonFields, command: v.literal('revoke'), device: textSchema }),
   /** Returns the key with which browsers subscribe to the agent's notifications. Result: `PushKey`. */
   v.strictObject({ ...commonFields, command: v.literal('push-key') }),

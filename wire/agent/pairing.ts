@@ -29,7 +29,7 @@ export type PairingReply =
   | { readonly token: string; readonly name: string }
   | { readonly refused: PairingRefusal }
 
-/** Creates a code from `CODE_CHARACTERS` random bytes. */
+/** Creates a code from `PAIRING_CODE_LENGTH` random bytes. */
 export const createPairingCode = (random: Uint8Array): string =>
   Array.from(random, (byte) => CROCKFORD_BASE32[byte % CROCKFORD_BASE32.length]).join('')
 

@@ -135,8 +135,8 @@ export function buildLayersFrom(
 }
 
 /**
- * Builds the response to a valid request. `rows` comes from `layersFrom` and starts at `layer`, which must
- * not be above the request's base layer.
+ * Builds the response to a valid request. `rows` comes from `buildLayersFrom` and starts at `layer`, which
+ * must not be above the request's base layer.
  */
 export function buildHashesResponse(
   request: HashRequest,

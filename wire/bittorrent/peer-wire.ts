@@ -103,7 +103,7 @@ for (const kind of [5, 7, 20, 22]) LENGTH_BY_MESSAGE_ID[kind] = VARIABLE_LENGTH
 for (const kind of [21, 23]) LENGTH_BY_MESSAGE_ID[kind] = 49
 LENGTH_BY_MESSAGE_ID[MESSAGE.port] = 3
 
-/** Maximum number of bytes that `encodeShort` writes. */
+/** Maximum number of bytes that `encodeShortMessage` writes. */
 export const MAX_SHORT_MESSAGE_BYTES = 17
 /** Size of a `piece` message's header: length, ID, piece index and offset. */
 export const BLOCK_HEAD_BYTES = 13

@@ -14,7 +14,7 @@ test('entries are separated by line breaks, and links also by spaces', () => {
   assert.deepEqual(splitLinks(entries.slice(0, 4).join(' ')), entries.slice(0, 4))
 })
 
-test('a label omits credentials, queries and trackers', () => {
+test('the label of a link in error messages omits credentials, queries and trackers', () => {
   assert.equal(linkLabel('https://me:secret@a.example/get?key=secret'), 'https://a.example/get')
   assert.equal(linkLabel(`${MAGNET}&tr=http://t.example/secret`), MAGNET)
   assert.equal(linkLabel('magnet:?tr=http://t.example/secret'), 'magnet:?')

@@ -34,7 +34,7 @@ export type Session = {
   readonly password: string
   /** The channel identifier (CI), which both sides know. */
   readonly channel: Uint8Array
-  /** The session ID: `SESSION_BYTES` random bytes, chosen by the initiator for each run. */
+  /** The session ID: `SESSION_ID_BYTES` random bytes, chosen by the initiator for each run. */
   readonly session: Uint8Array
   /** True for the initiator. */
   readonly isInitiator: boolean

@@ -77,11 +77,11 @@ const arbitraryResponse: fc.Arbitrary<UdpResponse> = fc.oneof(
   }),
 )
 
-test('requests round-trip', () => {
+test('UDP tracker requests survive an encode and decode round trip', () => {
   fc.assert(fc.property(arbitraryRequest, (r) => assert.deepEqual(decodeRequest(encodeRequest(r)), r)))
 })
 
-test('responses round-trip', () => {
+test('UDP tracker responses survive an encode and decode round trip', () => {
   fc.assert(
     fc.property(arbitraryResponse, (a) => assert.deepEqual(decodeUdpResponse(encodeUdpResponse(a, 4), 4), a)),
   )

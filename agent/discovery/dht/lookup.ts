@@ -44,7 +44,7 @@ export class Lookup {
     for (const { id, address, port } of seeds) this.addCandidate(id, address, port)
   }
 
-  /** Returns the next node to query, or null if there is none right now. Use `done` to detect the end. */
+  /** Returns the next node to query, or null if there is none right now. Use `isDone` to detect the end. */
   nextToQuery(now: number): Candidate | null {
     if (this.queryCount >= MAX_QUERIES || this.inFlight(now) >= MAX_QUERIES_IN_FLIGHT) return null
     const found = this.firstEligibleCandidate(now)

@@ -199,7 +199,7 @@ export class Node {
   }
 
   /**
-   * Runs timeouts and maintenance. Call it several times per second while `busy`, otherwise about once per
+   * Runs timeouts and maintenance. Call it several times per second while `isBusy`, otherwise about once per
    * second.
    */
   tick(now: number): void {

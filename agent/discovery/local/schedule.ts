@@ -11,7 +11,7 @@ const MESSAGE_INTERVAL_MS = 60_000
 const MAX_BURST_MESSAGES = 5
 /** Maximum torrents per message, which then has about 1,400 bytes. */
 const MAX_TORRENTS_PER_MESSAGE = 24
-/** Number of times a first announce is repeated, at intervals of `REPEAT_MS`. */
+/** Number of times a first announce is repeated, at intervals of `REPEAT_INTERVAL_MS`. */
 const FIRST_ANNOUNCE_REPEATS = 2
 const REPEAT_INTERVAL_MS = 4000
 

@@ -86,7 +86,7 @@ type PendingRequest = {
   readonly servers: Server[]
   readonly attempts: Set<Attempt>
   readonly deadlineMs: number
-  /** Time to try the next endpoint, or `NEVER` if none is left. */
+  /** Time to try the next endpoint, or `NEVER_MS` if none is left. */
   nextMs: number
 }
 

@@ -6,8 +6,8 @@ import { hashMany, hashManyAsync, optimalLaneCount, type Parts, totalBytesOf } f
 /** Time that a batch waits for another piece. At high download rates, the next piece arrives sooner. */
 const BATCH_WAIT_MS = 10
 /**
- * Batching is enabled only while `FAST_BYTES` arrive within `FAST_MS`. At lower rates hashing is cheap, and
- * waiting pieces would be lost in a crash.
+ * Batching is enabled only while `HIGH_RATE_BYTES` arrive within `HIGH_RATE_WINDOW_MS`. At lower rates
+ * hashing is cheap, and waiting pieces would be lost in a crash.
  */
 const HIGH_RATE_BYTES = 16 * 1024 * 1024
 const HIGH_RATE_WINDOW_MS = 400

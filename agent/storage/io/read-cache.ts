@@ -112,7 +112,7 @@ export class ReadCache implements ChunkOwner {
       if (this.memoryChunkByKey.has(key)) cachedPieces.add(this.pieceOf(key))
       else if (!this.keysBeingRead.has(key)) {
         const chunk = this.memory.allocateForRead(this, key)
-        // Memory is full. `retry` continues with the remaining requests.
+        // Memory is full. `retryPendingReads` continues with the remaining requests.
         if (chunk === -1) break
         this.keysBeingRead.add(key)
         const isAdjacent = key === first + run.length && this.pieceOf(key) === this.pieceOf(first)

@@ -16,7 +16,8 @@ const BLOCKS_PER_PIECE = PIECE_BYTES / 16_384
 type Request = readonly [peer: PeerNumber, piece: number, begin: number, length: number]
 
 /**
- * A torrent with seeders that respond instantly. `serves` decides whether a seeder sends or rejects a block.
+ * A torrent with seeders that respond instantly. `servesPiece` decides whether a seeder sends or rejects a
+ * block.
  */
 class Fixture {
   readonly torrent: Torrent

@@ -148,9 +148,9 @@ function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
 }
 
 /**
- * Returns the availability of the rarest piece that this peer could start, or `COMMON` if rarity does not
- * matter. Otherwise a peer with the only copy of a piece would be kept busy with common blocks, and might
- * leave.
+ * Returns the availability of the rarest piece that this peer could start, or `NO_RARITY_LIMIT` if rarity
+ * does not matter. Otherwise a peer with the only copy of a piece would be kept busy with common blocks, and
+ * might leave.
  */
 function rarestAvailabilityFor(t: Torrent, peer: Peer): number {
   if (!t.picker.hasRare || t.inFlight.isFull || t.readers.size > 0 || t.sequential !== null)

@@ -61,7 +61,7 @@ export type TorrentEvent =
       begin: number
       length: number
     }
-  /** A block accepted by `expects` is now complete in its piece buffer. */
+  /** A block accepted by `blockReceiveMode` is now complete in its piece buffer. */
   | { kind: 'block'; peer: PeerNumber; piece: number; begin: number; length: number }
   /** A batch of blocks has left the peer's upload queue, either sent or cancelled. */
   | { kind: 'served'; peer: PeerNumber; blocks: number; bytes: number }

@@ -76,7 +76,7 @@ export class InFlight {
     this.freeSlots = []
   }
 
-  /** Updates the piece's membership in `open` after its free blocks have changed. */
+  /** Updates the piece's membership in `piecesWithFreeBlocks` after its free blocks have changed. */
   updateOpen(partial: PartialPiece): void {
     if (partial.freeCount === 0) this.removeFromOpen(partial)
     else if (partial.openIndex < 0) partial.openIndex = this.piecesWithFreeBlocks.push(partial) - 1

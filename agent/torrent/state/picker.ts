@@ -129,7 +129,9 @@ export class Picker {
     return false
   }
 
-  /** Returns the best piece to start with this peer, or -1. It stays available until `take` is called. */
+  /**
+   * Returns the best piece to start with this peer, or -1. It stays available until `markStarted` is called.
+   */
   pick(source: PieceSource): number {
     const t = this.tables
     if (t === null || this.startableCount === 0) return -1

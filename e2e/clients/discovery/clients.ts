@@ -11,33 +11,37 @@ import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/t
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { hasContent } from '../drivers/pairs.ts'
-import type { Client, Task } from '../drivers/programs.ts'
+import type { Client, ClientTask } from '../drivers/programs.ts'
 import { type LanCluster, startListening } from './cluster.ts'
 
-const GROUP = 'udp://239.192.69.69:5556/announce'
-const OWN_HOST = 'udp://127.0.0.1:6969/announce'
+const MULTICAST_ANNOUNCE_URL = 'udp://239.192.69.69:5556/announce'
+const LOOPBACK_ANNOUNCE_URL = 'udp://127.0.0.1:6969/announce'
 /** An announce URL at which no tracker listens. */
 const UNREACHABLE_TRACKER = 'http://127.0.0.1:9/announce'
-const PORT = 7001
-const BYTES = 4 << 20
-const SEED_MS = 120_000
-const DOWNLOAD_MS = 90_000
+const PEER_PORT = 7001
+const CONTENT_BYTES = 4 << 20
+const SEEDER_TIMEOUT_MS = 120_000
+const DOWNLOAD_TIMEOUT_MS = 90_000
 
-type Route = 'group' | 'listen' | 'bep14'
-const URLS: Readonly<Record<Route, string>> = { group: GROUP, listen: OWN_HOST, bep14: UNREACHABLE_TRACKER }
+type DiscoveryRoute = 'group' | 'listen' | 'bep14'
+const ANNOUNCE_URL_BY_ROUTE: Readonly<Record<DiscoveryRoute, string>> = {
+  group: MULTICAST_ANNOUNCE_URL,
+  listen: LOOPBACK_ANNOUNCE_URL,
+  bep14: UNREACHABLE_TRACKER,
+}
 
 /**
  * Each entry is the seeder, its route to the cluster, the downloader, and its route. rtorrent 0.9.8 is not
  * paired with aria2 1.36, because it disconnects mid-transfer with any tracker.
  */
-const PAIRS: readonly (readonly [string, Route, string, Route])[] = [
+const CLIENT_PAIRS: readonly (readonly [string, DiscoveryRoute, string, DiscoveryRoute])[] = [
   ['transmission', 'group', 'rtorrent', 'group'],
   ['libtorrent', 'listen', 'aria2', 'listen'],
   ['aria2', 'listen', 'transmission', 'group'],
   ['aria2', 'bep14', 'libtorrent', 'listen'],
 ]
 /** Number of hosts needed by all pairs. */
-export const PAIR_HOSTS = 2 * PAIRS.length
+export const PAIR_HOST_COUNT = 2 * CLIENT_PAIRS.length
 
 export type LanPair = { readonly name: string; run(): Promise<void> }
 
@@ -49,7 +53,7 @@ export function planLanPairs(
   folder: string,
 ): LanPair[] {
   const known = (name: string): Client | undefined => clients.find((client) => client.name === name)
-  return PAIRS.flatMap(([from, fromRoute, to, toRoute], i) => {
+  return CLIENT_PAIRS.flatMap(([from, fromRoute, to, toRoute], i) => {
     const [seeder, leecher] = [known(from), known(to)]
     if (seeder === undefined || leecher === undefined) return []
     const run = (): Promise<void> =>
@@ -61,27 +65,27 @@ export function planLanPairs(
   })
 }
 
-type Side = { readonly client: Client; readonly route: Route; readonly host: Host }
+type PairMember = { readonly client: Client; readonly route: DiscoveryRoute; readonly host: Host }
 
 async function runPair(
   lan: LanCluster,
   folder: string,
   number: number,
-  [seeder, leecher]: readonly [Side, Side],
+  [seeder, leecher]: readonly [PairMember, PairMember],
 ): Promise<void> {
   const [from, to] = [join(folder, 'from'), join(folder, 'to')]
   for (const path of [from, to]) mkdirSync(path, { recursive: true })
   const name = `near-${number}.bin`
-  const content = await makeContent(join(from, name), name, BYTES, 2000 + number)
+  const content = await makeContent(join(from, name), name, CONTENT_BYTES, 2000 + number)
   const programs: Program[] = []
-  const start = async (side: Side, seeding: boolean): Promise<Program> => {
+  const start = async (side: PairMember, seeding: boolean): Promise<Program> => {
     const { client, route, host } = side
     const home = join(folder, seeding ? 'seeder' : 'leecher')
     const torrent = `${home}.torrent`
-    writeTorrent(torrent, content, [URLS[route]])
+    writeTorrent(torrent, content, [ANNOUNCE_URL_BY_ROUTE[route]])
     if (route === 'listen') programs.push(await startListening(host, `${home}-listen.log`))
-    const task = { host, torrent, content: seeding ? from : to, home, port: PORT, seeding }
-    const command = [...host.enter, ...commandOf(client, route, task)]
+    const task = { host, torrent, content: seeding ? from : to, home, port: PEER_PORT, seeding }
+    const command = [...host.enter, ...clientCommand(client, route, task)]
     const program = startProgram(command, {
       log: `${home}.log`,
       env: { ...process.env, HOME: home, TERM: 'xterm' },
@@ -90,10 +94,10 @@ async function runPair(
     return program
   }
   try {
-    if (seeder.route === 'bep14') await publish(lan, content)
+    if (seeder.route === 'bep14') await publishTorrent(lan, content)
     const first = await start(seeder, true)
     const { address4 } = lan.replicas[0]!.host
-    await until(`${seeder.client.name} has announced to the cluster`, SEED_MS, async () => {
+    await until(`${seeder.client.name} has announced to the cluster`, SEEDER_TIMEOUT_MS, async () => {
       if (first.ended() !== undefined) throw new Error(`${seeder.client.name} exited: ${first.ended()}`)
       const counts = await scrape(address4, 6969, content.infoHash)
       // BEP 14 does not carry completion state, so such a seeder is counted as a leecher.
@@ -101,7 +105,9 @@ async function runPair(
       return count !== undefined && count > 0
     })
     await start(leecher, false)
-    await until(`${leecher.client.name} downloads`, DOWNLOAD_MS, () => hasContent(join(to, name), content))
+    await until(`${leecher.client.name} downloads`, DOWNLOAD_TIMEOUT_MS, () =>
+      hasContent(join(to, name), content),
+    )
   } catch (error) {
     const tails = programs.map(({ log }) => `--- ${log}\n${logTail(log)}`).join('\n')
     throw new Error(`${(error as Error).message}\n${tails}`)
@@ -114,7 +120,7 @@ async function runPair(
  * Publishes a torrent as not private. Publishing registers the caller as a seeder, so it announces `stopped`
  * afterwards.
  */
-async function publish(lan: LanCluster, { name, bytes, infoHash }: Content): Promise<void> {
+async function publishTorrent(lan: LanCluster, { name, bytes, infoHash }: Content): Promise<void> {
   const call = async (method: string, message: object): Promise<void> => {
     const url = `http://${lan.replicas[0]!.host.address4}:8168/skep.tracker.v1.Tracker/${method}`
     const peer = { infoHash: Buffer.from(infoHash).toString('hex'), peerId: '70'.repeat(20), port: 1 }
@@ -135,7 +141,7 @@ async function publish(lan: LanCluster, { name, bytes, infoHash }: Content): Pro
  * route libtorrent binds to all addresses, because it contacts a loopback tracker only from a loopback
  * socket.
  */
-const commandOf = (client: Client, way: Route, task: Task): readonly string[] =>
+const clientCommand = (client: Client, way: DiscoveryRoute, task: ClientTask): readonly string[] =>
   client.command(task).map((part) => {
     if (way === 'bep14' && part === '--bt-enable-lpd=false') return '--bt-enable-lpd=true'
     return way === 'listen' && part.startsWith(`${task.host.address4}:`) ? `0.0.0.0:${task.port}` : part

@@ -16,7 +16,7 @@ import {
 } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 
-const READY_MS = 60_000
+const READY_TIMEOUT_MS = 60_000
 const UDP_PORT = 6969
 const HTTP_PORT = 8168
 const REPLICA_PORT = 5560
@@ -30,7 +30,7 @@ export type LanReplica = {
 }
 
 /** Returns the command line that runs `skep` on a host. */
-export const skep = (host: Host, ...args: readonly string[]): string[] =>
+export const skepCommandOnHost = (host: Host, ...args: readonly string[]): string[] =>
   skepCommand(args, { commandPrefix: host.enter })
 
 /** Starts `skep multicast --listen`, which gives clients on the host a local tracker address. */
@@ -40,9 +40,20 @@ export async function startListening(
   listen = '127.0.0.1:6969',
   ...extraArgs: readonly string[]
 ): Promise<Program> {
-  const command = skep(host, 'multicast', '--interface', 'eth0', '--listen', listen, ...extraArgs)
+  const command = skepCommandOnHost(
+    host,
+    'multicast',
+    '--interface',
+    'eth0',
+    '--listen',
+    listen,
+    ...extraArgs,
+  )
   const program = startProgram(command, { log })
-  await program.waitForLog(new RegExp(RegExp.escape(`udp://${listen.split(',').at(-1)}/announce`)), READY_MS)
+  await program.waitForLog(
+    new RegExp(RegExp.escape(`udp://${listen.split(',').at(-1)}/announce`)),
+    READY_TIMEOUT_MS,
+  )
   return program
 }
 
@@ -68,7 +79,7 @@ export function startLanCluster(
   const members = hosts.map(({ address4 }, i) => `r${i}=${address4}:${REPLICA_PORT}`).join(',')
   const sidecar = (name: string, host: Host): Program =>
     startProgram(
-      skep(
+      skepCommandOnHost(
         host,
         ...['multicast', '--interface', 'eth0', '--network-key-file', keyFile, '--log-format', 'json'],
         ...['--health-host', host.address4, '--health-port', String(HEALTH_PORT)],
@@ -100,7 +111,7 @@ export function startLanCluster(
       replica.sidecar = sidecar(replica.name, replica.host)
     },
     follower: () =>
-      until('a replica becomes a follower', READY_MS, async () => {
+      until('a replica becomes a follower', READY_TIMEOUT_MS, async () => {
         const roles = await Promise.all(
           replicas.map(({ tracker, host }) => trackerStats(tracker, host.address4)),
         )
@@ -109,7 +120,7 @@ export function startLanCluster(
     async ready() {
       await Promise.all(replicas.map(({ tracker, host }) => waitForTrackerReady(tracker, host.address4)))
       for (const { name, host } of replicas)
-        await until(`the sidecar of ${name} is ready`, READY_MS, () =>
+        await until(`the sidecar of ${name} is ready`, READY_TIMEOUT_MS, () =>
           httpGet(`http://${host.address4}:${HEALTH_PORT}/readyz`),
         )
     },

@@ -9,11 +9,11 @@ import type { Host } from '@skep/testing/harness/network.ts'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { startAvahi } from './avahi.ts'
-import { type LanCluster, skep } from './cluster.ts'
+import { type LanCluster, skepCommandOnHost } from './cluster.ts'
 
-const FOUND_MS = 20_000
-const SKEP = '_skep._tcp'
-const TRACKER = '_bittorrent-tracker._udp'
+const DISCOVERY_TIMEOUT_MS = 20_000
+const SKEP_SERVICE_TYPE = '_skep._tcp'
+const TRACKER_SERVICE_TYPE = '_bittorrent-tracker._udp'
 
 export async function testDnsSd(lan: LanCluster, host: Host, folder: string): Promise<void> {
   const avahi = await startAvahi(host, join(folder, 'avahi.log'))
@@ -27,33 +27,41 @@ export async function testDnsSd(lan: LanCluster, host: Host, folder: string): Pr
       const txtMatches = [`"name=${replica?.name}"`, `"id=${id}"`].every(
         (text) => texts?.includes(text) === true,
       )
-      const fits = txtMatches && port === (type === SKEP ? '8168' : '6969')
+      const fits = txtMatches && port === (type === SKEP_SERVICE_TYPE ? '8168' : '6969')
       return replica !== undefined && fits ? [replica.name] : []
     })
     return [...new Set(names)].sort()
   }
   const waitForReplicas = (names: readonly string[]): Promise<true> =>
-    until(`avahi finds ${names.join(' and ')}, and no other`, FOUND_MS, () =>
-      [SKEP, TRACKER].every((type) => seen(type).join() === names.join()),
+    until(`avahi finds ${names.join(' and ')}, and no other`, DISCOVERY_TIMEOUT_MS, () =>
+      [SKEP_SERVICE_TYPE, TRACKER_SERVICE_TYPE].every((type) => seen(type).join() === names.join()),
     )
   const all = lan.replicas.map(({ name }) => name)
   // Stop a follower's sidecar, because concurrent tests depend on the leader's.
   const follower = await lan.follower()
   const publisher = startProgram(
-    [...avahi.enter, 'avahi-publish', '--service', 'Another service', TRACKER, '1234', 'path=/announce'],
+    [
+      ...avahi.enter,
+      'avahi-publish',
+      '--service',
+      'Another service',
+      TRACKER_SERVICE_TYPE,
+      '1234',
+      'path=/announce',
+    ],
     { log: join(folder, 'avahi-publish.log') },
   )
   try {
     await waitForReplicas(all)
     await until(
       'avahi on the same host as a sidecar also finds both replicas',
-      FOUND_MS,
-      () => seen(SKEP, beside).join() === all.join(),
+      DISCOVERY_TIMEOUT_MS,
+      () => seen(SKEP_SERVICE_TYPE, beside).join() === all.join(),
     )
     // Use only the mDNS group, as on a switch that filters other multicast groups.
-    const found = await until('skep discover finds both replicas by DNS-SD', FOUND_MS, () => {
+    const found = await until('skep discover finds both replicas by DNS-SD', DISCOVERY_TIMEOUT_MS, () => {
       const flags = ['--interface', 'eth0', '--json', '--group', '239.255.255.1:9', '--group6', 'off']
-      const [command, ...args] = skep(host, 'discover', ...flags)
+      const [command, ...args] = skepCommandOnHost(host, 'discover', ...flags)
       const { stdout } = spawnSync(command!, args, {
         encoding: 'utf8',
         env: environmentWithoutSkepVariables(),

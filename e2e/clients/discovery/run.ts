@@ -7,14 +7,14 @@ import { logTail } from '@skep/testing/harness/processes.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import type { Client } from '../drivers/programs.ts'
 import { hasAvahi } from './avahi.ts'
-import { PAIR_HOSTS, planLanPairs } from './clients.ts'
+import { PAIR_HOST_COUNT, planLanPairs } from './clients.ts'
 import { startLanCluster } from './cluster.ts'
 import { testDnsSd } from './dns-sd.ts'
 import { testListenMode } from './listen.ts'
 
-const REPLICAS = 2
+const REPLICA_COUNT = 2
 /** Prefix of every test name, so that `--only near` selects them all. */
-const PREFIX = 'near: '
+const TEST_NAME_PREFIX = 'near: '
 
 type Outcome = { readonly name: string; readonly failure: string | undefined }
 export type LanTestOptions = {
@@ -26,7 +26,7 @@ export type LanTestOptions = {
   readonly folder: string
 }
 
-export const LAN_HOSTS = REPLICAS + 2 + PAIR_HOSTS
+export const LAN_HOST_COUNT = REPLICA_COUNT + 2 + PAIR_HOST_COUNT
 
 export async function runLanTests({
   clients,
@@ -39,18 +39,21 @@ export async function runLanTests({
   const startMs = performance.now()
   // Use short intervals, so that the first client to announce soon learns of the others.
   const intervals = ['--interval', '30s', '--interval-max', '60s', '--interval-min', '5s']
-  const lan = startLanCluster(folder, hosts.slice(0, REPLICAS), ['--lsd', 'on', ...intervals])
-  const avahiHost = hosts[REPLICAS]!
-  const others = hosts.slice(REPLICAS + 2)
+  const lan = startLanCluster(folder, hosts.slice(0, REPLICA_COUNT), ['--lsd', 'on', ...intervals])
+  const avahiHost = hosts[REPLICA_COUNT]!
+  const others = hosts.slice(REPLICA_COUNT + 2)
   const parts = planLanPairs(lan, clients, others, folder)
-  parts.push({ name: 'loopback proxy for clients', run: () => testListenMode(hosts[REPLICAS + 1]!, folder) })
+  parts.push({
+    name: 'loopback proxy for clients',
+    run: () => testListenMode(hosts[REPLICA_COUNT + 1]!, folder),
+  })
   if (hasAvahi()) parts.push({ name: 'avahi', run: () => testDnsSd(lan, avahiHost, folder) })
   else reportMissingPrerequisite('avahi', 'the DNS-SD test needs avahi-daemon, avahi-utils and dbus')
   try {
     await lan.ready()
     return await Promise.all(
       parts
-        .map(({ name, run }) => ({ name: PREFIX + name, run }))
+        .map(({ name, run }) => ({ name: TEST_NAME_PREFIX + name, run }))
         .filter(({ name }) => name.includes(only ?? ''))
         .map(async ({ name, run }) => {
           const failure = await run().then(
@@ -64,7 +67,7 @@ export async function runLanTests({
     )
   } catch (error) {
     const logs = lan.replicas.map(({ sidecar }) => `--- ${sidecar.log}\n${logTail(sidecar.log)}`)
-    return [{ name: `${PREFIX}begin`, failure: [(error as Error).message, ...logs].join('\n') }]
+    return [{ name: `${TEST_NAME_PREFIX}begin`, failure: [(error as Error).message, ...logs].join('\n') }]
   } finally {
     await lan.stop()
   }
@@ -72,4 +75,4 @@ export async function runLanTests({
 
 /** Returns true if `only` selects any of these tests. */
 export const wantsLanTests = (only: string | undefined): boolean =>
-  only === undefined || only.startsWith(PREFIX.trim()) || PREFIX.startsWith(only)
+  only === undefined || only.startsWith(TEST_NAME_PREFIX.trim()) || TEST_NAME_PREFIX.startsWith(only)

@@ -24,7 +24,7 @@ export class ClientGroup {
     return program
   }
 
-  end(): Promise<unknown> {
+  stopAll(): Promise<unknown> {
     return Promise.all(this.programs.map((program) => program.stop()))
   }
 }

@@ -4,13 +4,13 @@
 import { spawnSync } from 'node:child_process'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { installLibtorrent, LIBTORRENT_VERSION } from '@skep/testing/tools/packages.ts'
-import { detectClients, LIBTORRENT } from './programs.ts'
+import { detectClients, LIBTORRENT_DIR_VARIABLE } from './programs.ts'
 
 export async function installClients(print: (line: string) => void): Promise<void> {
   if (hasProgram('python3'))
     await installLibtorrent()
       .then((folder) => {
-        process.env[LIBTORRENT] = folder
+        process.env[LIBTORRENT_DIR_VARIABLE] = folder
       })
       .catch((error: Error) => print(`cannot install libtorrent ${LIBTORRENT_VERSION}: ${error.message}`))
   installPackages(

@@ -3,20 +3,20 @@
 
 import { join } from 'node:path'
 import type { ClientDriver, ClientInstance } from './driver.ts'
-import { LIBTORRENT } from './programs.ts'
+import { LIBTORRENT_DIR_VARIABLE } from './programs.ts'
 
-const request = async ({ host, apiPort }: ClientInstance, path: string): Promise<unknown> =>
+const callApi = async ({ host, apiPort }: ClientInstance, path: string): Promise<unknown> =>
   (await fetch(`http://${host.address4}:${apiPort}${path}`)).json()
 
 export const libtorrent: ClientDriver = {
   name: 'libtorrent',
   command: ({ host, torrents, content, port, apiPort }) => [
-    ...['env', `PYTHONPATH=${process.env[LIBTORRENT] ?? ''}`, 'python3', '-u'],
+    ...['env', `PYTHONPATH=${process.env[LIBTORRENT_DIR_VARIABLE] ?? ''}`, 'python3', '-u'],
     ...[join(import.meta.dirname, 'libtorrent-client.py'), content, `${host.address4}:${port}`],
     ...[`${host.address4}:${apiPort}`, ...torrents],
   ],
   async announceStatus(instance, hash) {
-    const { fails, next, text } = (await request(instance, `/told/${hash}`)) as {
+    const { fails, next, text } = (await callApi(instance, `/told/${hash}`)) as {
       fails: number
       next: number | null
       text: string
@@ -25,6 +25,6 @@ export const libtorrent: ClientDriver = {
     return { failed: fails > 0, nextSeconds: next, text }
   },
   async reannounce(instance, hash) {
-    await request(instance, `/again/${hash}`)
+    await callApi(instance, `/again/${hash}`)
   },
 }

@@ -14,16 +14,16 @@ import type { Client, Transport } from './programs.ts'
 export const UDP_PORT = 6969
 export const HTTP_PORT = 8168
 /** A tracker host name that resolves only to an IPv6 address. */
-export const NAME_6 = 'tracker6.test'
-const LARGE_BYTES = 64 << 20
-const SMALL_BYTES = 4 << 20
+export const IPV6_TRACKER_HOSTNAME = 'tracker6.test'
+const LARGE_CONTENT_BYTES = 64 << 20
+const SMALL_CONTENT_BYTES = 4 << 20
 /** Time allowed for a seeder to announce. Clients verify the file first. */
-const SEED_MS = 120_000
-const DOWNLOAD_MS = 90_000
+const SEEDER_TIMEOUT_MS = 120_000
+const DOWNLOAD_TIMEOUT_MS = 90_000
 /** First peer port. Each pair has its own ports, because pairs on loopback share one port space. */
 const FIRST_PORT = 7001
 
-export type Run = {
+export type PairRun = {
   readonly seeder: Client
   readonly leecher: Client
   readonly transport: Transport
@@ -32,15 +32,15 @@ export type Run = {
   readonly local: boolean
 }
 
-export const pairName = (run: Run): string =>
+export const pairName = (run: PairRun): string =>
   `${run.transport}${run.local ? ' loopback' : ''} ${run.seeder.name} -> ${run.leecher.name} ${run.bytes >> 20} MiB`
 
 /**
  * Returns the runs. Each client seeds and downloads the large file once over UDP/IPv4. Each other transport
  * is then tested with a small file and every client that supports it.
  */
-export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
-  const runs: Run[] = []
+export function planPairs(clients: readonly Client[], hosts: boolean): PairRun[] {
+  const runs: PairRun[] = []
   const ring = (transport: Transport, bytes: number, able: readonly Client[], local: boolean): void => {
     const downloaders = able.filter((client) => client.ignoresPeersOver?.[transport] === undefined)
     for (const seeder of able) {
@@ -49,11 +49,11 @@ export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
     }
   }
   const anywhere = clients.filter((client) => hosts || !client.needsHost)
-  ring('udp4', LARGE_BYTES, anywhere, !hosts)
+  ring('udp4', LARGE_CONTENT_BYTES, anywhere, !hosts)
   for (const transport of ['http4', 'http6', 'udp6'] as const)
     ring(
       transport,
-      SMALL_BYTES,
+      SMALL_CONTENT_BYTES,
       anywhere.filter((client) => client.unsupportedTransports[transport] === undefined),
       !hosts,
     )
@@ -67,17 +67,18 @@ export function planPairs(clients: readonly Client[], hosts: boolean): Run[] {
           seeder: able[0]!,
           leecher: able[1] ?? able[0]!,
           transport,
-          bytes: SMALL_BYTES,
+          bytes: SMALL_CONTENT_BYTES,
           local: true,
         })
     }
   return runs
 }
 
-function announceUrl(run: Run): string {
+function announceUrl(run: PairRun): string {
   const ipv6 = run.transport.endsWith('6')
   // Transmission announces over UDP/IPv6 only to a host name that has no IPv4 address.
-  const remote = run.transport === 'udp6' ? NAME_6 : ipv6 ? `[${HUB_IPV6_ADDRESS}]` : HUB_IPV4_ADDRESS
+  const remote =
+    run.transport === 'udp6' ? IPV6_TRACKER_HOSTNAME : ipv6 ? `[${HUB_IPV6_ADDRESS}]` : HUB_IPV4_ADDRESS
   const address = run.local ? (ipv6 ? '[::1]' : '127.0.0.1') : remote
   return run.transport.startsWith('udp')
     ? `udp://${address}:${UDP_PORT}/announce`
@@ -92,7 +93,7 @@ export async function hasContent(path: string, content: Content): Promise<true |
 
 /** Runs one pair and returns the elapsed seconds. `hosts` holds the seeder's host, then the downloader's. */
 export async function runPair(
-  run: Run,
+  run: PairRun,
   number: number,
   folder: string,
   hosts: readonly Host[],
@@ -125,13 +126,13 @@ export async function runPair(
   const begin = performance.now()
   try {
     const seeder = start(run.seeder, 'seeder')
-    await until(`${run.seeder.name} announces itself as a seeder`, SEED_MS, async () => {
+    await until(`${run.seeder.name} announces itself as a seeder`, SEEDER_TIMEOUT_MS, async () => {
       if (seeder.ended() !== undefined) throw new Error(`${run.seeder.name} exited: ${seeder.ended()}`)
       const counts = await scrape('127.0.0.1', UDP_PORT, content.infoHash)
       return counts !== undefined && counts.seeders > 0
     })
     const leecher = start(run.leecher, 'leecher')
-    await until(`${run.leecher.name} downloads`, DOWNLOAD_MS, async () => {
+    await until(`${run.leecher.name} downloads`, DOWNLOAD_TIMEOUT_MS, async () => {
       const there = await hasContent(join(to, name), content)
       if (there !== undefined || leecher.ended() === undefined) return there
       // Some clients exit on completion, so the file may have been finished since the last check.

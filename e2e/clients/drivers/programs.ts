@@ -8,7 +8,7 @@ import type { Host } from '@skep/testing/harness/network.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 
-export type Task = {
+export type ClientTask = {
   readonly host: Host
   readonly torrent: string
   /** Directory that holds or receives the content. */
@@ -32,7 +32,7 @@ export type Client = {
   readonly ignoresPeersOver?: Partial<Record<Transport, string>>
   /** True if the client ignores trackers on 127.0.0.0/8 and therefore needs its own network namespace. */
   readonly needsHost: boolean
-  command(task: Task): readonly string[]
+  command(task: ClientTask): readonly string[]
 }
 
 const aria2: Client = {
@@ -148,7 +148,7 @@ const rtorrent: Client = {
 /**
  * Name of the environment variable that holds the directory of libtorrent's Python package (see install.ts).
  */
-export const LIBTORRENT = 'SKEP_E2E_LIBTORRENT'
+export const LIBTORRENT_DIR_VARIABLE = 'SKEP_E2E_LIBTORRENT'
 
 const libtorrent: Client = {
   name: 'libtorrent',
@@ -156,7 +156,7 @@ const libtorrent: Client = {
   unsupportedTransports: {},
   needsHost: false,
   command: ({ host, torrent, content, port }) => [
-    ...['env', `PYTHONPATH=${process.env[LIBTORRENT] ?? ''}`, 'python3', '-u'],
+    ...['env', `PYTHONPATH=${process.env[LIBTORRENT_DIR_VARIABLE] ?? ''}`, 'python3', '-u'],
     ...[join(import.meta.dirname, 'libtorrent-client.py'), content],
     ...[`${host.address4}:${port},[${host.address6}]:${port}`, '-', torrent],
   ],
@@ -168,7 +168,8 @@ export const CLIENTS: readonly Client[] = [aria2, transmission, rtorrent, qbitto
 export function detectClients(): { available: Client[]; missing: { client: Client; reason: string }[] } {
   const why = (client: Client): string | undefined => {
     if (!hasProgram(client.program)) return `${client.program} is not installed`
-    if (client === libtorrent && !process.env[LIBTORRENT]) return 'it could not be installed from PyPI'
+    if (client === libtorrent && !process.env[LIBTORRENT_DIR_VARIABLE])
+      return 'it could not be installed from PyPI'
     return undefined
   }
   const absent = CLIENTS.flatMap((client) => {

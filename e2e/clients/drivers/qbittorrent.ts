@@ -5,13 +5,13 @@ import { join } from 'node:path'
 import type { ClientDriver, ClientInstance } from './driver.ts'
 
 /** Tracker status code in qBittorrent's Web API. */
-const WORKING = 2
-const NOT_WORKING = 4
+const TRACKER_STATUS_WORKING = 2
+const TRACKER_STATUS_NOT_WORKING = 4
 /**
  * The API reports the next announce time from a cached status. This is the cache's maximum age, with a
  * margin.
  */
-const STALE_MS = 2500
+const MAX_STATUS_CACHE_AGE_MS = 2500
 /**
  * The cached status is refreshed only when the torrent changes, so it misses a retry that is scheduled later
  * than this.
@@ -22,9 +22,9 @@ const LATE_MS = 3000
  * seen.
  */
 const firstPolledAt = new Map<string, number>()
-const tried = new Map<string, number>()
+const firstResultSeenAt = new Map<string, number>()
 
-const request = async ({ host, apiPort }: ClientInstance, call: string, body?: string): Promise<Response> => {
+const callApi = async ({ host, apiPort }: ClientInstance, call: string, body?: string): Promise<Response> => {
   const response = await fetch(`http://${host.address4}:${apiPort}/api/v2/torrents/${call}`, {
     ...(body !== undefined && { method: 'POST', body }),
     headers: { 'content-type': 'application/x-www-form-urlencoded' },
@@ -65,25 +65,29 @@ export const qbittorrent: ClientDriver = {
     return ['qbittorrent-nox', ...where, ...torrents]
   },
   async announceStatus(instance, hash) {
-    const trackers = (await (await request(instance, `trackers?hash=${hash}`)).json()) as {
+    const trackers = (await (await callApi(instance, `trackers?hash=${hash}`)).json()) as {
       url: string
       status: number
       msg: string
     }[]
     if (!firstPolledAt.has(hash)) firstPolledAt.set(hash, performance.now())
     const own = trackers.find(({ url }) => url.includes('://'))
-    if (own === undefined || (own.status !== WORKING && own.status !== NOT_WORKING)) return undefined
-    const since = tried.get(hash) ?? performance.now()
-    tried.set(hash, since)
+    if (
+      own === undefined ||
+      (own.status !== TRACKER_STATUS_WORKING && own.status !== TRACKER_STATUS_NOT_WORKING)
+    )
+      return undefined
+    const since = firstResultSeenAt.get(hash) ?? performance.now()
+    firstResultSeenAt.set(hash, since)
     const passedMs = performance.now() - since
-    if (passedMs < STALE_MS) return undefined
-    const { reannounce } = (await (await request(instance, `properties?hash=${hash}`)).json()) as {
+    if (passedMs < MAX_STATUS_CACHE_AGE_MS) return undefined
+    const { reannounce } = (await (await callApi(instance, `properties?hash=${hash}`)).json()) as {
       reannounce: number
     }
     const nextSeconds = since - firstPolledAt.get(hash)! > LATE_MS ? undefined : reannounce + passedMs / 1000
-    return { failed: own.status === NOT_WORKING, nextSeconds, text: own.msg }
+    return { failed: own.status === TRACKER_STATUS_NOT_WORKING, nextSeconds, text: own.msg }
   },
   async reannounce(instance, hash) {
-    await request(instance, 'reannounce', `hashes=${hash}`)
+    await callApi(instance, 'reannounce', `hashes=${hash}`)
   },
 }

@@ -9,7 +9,11 @@ import type { ClientDriver, ClientInstance } from './driver.ts'
 const REQUEST_TIMEOUT_MS = 5000
 
 /** Calls an XML-RPC method and returns all integers and strings of the response, in order. */
-async function call(instance: ClientInstance, method: string, ...parameters: string[]): Promise<string[]> {
+async function callXmlRpc(
+  instance: ClientInstance,
+  method: string,
+  ...parameters: string[]
+): Promise<string[]> {
   const values = parameters.map((text) => `<param><value><string>${text}</string></value></param>`)
   const body = `<?xml version="1.0"?><methodCall><methodName>${method}</methodName><params>${values.join('')}</params></methodCall>`
   const headers = `CONTENT_LENGTH\0${Buffer.byteLength(body)}\0SCGI\x001\0`
@@ -45,14 +49,14 @@ export const rtorrent: ClientDriver = {
   async announceStatus(instance, hash) {
     const fields = ['t.failed_counter=', 't.failed_time_next=', 't.success_counter=', 't.success_time_next=']
     const [failed, failedNext, succeeded, succeededNext] = (
-      await call(instance, 't.multicall', hash.toUpperCase(), '', ...fields)
+      await callXmlRpc(instance, 't.multicall', hash.toUpperCase(), '', ...fields)
     ).map(Number)
     if (failed === undefined || (failed === 0 && succeeded === 0)) return undefined
     const next = failed > 0 ? failedNext! : succeededNext!
-    const [text] = await call(instance, 'd.message', hash.toUpperCase())
+    const [text] = await callXmlRpc(instance, 'd.message', hash.toUpperCase())
     return { failed: failed > 0, nextSeconds: next - Date.now() / 1000, text: text ?? '' }
   },
   async reannounce(instance, hash) {
-    await call(instance, 'd.tracker_announce', hash.toUpperCase())
+    await callXmlRpc(instance, 'd.tracker_announce', hash.toUpperCase())
   },
 }

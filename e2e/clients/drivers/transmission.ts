@@ -7,21 +7,25 @@ import { until } from '@skep/testing/harness/wait.ts'
 import type { ClientDriver, ClientInstance } from './driver.ts'
 import { transmissionCommand } from './programs.ts'
 
-const SESSION = 'x-transmission-session-id'
+const SESSION_ID_HEADER = 'x-transmission-session-id'
 /** Transmission's status code for a torrent that is started and incomplete. */
-const DOWNLOADING = 4
+const STATUS_DOWNLOADING = 4
 const START_TIMEOUT_MS = 60_000
-const sessions = new Map<string, string>()
+const sessionIds = new Map<string, string>()
 
-async function rpc(instance: ClientInstance, method: string, args: object): Promise<Record<string, unknown>> {
+async function callRpc(
+  instance: ClientInstance,
+  method: string,
+  args: object,
+): Promise<Record<string, unknown>> {
   const url = `http://${instance.host.address4}:${instance.apiPort}/transmission/rpc`
   const body = JSON.stringify({ method, arguments: args })
   for (;;) {
-    const session = sessions.get(url) ?? ''
-    const response = await fetch(url, { method: 'POST', body, headers: { [SESSION]: session } })
-    const fresh = response.headers.get(SESSION)
+    const session = sessionIds.get(url) ?? ''
+    const response = await fetch(url, { method: 'POST', body, headers: { [SESSION_ID_HEADER]: session } })
+    const fresh = response.headers.get(SESSION_ID_HEADER)
     if (response.status === 409 && fresh !== null && fresh !== session) {
-      sessions.set(url, fresh)
+      sessionIds.set(url, fresh)
       continue
     }
     if (!response.ok) throw new Error(`transmission ${method}: ${response.status}`)
@@ -31,7 +35,7 @@ async function rpc(instance: ClientInstance, method: string, args: object): Prom
   }
 }
 
-type Tracker = {
+type TrackerStats = {
   readonly hasAnnounced: boolean
   readonly lastAnnounceSucceeded: boolean
   readonly lastAnnounceResult: string
@@ -44,7 +48,7 @@ type Tracker = {
  * and treats it differently from torrents added later: after a lost first announce, its retry got a response
  * but the tracker counted no peer.
  */
-function decoy(home: string): string {
+function writePlaceholderTorrent(home: string): string {
   const path = join(home, 'decoy.torrent')
   const info = { length: 1, name: 'decoy', 'piece length': 16384, pieces: new Uint8Array(20) }
   writeTorrent(path, { info }, ['http://127.0.0.1:9/announce'])
@@ -70,24 +74,33 @@ export const transmission: ClientDriver = {
       'rpc-host-whitelist-enabled': false,
     }
     writeFileSync(join(home, 'settings.json'), JSON.stringify(settings))
-    return transmissionCommand('-g', home, '-w', content, '-p', String(port), '-M', decoy(home))
+    return transmissionCommand(
+      '-g',
+      home,
+      '-w',
+      content,
+      '-p',
+      String(port),
+      '-M',
+      writePlaceholderTorrent(home),
+    )
   },
   async begin(instance) {
     await until("Transmission's RPC port responds", START_TIMEOUT_MS, () =>
-      rpc(instance, 'torrent-get', { fields: ['status'] }).then(
+      callRpc(instance, 'torrent-get', { fields: ['status'] }).then(
         // Until the placeholder torrent has started, transmission-cli may still exit and be restarted.
-        ({ torrents }) => (torrents as { status: number }[])[0]?.status === DOWNLOADING,
+        ({ torrents }) => (torrents as { status: number }[])[0]?.status === STATUS_DOWNLOADING,
         () => undefined,
       ),
     )
     const { content, torrents } = instance
     await Promise.all(
-      torrents.map((filename) => rpc(instance, 'torrent-add', { filename, 'download-dir': content })),
+      torrents.map((filename) => callRpc(instance, 'torrent-add', { filename, 'download-dir': content })),
     )
   },
   async announceStatus(instance, hash) {
-    const { torrents } = await rpc(instance, 'torrent-get', { ids: [hash], fields: ['trackerStats'] })
-    const stats = (torrents as { trackerStats: Tracker[] }[])[0]?.trackerStats[0]
+    const { torrents } = await callRpc(instance, 'torrent-get', { ids: [hash], fields: ['trackerStats'] })
+    const stats = (torrents as { trackerStats: TrackerStats[] }[])[0]?.trackerStats[0]
     if (stats === undefined || !stats.hasAnnounced || stats.nextAnnounceTime === 0) return undefined
     return {
       failed: !stats.lastAnnounceSucceeded,
@@ -96,6 +109,6 @@ export const transmission: ClientDriver = {
     }
   },
   async reannounce(instance, hash) {
-    await rpc(instance, 'torrent-reannounce', { ids: [hash] })
+    await callRpc(instance, 'torrent-reannounce', { ids: [hash] })
   },
 }

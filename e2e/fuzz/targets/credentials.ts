@@ -9,8 +9,8 @@ import { Authenticator } from '@skep/tracker/frontend/auth/authenticator.ts'
 import { encodePasskey, keySecret } from '@skep/tracker/frontend/auth/passkey.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
 import { ADMITTED } from '@skep/tracker/frontend/auth/rejections.ts'
-import { addEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
-import { credentialKeys, credentialsOf } from '@skep/tracker/swarm/credentials/credentials.ts'
+import { addCredentialEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
+import { credentialKeys, listCredentials } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
@@ -25,16 +25,20 @@ import {
   signedUrlData,
 } from '@skep/wire/crypto/signing.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_URL_LENGTH = 300
-const ANNOUNCE = new Uint8Array(98)
-const SECONDS = 1_800_000_000
+const ANNOUNCE_PACKET = new Uint8Array(98)
+const NOW_UNIX_SECONDS = 1_800_000_000
 const TOKEN = `skep_${'a1-_'.repeat(10)}xyz`
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
 
 /** Builds the state of a cluster that requires passkeys, with eight passkeys and one client key. */
-function cluster(): { store: Store; passkeys: string[]; key: Parameters<typeof signedUrlData>[0] } {
+function createClusterState(): {
+  store: Store
+  passkeys: string[]
+  key: Parameters<typeof signedUrlData>[0]
+} {
   const limits = limitsFor(1 << 20, false)
   const store = new Store(allocate(limits, true))
   const log = new EntryApplier(store, { onPart: () => {}, onBatch: () => {} })
@@ -44,46 +48,50 @@ function cluster(): { store: Store; passkeys: string[]; key: Parameters<typeof s
   log.apply(settingsEntry(settings))
   const spare = new Uint8Array(64).fill(7)
   for (let i = 0; i < 8; i++)
-    log.apply(addEntry({ kind: 'passkey', name: `t${i}`, madeSeconds: 1, mark: i, spare }))
-  log.apply(addEntry({ kind: 'key', name: 'k', madeSeconds: 1, mark: 9, spare }))
+    log.apply(addCredentialEntry({ kind: 'passkey', name: `t${i}`, madeSeconds: 1, mark: i, spare }))
+  log.apply(addCredentialEntry({ kind: 'key', name: 'k', madeSeconds: 1, mark: 9, spare }))
   const { generation, passkeyKey, clientSecret } = credentialKeys(store)
-  const passkeys = credentialsOf(store, 'passkey').map(({ number }) =>
+  const passkeys = listCredentials(store, 'passkey').map(({ number }) =>
     encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null }),
   )
-  const { number } = credentialsOf(store, 'key')[0]!
+  const { number } = listCredentials(store, 'key')[0]!
   return { store, passkeys, key: { name: 'k', number, secret: keySecret(clientSecret!, number) } }
 }
 
 export function credentialTargets(): FuzzTarget[] {
-  const { store, passkeys, key } = cluster()
-  const gate = new Authenticator(store, () => SECONDS * 1000)
+  const { store, passkeys, key } = createClusterState()
+  const gate = new Authenticator(store, () => NOW_UNIX_SECONDS * 1000)
   const shown = new PresentedCredential()
   const words = new Int32Array(5)
   const tokens = new Tokens()
   tokens.setRoot([TOKEN])
   const admits = (): boolean => gate.authenticate(shown, words, 0) === ADMITTED
-  const byUdp = signedUrlData(key, ANNOUNCE, '/announce', hmac)
+  const byUdp = signedUrlData(key, ANNOUNCE_PACKET, '/announce', hmac)
   const url = (random: Random): string =>
     random.pick([`/announce?t=${random.pick(passkeys)}`, `/t/${random.pick(passkeys)}/announce`, byUdp])
   return [
-    target('passkeys in URL data', (random, keep) => {
+    defineTarget('passkeys in URL data', (random, keep) => {
       const bytes = mutateBytes(random, Buffer.from(url(random), 'latin1'), MAX_URL_LENGTH)
       keep(bytes)
-      shown.parseUrlData(bytes, bytes.length, ANNOUNCE, 0, ANNOUNCE.length)
+      shown.parseUrlData(bytes, bytes.length, ANNOUNCE_PACKET, 0, ANNOUNCE_PACKET.length)
       const text = Buffer.from(bytes).toString('latin1')
       const good = [...passkeys, byUdp.slice('/announce?'.length)].some((each) => text.includes(each))
       if (admits() && !good) throw new Error('a request without a valid passkey was accepted')
     }),
-    target('signed queries', (random, keep) => {
+    defineTarget('signed queries', (random, keep) => {
       const nonce = String(random.nextUint32()).padStart(16, 'n')
-      const signed = signedTarget(key, '/announce?port=1', { hmac, atSeconds: SECONDS, nonce }).slice(10)
+      const signed = signedTarget(key, '/announce?port=1', {
+        hmac,
+        atSeconds: NOW_UNIX_SECONDS,
+        nonce,
+      }).slice(10)
       const text = mutateText(random, signed, MAX_URL_LENGTH)
       keep(text)
       shown.parseSignedQuery('/announce', text, 0, text.length)
       if (admits() && text !== signed)
         throw new Error('a request was accepted with the signature of another request')
     }),
-    target('authorization headers', (random, keep) => {
+    defineTarget('authorization headers', (random, keep) => {
       const right = `Bearer ${TOKEN}`
       const text = mutateText(random, right, MAX_URL_LENGTH)
       keep(text)
@@ -91,7 +99,7 @@ export function credentialTargets(): FuzzTarget[] {
       if (given !== null && given !== TOKEN && tokens.authenticate(given) !== null)
         throw new Error('a wrong token was accepted')
     }),
-    target('client keys', (random, keep) => {
+    defineTarget('client keys', (random, keep) => {
       const line = clientKeyLine(key)
       const text = mutateText(random, line, MAX_URL_LENGTH)
       keep(text)

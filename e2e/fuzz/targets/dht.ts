@@ -15,19 +15,19 @@ import {
   MAX_DHT_DATAGRAM_BYTES,
   type NodeInfo,
 } from '@skep/wire/bittorrent/dht.ts'
-import { mutateBytes, pooled, randomBytes } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { mutateBytes, randomBytes, withResultPool } from './mutate.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_DATAGRAM_BYTES = 1600
 
 /** Returns an endpoint from a small pool, so that endpoints repeat. */
-const address = (random: Random): Endpoint => ({
+const randomEndpoint = (random: Random): Endpoint => ({
   address: `${random.pick([10, 81, 93])}.0.${random.below(4)}.${random.below(9)}`,
   port: 1 + random.below(3),
 })
 
-const nodes = (random: Random): NodeInfo[] =>
-  Array.from({ length: random.below(9) }, () => ({ id: randomBytes(random, 20), ...address(random) }))
+const randomNodes = (random: Random): NodeInfo[] =>
+  Array.from({ length: random.below(9) }, () => ({ id: randomBytes(random, 20), ...randomEndpoint(random) }))
 
 function randomQuery(random: Random): DhtQuery {
   const target = randomBytes(random, 20)
@@ -41,40 +41,42 @@ function randomQuery(random: Random): DhtQuery {
   ])
 }
 
-function message(random: Random, transaction: Uint8Array): Uint8Array {
+function randomMessage(random: Random, transaction: Uint8Array): Uint8Array {
   const id = randomBytes(random, 20)
   const kind = random.below(5)
   if (kind === 0) return encodeDhtError(transaction, 203)
   if (kind < 3) return encodeQuery(transaction, id, randomQuery(random), random.below(8) === 0)
-  const peers = Array.from({ length: random.below(200) }, () => address(random))
-  const response = { id, nodes4: nodes(random), peers, token: randomBytes(random, random.below(70)) }
-  return encodeDhtResponse(transaction, response, address(random))
+  const peers = Array.from({ length: random.below(200) }, () => randomEndpoint(random))
+  const response = { id, nodes4: randomNodes(random), peers, token: randomBytes(random, random.below(70)) }
+  return encodeDhtResponse(transaction, response, randomEndpoint(random))
 }
 
-const messages = (): FuzzTarget => {
-  const good = pooled((random) => message(random, randomBytes(random, 1 + random.below(4))))
-  return target('DHT messages', (random, keep) => {
+const dhtMessageTarget = (): FuzzTarget => {
+  const good = withResultPool((random) => randomMessage(random, randomBytes(random, 1 + random.below(4))))
+  return defineTarget('DHT messages', (random, keep) => {
     const bytes = mutateBytes(random, good(random), MAX_DATAGRAM_BYTES)
     keep(bytes)
     const read = decodeDht(bytes)
     if (read?.kind !== 'query') return
     const again = decodeDht(encodeQuery(read.transaction, read.id, read.query, read.readOnly))
-    if (!isDeepStrictEqual(again, read)) throw new Error('the message changes in a decode and encode round trip')
+    if (!isDeepStrictEqual(again, read))
+      throw new Error('the message changes in a decode and encode round trip')
   })
 }
 
-function node(): FuzzTarget {
+function dhtNodeTarget(): FuzzTarget {
   let now = 0
   let sent: { transaction: Uint8Array; to: Endpoint }[] = []
   let dhtNode: Node | null = null
   const send = (bytes: Uint8Array, to: Endpoint): void => {
     if (bytes.length > MAX_DHT_DATAGRAM_BYTES) throw new Error(`a datagram of ${bytes.length} bytes`)
     const decoded = decode(bytes)
-    if (!decoded.ok || !(decoded.value instanceof Map)) throw new Error('the node sent a message that cannot be decoded')
+    if (!decoded.ok || !(decoded.value instanceof Map))
+      throw new Error('the node sent a message that cannot be decoded')
     if (decoded.value.has('q'))
       sent = [...sent.slice(-50), { transaction: decoded.value.get('t') as Uint8Array, to }]
   }
-  return target('DHT node', (random, keep) => {
+  return defineTarget('DHT node', (random, keep) => {
     const bytesOf = (length: number) => randomBytes(random, length)
     dhtNode ??= new Node({ family: 4, id: bytesOf(20), readOnly: false, random: bytesOf, send }, now)
     now += random.below(100)
@@ -86,11 +88,11 @@ function node(): FuzzTarget {
     if (random.below(10) === 0) dhtNode.tick(now)
     // Half of the messages use the transaction ID and destination of a query that the node sent.
     const sentQuery = sent.length > 0 && random.below(2) === 0 ? random.pick(sent) : null
-    const good = message(random, sentQuery?.transaction ?? bytesOf(4))
+    const good = randomMessage(random, sentQuery?.transaction ?? bytesOf(4))
     const bytes = random.below(4) === 0 ? good : mutateBytes(random, good, MAX_DATAGRAM_BYTES)
     keep(bytes)
-    dhtNode.receive(bytes, sentQuery?.to ?? address(random), now)
+    dhtNode.receive(bytes, sentQuery?.to ?? randomEndpoint(random), now)
   })
 }
 
-export const dhtTargets = (): FuzzTarget[] => [messages(), node()]
+export const dhtTargets = (): FuzzTarget[] => [dhtMessageTarget(), dhtNodeTarget()]

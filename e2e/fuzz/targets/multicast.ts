@@ -5,12 +5,12 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { DISCOVERY_QUERY_BYTES, decodeDiscovered, encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
 import { decodeNeighbor, encodeNeighbor, type SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { mutateBytes, randomBytes } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
-const CLUSTER = 'c1'.repeat(16)
-const FOUND = {
+const CLUSTER_ID = 'c1'.repeat(16)
+const DISCOVERED_CLUSTER = {
   announceList: [['udp://192.0.2.1:6969/announce'], ['http://[2001:db8::1]:8168/announce']],
-  cluster: CLUSTER,
+  cluster: CLUSTER_ID,
   leader: 'r1',
   leaderId: 2,
   members: ['r0', 'r1', 'r2'],
@@ -32,7 +32,7 @@ const NULL_KEY: SealingKey = {
 }
 
 export const lanTargets = (): FuzzTarget[] => [
-  target('discovery responses', (random: Random, keep) => {
+  defineTarget('discovery responses', (random: Random, keep) => {
     const bytes = mutateBytes(
       random,
       encodeDiscovered(random.nextUint32(), FOUND),
@@ -43,13 +43,15 @@ export const lanTargets = (): FuzzTarget[] => [
     if (read !== null && !/^[\x20-\x7e]*$/.test(JSON.stringify(read)))
       throw new Error('the decoded text contains control characters')
   }),
-  target('sidecar messages', (random, keep) => {
-    const good = encodeNeighbor(CLUSTER, NULL_KEY, NEIGHBOR_MESSAGE)
+  defineTarget('sidecar messages', (random, keep) => {
+    const good = encodeNeighbor(CLUSTER_ID, NULL_KEY, NEIGHBOR_MESSAGE)
     const bytes = random.below(8) === 0 ? randomBytes(random, 200) : mutateBytes(random, good, 1500)
     keep(bytes)
-    const decoded = decodeNeighbor(bytes, CLUSTER, [NULL_KEY])
+    const decoded = decodeNeighbor(bytes, CLUSTER_ID, [NULL_KEY])
     if (decoded.kind !== 'message') return
-    const again = decodeNeighbor(encodeNeighbor(CLUSTER, NULL_KEY, decoded.message), CLUSTER, [NULL_KEY])
+    const again = decodeNeighbor(encodeNeighbor(CLUSTER_ID, NULL_KEY, decoded.message), CLUSTER_ID, [
+      NULL_KEY,
+    ])
     if (again.kind !== 'message') throw new Error('the message was accepted but cannot be encoded again')
   }),
 ]

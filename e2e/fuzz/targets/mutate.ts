@@ -4,7 +4,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { encodeRequest, encodeUrlData } from '@skep/wire/tracker/udp-tracker.ts'
 
 /** Boundary values that tend to break arithmetic on lengths and counts. */
-const EDGES = [0, 1, 0x7f, 0x80, 0xff, 0x7fff, 0x8000, 0xffff, 0x7fffffff, 0x80000000, 0xffffffff]
+const BOUNDARY_VALUES = [0, 1, 0x7f, 0x80, 0xff, 0x7fff, 0x8000, 0xffff, 0x7fffffff, 0x80000000, 0xffffffff]
 
 /**
  * Returns a mutated copy of at most `maxLength` bytes, using bit flips, boundary values, truncation,
@@ -22,16 +22,17 @@ export function mutateBytes(random: Random, bytes: Uint8Array, maxLength: number
         if (out.length > 0) out[at] = random.below(256)
         break
       case 2:
-        if (at + 4 <= out.length) new DataView(out.buffer).setUint32(at, EDGES[random.below(EDGES.length)]!)
+        if (at + 4 <= out.length)
+          new DataView(out.buffer).setUint32(at, BOUNDARY_VALUES[random.below(BOUNDARY_VALUES.length)]!)
         break
       case 3:
         out = out.slice(0, at)
         break
       case 4:
-        out = join(out, randomBytes(random, random.below(64)))
+        out = concatBytes(out, randomBytes(random, random.below(64)))
         break
       case 5:
-        out = join(out.slice(0, at), out)
+        out = concatBytes(out.slice(0, at), out)
         break
       default:
         if (out.length > 0) out.copyWithin(at, random.below(out.length))
@@ -50,24 +51,24 @@ export function randomBytes(random: Random, length: number): Uint8Array {
 }
 
 /** Size of an input pool. One entry is regenerated every `POOL_USES` draws. */
-const POOL = 64
-const POOL_USES = 16
+const POOL_SIZE = 64
+const DRAWS_PER_POOL_REFRESH = 16
 
 /**
  * Wraps a generator with a pool of recent results, because generating a valid input costs more than parsing
  * it.
  */
-export function pooled<T>(make: (random: Random) => T): (random: Random) => T {
+export function withResultPool<T>(make: (random: Random) => T): (random: Random) => T {
   const pool: T[] = []
   let uses = 0
   return (random) => {
-    if (pool.length < POOL) pool.push(make(random))
-    else if (uses++ % POOL_USES === 0) pool[random.below(POOL)] = make(random)
+    if (pool.length < POOL_SIZE) pool.push(make(random))
+    else if (uses++ % DRAWS_PER_POOL_REFRESH === 0) pool[random.below(POOL_SIZE)] = make(random)
     return pool[random.below(pool.length)]!
   }
 }
 
-const join = (a: Uint8Array, b: Uint8Array): Uint8Array<ArrayBuffer> => {
+const concatBytes = (a: Uint8Array, b: Uint8Array): Uint8Array<ArrayBuffer> => {
   const out = new Uint8Array(a.length + b.length)
   out.set(a)
   out.set(b, a.length)
@@ -99,7 +100,7 @@ export function mutateText(random: Random, text: string, maxLength: number): str
         out = out.slice(0, at) + String.fromCharCode(random.below(0x180)) + out.slice(at + 1)
         break
       default:
-        out = out.slice(0, at) + EDGES[random.below(EDGES.length)] + out.slice(at)
+        out = out.slice(0, at) + BOUNDARY_VALUES[random.below(BOUNDARY_VALUES.length)] + out.slice(at)
     }
   }
   return out.slice(0, maxLength)
@@ -129,7 +130,7 @@ export function validRequests(random: Random, connectionId: bigint): Uint8Array[
   return [
     encodeRequest({ kind: 'connect', transactionId: random.nextUint32() }),
     encodeRequest(announce),
-    join(encodeRequest(announce), encodeUrlData(randomBytes(random, random.below(300)))),
+    concatBytes(encodeRequest(announce), encodeUrlData(randomBytes(random, random.below(300)))),
     encodeRequest({
       kind: 'scrape',
       connectionId,

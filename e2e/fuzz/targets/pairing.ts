@@ -12,11 +12,11 @@ import {
   readPairingRequest,
 } from '@skep/wire/agent/pairing.ts'
 import { mutateText, randomBytes } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_TEXT_LENGTH = 3000
-const DEVICE = { name: 'Phone', tokenHash: 'a'.repeat(43), pairedBy: null, pairedAt: 1, seenAt: 2 }
-const COMMANDS = [
+const SAMPLE_DEVICE = { name: 'Phone', tokenHash: 'a'.repeat(43), pairedBy: null, pairedAt: 1, seenAt: 2 }
+const SAMPLE_COMMANDS = [
   { id: 1, command: 'revoke', device: 'Phone' },
   { id: 2, command: 'pair', key: 'a-random-key' },
   { id: 3, command: 'limit', torrents: ['a'.repeat(40)], down: 4096 },
@@ -26,7 +26,7 @@ const COMMANDS = [
 export function pairingTargets(): FuzzTarget[] {
   const code = (random: Random): string => createPairingCode(randomBytes(random, 8))
   return [
-    target('pairing requests', (random, keep) => {
+    defineTarget('pairing requests', (random, keep) => {
       const good = { code: formatPairingCode(code(random)), name: 'Android, Chrome', token: 'b'.repeat(43) }
       const text = mutateText(random, JSON.stringify(good), MAX_TEXT_LENGTH)
       keep(text)
@@ -34,7 +34,7 @@ export function pairingTargets(): FuzzTarget[] {
       if (read !== null && /\p{C}/u.test(read.name))
         throw new Error('the device name contains terminal control characters')
     }),
-    target('pairing codes', (random, keep) => {
+    defineTarget('pairing codes', (random, keep) => {
       const pairing = new Pairing()
       const { code: right } = pairing.issueCode(null, 0)
       const text = mutateText(random, random.below(2) === 0 ? right : formatPairingCode(right), 40)
@@ -45,17 +45,17 @@ export function pairingTargets(): FuzzTarget[] {
           `a guess at the pairing code ${right} was wrongly ${paired ? 'accepted' : 'rejected'}`,
         )
     }),
-    target('control commands', (random, keep) => {
+    defineTarget('control commands', (random, keep) => {
       const text = mutateText(
         random,
-        JSON.stringify(COMMANDS[random.below(COMMANDS.length)]),
+        JSON.stringify(SAMPLE_COMMANDS[random.below(SAMPLE_COMMANDS.length)]),
         MAX_TEXT_LENGTH,
       )
       keep(text)
       readCommand(text)
     }),
-    target('device lists', (random, keep) => {
-      const text = mutateText(random, JSON.stringify([DEVICE, DEVICE]), MAX_TEXT_LENGTH)
+    defineTarget('device lists', (random, keep) => {
+      const text = mutateText(random, JSON.stringify([SAMPLE_DEVICE, SAMPLE_DEVICE]), MAX_TEXT_LENGTH)
       keep(text)
       try {
         readDevices(text, 'd')

@@ -40,7 +40,7 @@ export type FuzzTarget = {
   last: Uint8Array | string
 }
 
-export const target = (
+export const defineTarget = (
   name: string,
   run: (random: Random, keep: (made: Uint8Array | string) => void) => void,
 ): FuzzTarget => {
@@ -63,7 +63,7 @@ export function packetTarget(): FuzzTarget {
   const fuzz = fuzzBench()
   let pool: Uint8Array[] = []
   let uses = 0
-  return target('BEP 15 packets', (random, keep) => {
+  return defineTarget('BEP 15 packets', (random, keep) => {
     if (uses++ % 1024 === 0) pool = validRequests(random, 0n)
     const base = pool[random.below(pool.length)]!
     const body =
@@ -78,7 +78,7 @@ export function packetTarget(): FuzzTarget {
   })
 }
 
-const good = {
+const validInputGenerators = {
   announce: (random: Random): string =>
     announceQuery({
       infoHash: randomBytes(random, 20),
@@ -123,9 +123,9 @@ function randomRequestWithProxyHeader(random: Random): Uint8Array {
   return out.subarray(0, head + request.length)
 }
 
-export const headerTarget = (): FuzzTarget => {
+export const proxyHeaderTarget = (): FuzzTarget => {
   const header = new ProxyHeader()
-  return target('proxy headers', (random, keep) => {
+  return defineTarget('proxy headers', (random, keep) => {
     const bytes = mutateBytes(random, randomRequestWithProxyHeader(random), MAX_DATAGRAM_BYTES)
     keep(bytes)
     const length = header.read(bytes, 0, bytes.length)
@@ -157,7 +157,7 @@ export const metainfoTarget = (): FuzzTarget => {
     readFileSync(new URL(`../../../wire/testdata/metainfo/${name}.torrent`, import.meta.url)),
   )
   const hash = (name: string, bytes: Uint8Array): Uint8Array => createHash(name).update(bytes).digest()
-  return target('.torrent files', (random, keep) => {
+  return defineTarget('.torrent files', (random, keep) => {
     let bytes: Uint8Array = good[random.below(good.length)]!
     if (random.below(3) === 0) bytes = mutateBytes(random, bytes, MAX_TEXT_LENGTH)
     else {
@@ -215,49 +215,50 @@ export function parserTargets(): FuzzTarget[] {
     { kind: 'error', transactionId: 1, message: 'no' },
   ]
   return [
-    target('BEP 15 requests, BEP 41 options', (random, keep) => {
+    defineTarget('BEP 15 requests, BEP 41 options', (random, keep) => {
       const pool = validRequests(random, BigInt(random.nextUint32()))
       const bytes = mutateBytes(random, pool[random.below(pool.length)]!, MAX_DATAGRAM_BYTES)
       keep(bytes)
       decodeRequest(bytes)
     }),
-    target('BEP 15 responses', (random, keep) => {
+    defineTarget('BEP 15 responses', (random, keep) => {
       const bytes = mutateBytes(random, encodeUdpResponse(responses[random.below(4)]!, 4), MAX_DATAGRAM_BYTES)
       keep(bytes)
       decodeUdpResponse(bytes, random.below(2) === 0 ? 4 : 6)
       decodePeers(bytes, random.below(2) === 0 ? 4 : 6)
     }),
-    target('query strings', (random, keep) => {
-      const text = mutateText(random, good.announce(random), MAX_TEXT_LENGTH)
+    defineTarget('query strings', (random, keep) => {
+      const text = mutateText(random, validInputGenerators.announce(random), MAX_TEXT_LENGTH)
       keep(text)
       query.parse(text, 0, text.length)
       scrape.parse(text, 0, text.length)
     }),
-    target('bencode', (random, keep) => {
+    defineTarget('bencode', (random, keep) => {
       const bytes = random.below(4) === 0 ? randomBytes(random, random.below(200)) : bencoded(random)
       keep(bytes)
       decode(bytes)
       decodeAnnounceReply(bytes)
       decodeScrapeReply(bytes)
     }),
-    target('configuration files', (random, keep) => {
-      const text = mutateText(random, good.config(random), MAX_TEXT_LENGTH)
+    defineTarget('configuration files', (random, keep) => {
+      const text = mutateText(random, validInputGenerators.config(random), MAX_TEXT_LENGTH)
       keep(text)
       mergeLayers(TABLE, { flags: new Map(), environment: {}, file: { path: 'fuzz.yaml', text } })
     }),
-    target('access lists', (random, keep) => {
-      const text = mutateText(random, good.list(random), MAX_TEXT_LENGTH)
+    defineTarget('access lists', (random, keep) => {
+      const text = mutateText(random, validInputGenerators.list(random), MAX_TEXT_LENGTH)
       keep(text)
       readInfoHashes(text)
     }),
-  ].concat(peersTarget())
+  ].concat(peersFileTarget())
 }
 
-const PEERS = '["10.0.0.1:5560", {"name": "r1", "address": "[fd00::1]:5560"}, {"address": "r2.example:5560"}]'
+const PEERS_FILE_JSON =
+  '["10.0.0.1:5560", {"name": "r1", "address": "[fd00::1]:5560"}, {"address": "r2.example:5560"}]'
 
-const peersTarget = (): FuzzTarget =>
-  target('peers files', (random, keep) => {
-    const text = mutateText(random, PEERS, MAX_TEXT_LENGTH)
+const peersFileTarget = (): FuzzTarget =>
+  defineTarget('peers files', (random, keep) => {
+    const text = mutateText(random, PEERS_FILE_JSON, MAX_TEXT_LENGTH)
     keep(text)
     try {
       parsePeers(text, 'p')

@@ -22,24 +22,24 @@ import {
   MESSAGE,
   PeerDecoder,
 } from '@skep/wire/bittorrent/peer-wire.ts'
-import { mutateBytes, pooled, randomBytes } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { mutateBytes, randomBytes, withResultPool } from './mutate.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_STREAM_BYTES = 4000
 /** The Diffie-Hellman secret is really computed for one in this many mutated public keys. */
 const REAL_ONE_IN = 256
-const KINDS = Object.values(MESSAGE)
+const MESSAGE_KINDS = Object.values(MESSAGE)
 
 /** Returns one random message, which is almost always valid. */
-function message(random: Random): Uint8Array {
-  const kind = KINDS[random.below(KINDS.length)]!
+function randomMessage(random: Random): Uint8Array {
+  const kind = MESSAGE_KINDS[random.below(MESSAGE_KINDS.length)]!
   if (kind === MESSAGE.piece) {
     const block = new Uint8Array(13 + 1 + random.below(300))
     encodeBlockHead(block, 0, random.below(9), random.below(3) * 16384, block.length - 13)
     return block
   }
   if (kind === MESSAGE.bitfield) return encodeLongMessage(kind, randomBytes(random, random.below(20)))
-  if (kind === MESSAGE.extended) return encodeLongMessage(kind, extension(random))
+  if (kind === MESSAGE.extended) return encodeLongMessage(kind, randomExtensionMessage(random))
   if (kind === MESSAGE.hashes) return encodeLongMessage(kind, randomBytes(random, 48 + 32 * random.below(4)))
   if (kind === MESSAGE.hashRequest || kind === MESSAGE.hashReject)
     return encodeLongMessage(kind, randomBytes(random, 48))
@@ -50,7 +50,7 @@ function message(random: Random): Uint8Array {
   )
 }
 
-function extension(random: Random): Uint8Array {
+function randomExtensionMessage(random: Random): Uint8Array {
   const peers = [
     { address: '10.0.0.1', port: 6881, seeder: random.below(2) === 0 },
     { address: '2001:db8::1', port: 1, seeder: false },
@@ -77,7 +77,7 @@ function extension(random: Random): Uint8Array {
 }
 
 /** Returns a transcript of the decoder's events for `stream`, fed in chunks of up to `maxChunkBytes`. */
-function heard(stream: Uint8Array, maxChunkBytes: number, random: Random): string {
+function decodeToTranscript(stream: Uint8Array, maxChunkBytes: number, random: Random): string {
   const lines: string[] = []
   let block = ''
   const decoder = new PeerDecoder(
@@ -104,7 +104,7 @@ function heard(stream: Uint8Array, maxChunkBytes: number, random: Random): strin
 }
 
 /** Returns an unconnected messenger that collects its writes in `written`. */
-function fakeMessenger(incoming: boolean): PeerTransport & { readonly written: Buffer[] } {
+function fakeTransport(incoming: boolean): PeerTransport & { readonly written: Buffer[] } {
   const written: Buffer[] = []
   const nothing = (): void => {}
   return {
@@ -142,21 +142,21 @@ function precomputedKeys(random: Random): readonly [Keys, Keys] {
   return [keys(one, other), keys(other, one)]
 }
 
-let keys: readonly [Keys, Keys] | null = null
+let cachedKeys: readonly [Keys, Keys] | null = null
 
 /** Runs an MSE handshake in which some messages are mutated. Neither side may throw. */
 function fuzzMseHandshake(random: Random, keep: (bytes: Uint8Array) => void): void {
   const infoHash = randomBytes(random, 20)
-  const [one, other] = [fakeMessenger(false), fakeMessenger(true)]
+  const [one, other] = [fakeTransport(false), fakeTransport(true)]
   const over = { onEstablished: () => {}, failed: () => {} }
-  keys ??= precomputedKeys(random)
-  new MseInitiator(one, infoHash, random.below(2) === 0, over, keys[0])
+  cachedKeys ??= precomputedKeys(random)
+  new MseInitiator(one, infoHash, random.below(2) === 0, over, cachedKeys[0])
   new MseReceiver(
     other,
     () => (random.below(4) === 0 ? null : infoHash),
     random.below(2) === 0,
     over,
-    keys[1],
+    cachedKeys[1],
   )
   for (let turn = 0; turn < 6; turn++) {
     const [from, to] = turn % 2 === 0 ? [one, other] : [other, one]
@@ -169,7 +169,7 @@ function fuzzMseHandshake(random: Random, keep: (bytes: Uint8Array) => void): vo
   }
 }
 
-const hello = pooled((random) =>
+const pooledHandshake = withResultPool((random) =>
   encodeHandshake({
     infoHash: randomBytes(random, 20),
     peerId: randomBytes(random, 20),
@@ -179,23 +179,26 @@ const hello = pooled((random) =>
     v2: random.below(2) === 0,
   }),
 )
-const aMessage = pooled(message)
-const anExtension = pooled(extension)
+const pooledMessage = withResultPool(randomMessage)
+const pooledExtensionMessage = withResultPool(randomExtensionMessage)
 
 export const peerTargets = (): FuzzTarget[] => [
-  target('peers: encryption', fuzzMseHandshake),
-  target('peers: messages', (random, keep) => {
-    const parts = Array.from({ length: 1 + random.below(8) }, () => aMessage(random))
+  defineTarget('peers: encryption', fuzzMseHandshake),
+  defineTarget('peers: messages', (random, keep) => {
+    const parts = Array.from({ length: 1 + random.below(8) }, () => pooledMessage(random))
     const whole = new Uint8Array(Buffer.concat(parts))
     const stream = random.below(4) === 0 ? whole : mutateBytes(random, whole, MAX_STREAM_BYTES)
     keep(stream)
-    const [once, cut] = [heard(stream, Number.MAX_SAFE_INTEGER, random), heard(stream, 40, random)]
+    const [once, cut] = [
+      decodeToTranscript(stream, Number.MAX_SAFE_INTEGER, random),
+      decodeToTranscript(stream, 40, random),
+    ]
     if (once !== cut) throw new Error(`parsed in one chunk:\n${once}\nparsed in several chunks:\n${cut}`)
   }),
-  target('peers: handshakes and extensions', (random, keep) => {
+  defineTarget('peers: handshakes and extensions', (random, keep) => {
     const bytes = mutateBytes(
       random,
-      random.below(4) === 0 ? hello(random) : anExtension(random),
+      random.below(4) === 0 ? pooledHandshake(random) : pooledExtensionMessage(random),
       MAX_STREAM_BYTES,
     )
     keep(bytes)

@@ -14,16 +14,16 @@ import { IPV6, PUT, SEEDER } from '@skep/tracker/swarm/table/change.ts'
 import { limitsFor } from '@skep/tracker/swarm/table/layout.ts'
 import { publicationRecord } from '@skep/tracker/swarm/table/publications.ts'
 import { mutateBytes } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
-const RESTORE = [1, 2] as const
-const MAX_BYTES = 8000
+const RESTORE_ID = [1, 2] as const
+const MAX_CHUNK_BYTES = 8000
 
-const LIMITS = limitsFor(1 << 20, false)
+const TABLE_LIMITS = limitsFor(1 << 20, false)
 
 /** Returns a valid chunk with a few torrents, IPv4 and IPv6 peers, and one publication. */
 function validChunk(): Int32Array {
-  const { store, apply } = bootstrappedTable(LIMITS)
+  const { store, apply } = bootstrappedTable(TABLE_LIMITS)
   const words = new Int32Array(24 * 40)
   for (let i = 0; i < 40; i++) {
     words[i * 24] = PUT | (i % 3 === 0 ? SEEDER : 0) | (i % 4 === 0 ? IPV6 : 0) | ((i + 1) << 16)
@@ -49,10 +49,10 @@ function validChunk(): Int32Array {
 
 export function restoreChunkTarget(): FuzzTarget {
   const good = validChunk()
-  const { store, apply } = bootstrappedTable(LIMITS)
+  const { store, apply } = bootstrappedTable(TABLE_LIMITS)
   const mutate = (random: Random): Int32Array => {
     if (random.below(4) === 0) {
-      const bytes = Uint8Array.from(mutateBytes(random, new Uint8Array(good.buffer), MAX_BYTES))
+      const bytes = Uint8Array.from(mutateBytes(random, new Uint8Array(good.buffer), MAX_CHUNK_BYTES))
       return new Int32Array(bytes.buffer, 0, bytes.length >>> 2)
     }
     const words = good.slice()
@@ -68,12 +68,12 @@ export function restoreChunkTarget(): FuzzTarget {
       ])
     return words
   }
-  return target('restore chunks', (random, keep) => {
+  return defineTarget('restore chunks', (random, keep) => {
     const chunk = mutate(random)
     keep(new Uint8Array(chunk.buffer, 0, chunk.length * 4))
     if (new RestoreChunkValidator().validate(chunk) !== null) return
-    apply.apply(restoreChunkEntry(RESTORE, 0, chunk), 1)
-    apply.apply(replaceEntry(RESTORE, 1, false), 2)
+    apply.apply(restoreChunkEntry(RESTORE_ID, 0, chunk), 1)
+    apply.apply(replaceEntry(RESTORE_ID, 1, false), 2)
     const reader = new RestoreChunkValidator()
     for (const own of restoreChunksOf(store)) {
       const error = reader.validate(own)

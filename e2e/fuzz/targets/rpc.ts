@@ -16,11 +16,11 @@ import {
   WatchSwarmsRequestSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_TEXT_LENGTH = 2000
 
-const announceJson = (random: Random): string =>
+const randomAnnounceJson = (random: Random): string =>
   JSON.stringify({
     infoHash: Buffer.from(randomBytes(random, 20)).toString(random.below(2) === 0 ? 'hex' : 'base64'),
     peerId: Buffer.from(randomBytes(random, 20)).toString('base64'),
@@ -32,7 +32,7 @@ const announceJson = (random: Random): string =>
 /** Returns a Publish, ListSwarms or WatchSwarms request as JSON. */
 function otherRequestJson(random: Random): string {
   const infoHash = Buffer.from(randomBytes(random, 20)).toString(random.below(2) === 0 ? 'hex' : 'base64')
-  const name = NAMES[random.below(NAMES.length)]!
+  const name = SAMPLE_TORRENT_NAMES[random.below(SAMPLE_TORRENT_NAMES.length)]!
   const peerId = Buffer.from(randomBytes(random, 20)).toString('base64')
   switch (random.below(3)) {
     case 0:
@@ -55,11 +55,11 @@ function otherRequestJson(random: Random): string {
       return JSON.stringify({ infoHashes: [infoHash, infoHash], peers: true, periodMs: random.below(70_000) })
   }
 }
-const ALL = { order: 'name', reverse: false, filter: '' } as const
-const NAMES = ['A film', 'שלום', '\u202e', '👩‍🚀', '\ud800', 'a\nb', 'x'.repeat(300)]
+const UNFILTERED_LISTING = { order: 'name', reverse: false, filter: '' } as const
+const SAMPLE_TORRENT_NAMES = ['A film', 'שלום', '\u202e', '👩‍🚀', '\ud800', 'a\nb', 'x'.repeat(300)]
 
-function request(random: Random): string {
-  const body = announceJson(random)
+function randomRequest(random: Random): string {
+  const body = randomAnnounceJson(random)
   const cut = 1 + random.below(body.length - 1)
   const chunks = [body.slice(0, cut), body.slice(cut), '']
     .map((chunk) => `${chunk.length.toString(16)}\r\n${chunk}${chunk === '' ? '' : '\r\n'}`)
@@ -71,7 +71,7 @@ function request(random: Random): string {
   return `POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\nHost: t\r\n${rest}`
 }
 
-export function callTargets(): FuzzTarget[] {
+export function rpcTargets(): FuzzTarget[] {
   const validator = createValidator()
   const context = new SwarmModel()
   for (let n = 0; n < 5; n++) context.peer(n, 1, 'seeder')
@@ -94,8 +94,8 @@ export function callTargets(): FuzzTarget[] {
     }
   }
   return [
-    target('HTTP/1.1 bodies', (random, keep) => {
-      const text = mutateText(random, request(random), MAX_TEXT_LENGTH)
+    defineTarget('HTTP/1.1 bodies', (random, keep) => {
+      const text = mutateText(random, randomRequest(random), MAX_TEXT_LENGTH)
       keep(text)
       const exchange = new Http1Exchange((_bytes, done) => done())
       const headEnd = exchange.readHead(text, 0)
@@ -105,18 +105,18 @@ export function callTargets(): FuzzTarget[] {
       if (end > text.length || end < headEnd) throw new Error(`the next request is at ${end}`)
       if (bodyBytes > Math.min(MAX_CALL_BYTES, end - headEnd)) throw new Error(`${bodyBytes} bytes of body`)
     }),
-    target('RPC messages, JSON', (random, keep) => {
+    defineTarget('RPC messages, JSON', (random, keep) => {
       const text = mutateText(
         random,
-        random.below(2) === 0 ? announceJson(random) : otherRequestJson(random),
+        random.below(2) === 0 ? randomAnnounceJson(random) : otherRequestJson(random),
         MAX_TEXT_LENGTH,
       )
       keep(text)
       validateAll((schema) => fromJsonString(schema, text, { ignoreUnknownFields: false }))
     }),
-    target('RPC messages, binary', (random, keep) => {
+    defineTarget('RPC messages, binary', (random, keep) => {
       const good = { infoHash: new Uint8Array(20), peerId: new Uint8Array(20), port: random.below(70_000) }
-      const publication = { ...good, name: NAMES[random.below(3)]!, sizeBytes: 5n }
+      const publication = { ...good, name: SAMPLE_TORRENT_NAMES[random.below(3)]!, sizeBytes: 5n }
       const binary =
         random.below(2) === 0
           ? toBinary(AnnounceRequestSchema, create(AnnounceRequestSchema, good))
@@ -125,14 +125,14 @@ export function callTargets(): FuzzTarget[] {
       keep(bytes)
       validateAll((schema) => fromBinary(schema, bytes))
     }),
-    target('page tokens', (random, keep) => {
-      const first = pages.page(ALL, 1, '', rowText).next
+    defineTarget('page tokens', (random, keep) => {
+      const first = pages.page(UNFILTERED_LISTING, 1, '', rowText).next
       const plain = mutateText(random, Buffer.from(first, 'base64url').toString(), MAX_TEXT_LENGTH)
       const token =
         random.below(2) === 0 ? Buffer.from(plain).toString('base64url') : mutateText(random, first, 512)
       keep(token)
       try {
-        const { rows, total } = pages.page(ALL, 2, token, rowText)
+        const { rows, total } = pages.page(UNFILTERED_LISTING, 2, token, rowText)
         if (rows.length > 2 || total !== 5) throw new Error(`${rows.length} rows of ${total}`)
       } catch (error) {
         if (!(error instanceof InvalidPageTokenError)) throw error

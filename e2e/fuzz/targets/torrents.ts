@@ -20,17 +20,17 @@ import {
   verifyProof,
 } from '@skep/wire/bittorrent/merkle.ts'
 import { mutateBytes, mutateText, randomBytes } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_LINK_LENGTH = 3000
-const LINKS = [
+const SAMPLE_MAGNET_LINKS = [
   `magnet:?xt=urn:btih:${'c1'.repeat(20)}&xt=urn:btmh:1220${'7a'.repeat(32)}&dn=C%2B%2B+notes%20%C3%A9&xl=20005`,
   `magnet:?xt=urn:btih:YEX6DQDLXISUVHOJ6UM3GNNKPQJWPKEK&tr=udp%3A%2F%2Ft.example%3A6969&tr.2=http://u.example/a+b`,
   `magnet:?xt.1=urn:btih:${'0f'.repeat(20)}&x.pe=10.0.0.1:6881&x.pe=[2001:db8::1]:1&ws=https://w.example/&so=0,2,4-7`,
 ]
 
 const MAX_RESUME_BYTES = 1000
-const RESUME = writeResume(CONTENTS, {
+const SAMPLE_RESUME_DATA = writeResume(CONTENTS, {
   have: Uint8Array.of(0xff, 0, 0x20),
   partial: new Map([[9, Uint8Array.of(0xa0)]]),
   extra: { any: [1] },
@@ -41,15 +41,15 @@ const RESUME = writeResume(CONTENTS, {
 })
 
 /** Piece counts of the two files. One fits in a single hash request, and the other needs several. */
-const PIECES = [5, 1030] as const
+const FILE_PIECE_COUNTS = [5, 1030] as const
 /** One in this many cases uses the large file, which costs 100 times as much. */
 const LARGE_ONE_IN = 256
 const hash: Hash = (name, bytes) => sumOf(name, bytes, 'buffer')
 
-function torrent(random: Random): { contents: Contents; layers: Map<string, Uint8Array> } {
+function randomTorrent(random: Random): { contents: Contents; layers: Map<string, Uint8Array> } {
   const layers = new Map<string, Uint8Array>()
   let lengthBytes = 0
-  const files = PIECES.map((count) => {
+  const files = FILE_PIECE_COUNTS.map((count) => {
     const nodes = randomBytes(random, count * NODE_BYTES)
     const piecesRoot = merkleRoot(nodes, treeWidthFor(count), hash)
     layers.set(latin1(piecesRoot), nodes)
@@ -67,8 +67,12 @@ function torrent(random: Random): { contents: Contents; layers: Map<string, Uint
 export const torrentTargets = (): FuzzTarget[] => {
   let fixture: { contents: Contents; pieceLayers: PieceRoots; roots: Uint8Array[] } | null = null
   return [
-    target('magnet links', (random, keep) => {
-      const link = mutateText(random, LINKS[random.below(LINKS.length)]!, MAX_LINK_LENGTH)
+    defineTarget('magnet links', (random, keep) => {
+      const link = mutateText(
+        random,
+        SAMPLE_MAGNET_LINKS[random.below(SAMPLE_MAGNET_LINKS.length)]!,
+        MAX_LINK_LENGTH,
+      )
       keep(link)
       const read = readMagnet(link)
       if (!read.ok) return
@@ -77,8 +81,8 @@ export const torrentTargets = (): FuzzTarget[] => {
       if (!again.ok || magnetLink(again.magnet) !== written)
         throw new Error(`the link changes in a parse and format round trip: ${written}`)
     }),
-    target('resume data', (random, keep) => {
-      const bytes = Buffer.from(mutateBytes(random, RESUME, MAX_RESUME_BYTES))
+    defineTarget('resume data', (random, keep) => {
+      const bytes = Buffer.from(mutateBytes(random, SAMPLE_RESUME_DATA, MAX_RESUME_BYTES))
       // Fix the CRC, or the reader would reject the data before parsing it.
       if (bytes.length >= 12) bytes.writeUInt32BE(crc32(bytes.subarray(12)), 8)
       keep(bytes)
@@ -86,9 +90,9 @@ export const torrentTargets = (): FuzzTarget[] => {
       if (read !== null && readResume(CONTENTS, writeResume(CONTENTS, read)) === null)
         throw new Error('the accepted resume data cannot be saved again')
     }),
-    target('v2 hash messages', (random, keep) => {
+    defineTarget('v2 hash messages', (random, keep) => {
       if (fixture === null) {
-        const { contents, layers } = torrent(random)
+        const { contents, layers } = randomTorrent(random)
         const roots = contents.files.map(({ piecesRoot }) => piecesRoot!)
         fixture = { contents, roots, pieceLayers: new PieceRoots(contents, layers, hash) }
       }
@@ -118,7 +122,7 @@ export const torrentTargets = (): FuzzTarget[] => {
       if (said === null) return
       pieceLayers.hashesFor(said.request)
       if (!requester.addHashes(said.request, said.hashes)) return
-      for (let piece = 0; piece < (large ? contents.piecesCount : PIECES[0]); piece++) {
+      for (let piece = 0; piece < (large ? contents.piecesCount : FILE_PIECE_COUNTS[0]); piece++) {
         const [accepted, actual] = [requester.get(piece), pieceLayers.get(piece)!]
         if (accepted !== null && Buffer.compare(accepted.root, actual.root) !== 0)
           throw new Error(`a wrong hash of piece ${piece} was accepted`)

@@ -14,14 +14,14 @@ import { encodeAnnounceReply, encodeFailureReply } from '@skep/wire/tracker/http
 import { applyTrackerRecord, readTrackerRecord } from '@skep/wire/tracker/tracker-records.ts'
 import { decodeRequest, encodeUdpResponse, type UdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
-const MAX_BYTES = 4000
-const PEERS = [
+const MAX_INPUT_BYTES = 4000
+const SAMPLE_PEERS = [
   { address: '192.0.2.1', port: 6881 },
   { address: '2001:db8::1', port: 1 },
 ]
-const REPLIES = [
+const SAMPLE_RESPONSES = [
   encodeAnnounceReply({
     kind: 'announce',
     intervalSeconds: 1800,
@@ -31,9 +31,9 @@ const REPLIES = [
     externalIp: new Uint8Array(4),
     trackerId: 'abc',
     warning: 'soon',
-    peers: PEERS,
+    peers: SAMPLE_PEERS,
   }),
-  encodeAnnounceReply({ kind: 'announce', intervalSeconds: 60, peers: PEERS }, false),
+  encodeAnnounceReply({ kind: 'announce', intervalSeconds: 60, peers: SAMPLE_PEERS }, false),
   encodeFailureReply({ kind: 'failure', reason: 'not today', intervalSeconds: 60, retryIn: 5 }),
   encodeFailureReply({ kind: 'failure', reason: 'no', retryIn: 'never' }),
 ]
@@ -51,19 +51,19 @@ const EDGE_VALUES: readonly Encodable[] = [
 ]
 const TRANSFER_STATS = { uploaded: 0, downloaded: 0, left: 1, peersWanted: 9 }
 const PASSKEY = '__4AB12HehRdzKVdNRDM5YZwr7Q'
-const URLS = [
+const SAMPLE_TRACKER_URLS = [
   `https://me:x@t.example/t/${PASSKEY}/${'0a'.repeat(16)}/announce?passkey=1&t=${PASSKEY}#a`,
   `udp://[2001:db8::1]:6969/announce?t=${PASSKEY}`,
   `/t/${PASSKEY}/t/${PASSKEY}`,
 ]
-const RECORD = 'BITTORRENT UDP:1337 TCP:80 DENY'
+const DNS_TXT_RECORD = 'BITTORRENT UDP:1337 TCP:80 DENY'
 const NO_HOST_STATE = { isSameTracker: () => false, isUnresponsive: () => false }
 const MIN_INTERVAL_MS = 10_000
 
 export const TRACKER_TARGETS: readonly FuzzTarget[] = [
-  target('trackers: HTTP responses', (random: Random, keep) => {
-    let bytes: Uint8Array = random.pick(REPLIES)
-    if (random.chance(0.5)) bytes = mutateBytes(random, bytes, MAX_BYTES)
+  defineTarget('trackers: HTTP responses', (random: Random, keep) => {
+    let bytes: Uint8Array = random.pick(SAMPLE_RESPONSES)
+    if (random.chance(0.5)) bytes = mutateBytes(random, bytes, MAX_INPUT_BYTES)
     else {
       const members = (decode(bytes) as unknown as { value: Map<string, Encodable> }).value
       for (let i = random.below(3); i >= 0; i--)
@@ -98,9 +98,9 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
         `the next announce is scheduled after ${nextMs} ms for the response ${JSON.stringify(reply)}`,
       )
   }),
-  target('trackers: personal announce URLs and DNS records', (random, keep) => {
-    const url = mutateText(random, random.pick(URLS), MAX_BYTES)
-    const record = mutateText(random, RECORD, MAX_BYTES)
+  defineTarget('trackers: personal announce URLs and DNS records', (random, keep) => {
+    const url = mutateText(random, random.pick(SAMPLE_TRACKER_URLS), MAX_INPUT_BYTES)
+    const record = mutateText(random, DNS_TXT_RECORD, MAX_INPUT_BYTES)
     keep(`${url} ${record}`)
     const open = publicUrl(url)
     if (skepPasskeyOf(open) !== null || publicUrl(open) !== open)
@@ -109,7 +109,7 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
       if (to !== url && (hostPortOf(to) === null || (/^https:/i.test(url) && !to.startsWith('https:'))))
         throw new Error(`leads to ${to}`)
   }),
-  target('trackers: datagrams', (random, keep) => {
+  defineTarget('trackers: datagrams', (random, keep) => {
     const from = { address: '192.0.2.1', port: 6969 }
     const outcomes: RequestOutcome[] = []
     let received: Uint8Array[] = []
@@ -127,7 +127,7 @@ export const TRACKER_TARGETS: readonly FuzzTarget[] = [
           random.chance(0.1) ? { kind: 'error', transactionId, message: 'no' } : response,
           4,
         )
-        received.push(random.chance(0.3) ? good : mutateBytes(random, good, MAX_BYTES))
+        received.push(random.chance(0.3) ? good : mutateBytes(random, good, MAX_INPUT_BYTES))
       },
       () => random.nextUint32(),
       new TrackerHosts(),

@@ -12,10 +12,10 @@ import {
 } from '@skep/tracker/frontend/ws/connection/peer-registry.ts'
 import { WebTracker } from '@skep/tracker/frontend/ws/tracker.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
-import { type FuzzTarget, target } from './parsers.ts'
+import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_MESSAGE_LENGTH = 4000
-const id = (n: number): string => `-WW0210-${String(n).padStart(12, '\xff')}`
+const numberedPeerId = (n: number): string => `-WW0210-${String(n).padStart(12, '\xff')}`
 
 class FakeClient implements Client {
   readonly isClosed = false
@@ -29,9 +29,9 @@ class FakeClient implements Client {
   }
 }
 
-function good(random: Random): string {
-  const ids = { info_hash: 'h'.repeat(19) + random.below(5), peer_id: id(random.below(50)) }
-  const offer = { offer: { type: 'offer', sdp: 'v=0' }, offer_id: id(9) }
+function randomValidMessage(random: Random): string {
+  const ids = { info_hash: 'h'.repeat(19) + random.below(5), peer_id: numberedPeerId(random.below(50)) }
+  const offer = { offer: { type: 'offer', sdp: 'v=0' }, offer_id: numberedPeerId(9) }
   const messages = [
     {
       action: 'announce',
@@ -45,8 +45,8 @@ function good(random: Random): string {
     {
       action: 'announce',
       ...ids,
-      to_peer_id: id(random.below(50)),
-      offer_id: id(9),
+      to_peer_id: numberedPeerId(random.below(50)),
+      offer_id: numberedPeerId(9),
       answer: { type: 'answer', sdp: 'v=0' },
     },
     { action: 'scrape', info_hash: [ids.info_hash, ids.info_hash] },
@@ -54,7 +54,7 @@ function good(random: Random): string {
   return JSON.stringify(messages[random.below(messages.length)])
 }
 
-export function webTarget(): FuzzTarget {
+export function webTorrentTarget(): FuzzTarget {
   const replica = new LocalReplica()
   // Stop the replica's own loop. The target steps it manually.
   void replica.stop()
@@ -73,17 +73,24 @@ export function webTarget(): FuzzTarget {
   })
   const clients = Array.from({ length: 8 }, () => new FakeClient())
   let nowMs = 0
-  return target('WebTorrent messages and relayed messages', (random, keep) => {
+  return defineTarget('WebTorrent messages and relayed messages', (random, keep) => {
     const client = clients[random.below(clients.length)]!
     nowMs += 10
     if (random.below(8) === 0) {
-      const bytes = mutateBytes(random, Buffer.from(`${'h'.repeat(19)}1${id(1)}${id(2)}{}`, 'latin1'), 200)
+      const bytes = mutateBytes(
+        random,
+        Buffer.from(`${'h'.repeat(19)}1${numberedPeerId(1)}${numberedPeerId(2)}{}`, 'latin1'),
+        200,
+      )
       keep(bytes)
       // Other replicas are trusted to send valid JSON, so skip inputs with a mutated payload.
       if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}')
         tracker.handleRelayed(bytes)
     } else {
-      const text = random.below(3) === 0 ? good(random) : mutateText(random, good(random), MAX_MESSAGE_LENGTH)
+      const text =
+        random.below(3) === 0
+          ? randomValidMessage(random)
+          : mutateText(random, randomValidMessage(random), MAX_MESSAGE_LENGTH)
       keep(text)
       tracker.message(client, text, nowMs)
     }

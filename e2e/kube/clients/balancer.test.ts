@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { readyByNode } from './balancer.ts'
+import { readyPodsByNode } from './balancer.ts'
 
 const endpoint = (nodeName: string, pod: string, ready: boolean | undefined) => ({
   nodeName,
@@ -12,7 +12,7 @@ const endpoint = (nodeName: string, pod: string, ready: boolean | undefined) => 
 })
 
 test('selects only nodes with a ready endpoint, and treats a missing condition as ready', () => {
-  const nodes = readyByNode([
+  const nodes = readyPodsByNode([
     { endpoints: [endpoint('node1', 'skep-0', true), endpoint('node2', 'skep-1', false)] },
     { endpoints: [endpoint('node3', 'skep-2', undefined), endpoint('node1', 'skep-3', true)] },
   ])
@@ -25,6 +25,6 @@ test('selects only nodes with a ready endpoint, and treats a missing condition a
 
 test('counts a pod once when several slices list it', () => {
   const slice = { endpoints: [endpoint('node1', 'skep-0', true)] }
-  assert.equal(readyByNode([slice, slice]).get('node1')?.length, 1)
-  assert.equal(readyByNode([{}]).size, 0)
+  assert.equal(readyPodsByNode([slice, slice]).get('node1')?.length, 1)
+  assert.equal(readyPodsByNode([{}]).size, 0)
 })

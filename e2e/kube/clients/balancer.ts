@@ -14,9 +14,9 @@ const RESPONSE_TIMEOUT_MS = 2000
 /**
  * A node's responses are attributed to a pod only after it has been the node's only ready pod for this long.
  */
-const STEADY_MS = 3000
+const MIN_STABLE_POD_MS = 3000
 
-type Slice = {
+type EndpointSlice = {
   ports?: { name?: string; port?: number }[]
   endpoints?: {
     nodeName?: string
@@ -24,7 +24,7 @@ type Slice = {
     targetRef?: { name?: string; uid?: string }
   }[]
 }
-type Items<T> = { items: T[] }
+type ResourceList<T> = { items: T[] }
 type Node = { metadata: { name: string }; status: { addresses?: { type: string; address: string }[] } }
 type Service = { spec: { ports?: { name?: string; nodePort?: number }[] } }
 
@@ -40,7 +40,9 @@ export type Balancer = {
 }
 
 /** Groups the ready endpoints of EndpointSlices by node name. */
-export function readyByNode(slices: readonly Slice[]): Map<string, { pod: string; uid: string }[]> {
+export function readyPodsByNode(
+  slices: readonly EndpointSlice[],
+): Map<string, { pod: string; uid: string }[]> {
   const nodes = new Map<string, { pod: string; uid: string }[]>()
   for (const slice of slices)
     for (const { nodeName, conditions, targetRef } of slice.endpoints ?? []) {
@@ -78,17 +80,17 @@ export async function startBalancer(kubectl: string, namespace: string, service:
   const poll = async (): Promise<void> => {
     const label = encodeURIComponent(`kubernetes.io/service-name=${service}`)
     if (polls++ % POLLS_PER_NODE_REFRESH === 0 || port === undefined || addresses.size === 0) {
-      const nodes = await get<Items<Node>>('/api/v1/nodes')
+      const nodes = await get<ResourceList<Node>>('/api/v1/nodes')
       const internal = (node: Node): string =>
         node.status.addresses?.find((one) => one.type === 'InternalIP')?.address ?? ''
       addresses = new Map(nodes.items.map((node) => [node.metadata.name, internal(node)]))
       const found = await get<Service>(`/api/v1/namespaces/${namespace}/services/${service}`)
       port = found.spec.ports?.[0]?.nodePort
     }
-    const slices = await get<Items<Slice>>(
+    const slices = await get<ResourceList<EndpointSlice>>(
       `/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices?labelSelector=${label}`,
     )
-    ready = readyByNode(slices.items)
+    ready = readyPodsByNode(slices.items)
     for (const [node, pods] of ready) {
       const key = pods.map((one) => one.uid).join()
       if (since.get(node)?.key !== key) since.set(node, { key, atMs: performance.now() })
@@ -109,7 +111,7 @@ export async function startBalancer(kubectl: string, namespace: string, service:
       for (const [node, pods] of ready) {
         const address = addresses.get(node)
         if (address === undefined || address === '') continue
-        const steady = pods.length === 1 && performance.now() - since.get(node)!.atMs > STEADY_MS
+        const steady = pods.length === 1 && performance.now() - since.get(node)!.atMs > MIN_STABLE_POD_MS
         // If the pod is uncertain, use a unique name, so that the history checker does not expect it to know
         // at once what another pod on that node acknowledged.
         const name = steady ? `${node}/${pods[0]!.pod}/${pods[0]!.uid}` : `${node}/?${names++}`

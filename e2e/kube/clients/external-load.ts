@@ -13,10 +13,10 @@ import { startBalancer } from './balancer.ts'
 export type Command = { readonly do: 'mark' | 'report' | 'check' | 'forget' | 'stop' }
 export type Report = UsersReport & { readonly ready: readonly { pod: string; node: string }[] }
 
-const TORRENTS = 600
+const TORRENT_COUNT = 600
 
 /** True for addresses in the test cluster's pod network, which users never contact directly. */
-const isPod = (address: string): boolean => address.startsWith('10.244.')
+const isPodAddress = (address: string): boolean => address.startsWith('10.244.')
 
 async function main(): Promise<void> {
   const { values } = parseArgs({
@@ -30,7 +30,7 @@ async function main(): Promise<void> {
     },
   })
   const seed = Number(values.seed)
-  const client = new ClusterClient(new History(TORRENTS, STALENESS_BOUND_MS), seed, isPod)
+  const client = new ClusterClient(new History(TORRENT_COUNT, STALENESS_BOUND_MS), seed, isPodAddress)
   await client.open(values.addresses.split(','))
   const balancer = await startBalancer(values.kubectl, values.namespace, values.service)
   const users = new Users(client, () => balancer.targets(), new Random(seed), Number(values.rate))

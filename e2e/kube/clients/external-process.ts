@@ -5,7 +5,7 @@ import { startJsonProcess, toFlags } from '@skep/testing/harness/processes.ts'
 import type { Command, Report } from './external-load.ts'
 
 const RESPONSE_TIMEOUT_MS = 20_000
-const CHECK_MS = 120_000
+const CHECK_TIMEOUT_MS = 120_000
 
 export type ExternalClients = {
   /** Returns the statistics so far and starts a new measurement period. */
@@ -35,7 +35,7 @@ export function startExternalClients(
     mark: () => send('mark', RESPONSE_TIMEOUT_MS),
     clearConnectionIds: () => send('forget', RESPONSE_TIMEOUT_MS),
     report: () => send('report', RESPONSE_TIMEOUT_MS),
-    check: () => send('check', CHECK_MS),
+    check: () => send('check', CHECK_TIMEOUT_MS),
     stop,
   }
 }

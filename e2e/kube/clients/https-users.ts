@@ -19,7 +19,7 @@ export type HttpsReport = {
 }
 
 /** Interval between announces. */
-const INTERVAL_MS = 20
+const REQUEST_INTERVAL_MS = 20
 const TIMEOUT_MS = 5000
 
 async function main(): Promise<void> {
@@ -42,7 +42,7 @@ async function main(): Promise<void> {
     const fresh = count % 4 < 2
     const agent = fresh ? new Agent(trust) : keepAliveAgent
     const random = (): string => randomBytes(20).toString('latin1')
-    const query = `info_hash=${escaped(random())}&peer_id=${escaped(random())}&port=6881&left=1&compact=1`
+    const query = `info_hash=${percentEncode(random())}&peer_id=${percentEncode(random())}&port=6881&left=1&compact=1`
     try {
       const request = get({ host, port: values.port, path: `${values.path}?${query}`, agent })
       request.setTimeout(TIMEOUT_MS, () => request.destroy(new Error('no response')))
@@ -58,13 +58,13 @@ async function main(): Promise<void> {
       report.fault = (error as Error).message
     }
   }
-  setInterval(() => void announce(), INTERVAL_MS)
+  setInterval(() => void announce(), REQUEST_INTERVAL_MS)
   for await (const _ of createInterface({ input: process.stdin }))
     process.stdout.write(`${JSON.stringify(report satisfies HttpsReport)}\n`)
   process.exit(0)
 }
 
-const escaped = (bytes: string): string =>
+const percentEncode = (bytes: string): string =>
   [...bytes].map((c) => `%${c.charCodeAt(0).toString(16).padStart(2, '0')}`).join('')
 
 if (import.meta.main) await main()

@@ -7,9 +7,9 @@ import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 
 const PORT = 6969
-const INTERVAL_MS = 200
-const ID_RENEW_MS = 45_000
-const FIRST_RESPONSE_MS = 60_000
+const REQUEST_INTERVAL_MS = 200
+const CONNECTION_ID_RENEW_MS = 45_000
+const FIRST_RESPONSE_TIMEOUT_MS = 60_000
 
 /**
  * Starts the client with the command prefix `enter`, and waits for its first response. Returns a function
@@ -27,7 +27,7 @@ export async function startUdpProbe(
   )
   await until(
     `a UDP response from ${address}`,
-    FIRST_RESPONSE_MS,
+    FIRST_RESPONSE_TIMEOUT_MS,
     async () => (await probe.request()).length > 0,
   )
   return () => probe.request().finally(probe.stop)
@@ -40,12 +40,13 @@ if (import.meta.main) {
   const infoHash = hashFromNumber(1)
   let connectedMs = 0
   setInterval(async () => {
-    if (Date.now() - connectedMs > ID_RENEW_MS) void client.connect().then(() => (connectedMs = Date.now()))
+    if (Date.now() - connectedMs > CONNECTION_ID_RENEW_MS)
+      void client.connect().then(() => (connectedMs = Date.now()))
     if (connectedMs === 0) return
     // A connect needs no leader, so it does not count as a response.
     const response = await (kind === 'scrape' ? client.scrape([infoHash]) : client.announce({ infoHash }))
     if (kind === 'scrape' || response.kind === 'announce') times.push(Date.now())
-  }, INTERVAL_MS)
+  }, REQUEST_INTERVAL_MS)
   for await (const _ of createInterface({ input: process.stdin })) console.log(JSON.stringify(times))
   process.exit(0)
 }

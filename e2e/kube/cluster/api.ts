@@ -14,7 +14,7 @@ const RESPONSE_TIMEOUT_MS = 10_000
  * Use one connection per request. Bytes that the proxy leaves unread would otherwise corrupt the next
  * request.
  */
-const agent = new Agent({ keepAlive: false })
+const httpAgent = new Agent({ keepAlive: false })
 
 export type Condition = { type: string; status: string; reason?: string; message?: string }
 /** The fields of a Kubernetes object that the scenarios use. */
@@ -42,7 +42,7 @@ export class KubeApiError extends Error {
   }
 }
 
-const PATHS: Readonly<Record<string, string>> = {
+const API_PATH_BY_RESOURCE: Readonly<Record<string, string>> = {
   trackerclusters: '/apis/skep.dev/v1alpha1',
   trackerbackups: '/apis/skep.dev/v1alpha1',
   torrentpolicies: '/apis/skep.dev/v1alpha1',
@@ -89,10 +89,10 @@ export async function openApi(inside: readonly string[], env: NodeJS.ProcessEnv)
       throw new Error('kubectl proxy ended')
     }),
   ])
-  const send = senderTo(socket)
+  const send = createRequestSender(socket)
   const path = (plural: string, namespace: string, name = ''): string => {
     const scope = namespace === '' ? '' : `/namespaces/${namespace}`
-    return `${PATHS[plural] ?? '/api/v1'}${scope}/${plural}${name === '' ? '' : `/${name}`}`
+    return `${API_PATH_BY_RESOURCE[plural] ?? '/api/v1'}${scope}/${plural}${name === '' ? '' : `/${name}`}`
   }
   const ignoreNotFound = (error: unknown): undefined => {
     if (error instanceof KubeApiError && error.code === 404) return undefined
@@ -121,7 +121,7 @@ export async function openApi(inside: readonly string[], env: NodeJS.ProcessEnv)
   }
 }
 
-function messageOf(text: string): string {
+function parseErrorMessage(text: string): string {
   try {
     return (JSON.parse(text) as { message?: string }).message ?? text
   } catch {
@@ -130,12 +130,12 @@ function messageOf(text: string): string {
 }
 
 /** Returns a function that sends one request to `kubectl proxy` and resolves with the response body. */
-function senderTo(socket: string) {
+function createRequestSender(socket: string) {
   return (method: string, path: string, body?: object, type = 'application/json'): Promise<string> =>
     new Promise((done, failed) => {
       const outgoing = request(
         {
-          agent,
+          agent: httpAgent,
           socketPath: socket,
           method,
           path,
@@ -152,7 +152,7 @@ function senderTo(socket: string) {
           response.on('end', () => {
             const code = response.statusCode ?? 0
             if (code < 300) done(text)
-            else failed(new KubeApiError(code, messageOf(text)))
+            else failed(new KubeApiError(code, parseErrorMessage(text)))
           })
         },
       )

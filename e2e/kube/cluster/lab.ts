@@ -11,13 +11,13 @@ import { runProgram } from '@skep/testing/harness/processes.ts'
 import { buildImage } from '../../../tools/image/image.ts'
 import { buildServers } from './servers.ts'
 
-const SCRIPT = join(import.meta.dirname, 'lab.sh')
-const UP_MS = 240_000
-const DOWN_MS = 60_000
-const LOAD_MS = 180_000
+const LAB_SCRIPT = join(import.meta.dirname, 'lab.sh')
+const START_TIMEOUT_MS = 240_000
+const STOP_TIMEOUT_MS = 60_000
+const IMAGE_LOAD_TIMEOUT_MS = 180_000
 
 /** Prefix of a cluster's state directory. The directory name is also the name of its cgroup. */
-const PREFIX = 'skep-kube-'
+const STATE_DIR_PREFIX = 'skep-kube-'
 
 export type Lab = {
   readonly state: string
@@ -55,21 +55,21 @@ export function labAt(state: string, bin: string, count: number): Lab {
     state,
     env,
     nodes: Array.from({ length: count }, (_, i) => `node${i + 1}`),
-    inside: [SCRIPT, 'exec'],
-    outside: [SCRIPT, 'client', '1'],
-    on: (node) => [SCRIPT, 'on', node],
+    inside: [LAB_SCRIPT, 'exec'],
+    outside: [LAB_SCRIPT, 'client', '1'],
+    on: (node) => [LAB_SCRIPT, 'on', node],
     outsideAddresses: Array.from({ length: 8 }, (_, i) => `10.200.0.${211 + i}`),
     nodeAddress: (node) => `10.200.0.1${node.slice('node'.length)}`,
     async changeNodeState(verb, what) {
-      const done = await runProgram([SCRIPT, verb, what], { env, timeoutMs: LOAD_MS })
+      const done = await runProgram([LAB_SCRIPT, verb, what], { env, timeoutMs: IMAGE_LOAD_TIMEOUT_MS })
       if (done.code !== 0) throw new Error(`${verb} ${what}: ${done.err.trim()}`)
     },
     async crash(node, container) {
-      const done = await runProgram([SCRIPT, 'crash', node, container], { env })
+      const done = await runProgram([LAB_SCRIPT, 'crash', node, container], { env })
       if (done.code !== 0) throw new Error(`crash ${container}: ${done.err.trim()}`)
     },
     async down() {
-      await runProgram([SCRIPT, 'down'], { env, timeoutMs: DOWN_MS })
+      await runProgram([LAB_SCRIPT, 'down'], { env, timeoutMs: STOP_TIMEOUT_MS })
     },
   }
 }
@@ -79,14 +79,14 @@ export async function startLab(
   bin: string,
   options: { nodes: number; keep: boolean; state?: string; print: (line: string) => void },
 ): Promise<Lab> {
-  const state = options.state ?? mkdtempSync(join(tmpdir(), PREFIX))
+  const state = options.state ?? mkdtempSync(join(tmpdir(), STATE_DIR_PREFIX))
   const lab = labAt(state, bin, options.nodes)
   if (!options.keep)
     process.on('exit', () => {
       if (existsSync(join(state, 'nodes')))
-        spawnSync(SCRIPT, ['down'], { env: lab.env, timeout: DOWN_MS, stdio: 'ignore' })
+        spawnSync(LAB_SCRIPT, ['down'], { env: lab.env, timeout: STOP_TIMEOUT_MS, stdio: 'ignore' })
     })
-  const up = await runProgram([SCRIPT, 'up'], { env: lab.env, timeoutMs: UP_MS })
+  const up = await runProgram([LAB_SCRIPT, 'up'], { env: lab.env, timeoutMs: START_TIMEOUT_MS })
   if (up.code !== 0) {
     const log = spawnSync('sh', ['-c', `tail -n 3 ${state}/log/*.log ${state}/node*/log/*.log 2>/dev/null`], {
       encoding: 'utf8',
@@ -108,7 +108,7 @@ async function main(): Promise<number> {
     allowPositionals: true,
     options: {
       nodes: { type: 'string', default: '3' },
-      state: { type: 'string', default: join(tmpdir(), `${PREFIX}hand`) },
+      state: { type: 'string', default: join(tmpdir(), `${STATE_DIR_PREFIX}hand`) },
     },
   })
   const [verb] = positionals
@@ -135,7 +135,7 @@ async function main(): Promise<number> {
   await lab.changeNodeState('load', image)
   rmSync(image)
   print(`export BIN=${built.folder} STATE=${lab.state}`)
-  print(`${SCRIPT} exec kubectl get nodes`)
+  print(`${LAB_SCRIPT} exec kubectl get nodes`)
   return 0
 }
 

@@ -8,26 +8,32 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Api, KubeApiError, type KubeObject, openApi } from './api.ts'
 
-const PROVISIONER = 'skep.dev/local'
-const NODE = 'volume.kubernetes.io/selected-node'
+const PROVISIONER_NAME = 'skep.dev/local'
+const SELECTED_NODE_ANNOTATION = 'volume.kubernetes.io/selected-node'
 const POLL_MS = 200
-const CONFLICT = 409
+const HTTP_CONFLICT = 409
 
-type Claim = KubeObject & { readonly spec: { readonly accessModes: unknown; readonly resources: Requests } }
-type Requests = { readonly requests: unknown }
+type VolumeClaim = KubeObject & {
+  readonly spec: { readonly accessModes: unknown; readonly resources: ResourceRequests }
+}
+type ResourceRequests = { readonly requests: unknown }
 
-async function provision(api: Api, root: string, { metadata, spec }: Claim): Promise<void> {
+async function provisionVolume(api: Api, root: string, { metadata, spec }: VolumeClaim): Promise<void> {
   const name = `pvc-${metadata.uid}`
   const path = join(root, name)
   mkdirSync(path, { recursive: true })
   // Set the mode explicitly, because mkdir applies the umask.
   chmodSync(path, 0o777)
-  const node = { key: 'kubernetes.io/hostname', operator: 'In', values: [metadata.annotations?.[NODE]] }
+  const node = {
+    key: 'kubernetes.io/hostname',
+    operator: 'In',
+    values: [metadata.annotations?.[SELECTED_NODE_ANNOTATION]],
+  }
   const { namespace, name: claim, uid } = metadata
   await api.create('persistentvolumes', '', {
     apiVersion: 'v1',
     kind: 'PersistentVolume',
-    metadata: { name, annotations: { 'pv.kubernetes.io/provisioned-by': PROVISIONER } },
+    metadata: { name, annotations: { 'pv.kubernetes.io/provisioned-by': PROVISIONER_NAME } },
     spec: {
       accessModes: spec.accessModes,
       capacity: spec.resources.requests,
@@ -44,8 +50,11 @@ async function reconcile(api: Api, root: string): Promise<void> {
   const volumes = await api.list('persistentvolumes', '')
   const existing = new Set(volumes.map(({ metadata }) => metadata.name))
   for (const claim of await api.list('persistentvolumeclaims', '')) {
-    const pending = claim.status?.phase === 'Pending' && claim.metadata.annotations?.[NODE] !== undefined
-    if (pending && !existing.has(`pvc-${claim.metadata.uid}`)) await provision(api, root, claim as Claim)
+    const pending =
+      claim.status?.phase === 'Pending' &&
+      claim.metadata.annotations?.[SELECTED_NODE_ANNOTATION] !== undefined
+    if (pending && !existing.has(`pvc-${claim.metadata.uid}`))
+      await provisionVolume(api, root, claim as VolumeClaim)
   }
   for (const { metadata, status } of volumes) {
     if (status?.phase !== 'Released') continue
@@ -57,7 +66,7 @@ async function reconcile(api: Api, root: string): Promise<void> {
 const api = await openApi([], process.env)
 for (;;) {
   await reconcile(api, process.argv[2]!).catch((error: Error) => {
-    if (!(error instanceof KubeApiError && error.code === CONFLICT))
+    if (!(error instanceof KubeApiError && error.code === HTTP_CONFLICT))
       process.stderr.write(`${error.message}\n`)
   })
   await sleep(POLL_MS)

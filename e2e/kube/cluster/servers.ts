@@ -12,11 +12,11 @@ import { type Entry, fileEntry, type ImageConfig, writeImage } from '../../../to
 import { findSharedLibraries } from '../../../tools/image/image.ts'
 
 /** conda-forge packages, pinned to the newest versions available there. */
-const SERVERS = ['kubernetes-server=1.34.3', 'kubernetes-node=1.34.3', 'etcd=3.4.16', 'coredns=1.8.4']
+const CONDA_PACKAGES = ['kubernetes-server=1.34.3', 'kubernetes-node=1.34.3', 'etcd=3.4.16', 'coredns=1.8.4']
 /** Cache format version. Increment it when the same packages produce different cache contents. */
-const FORMAT = '3'
+const CACHE_FORMAT_VERSION = '3'
 /** Debian packages, each with a program whose presence shows that the package is installed. */
-const DEBIAN = {
+const DEBIAN_PACKAGES = {
   containerd: 'containerd',
   runc: 'runc',
   'containernetworking-plugins': '/usr/lib/cni/bridge',
@@ -26,35 +26,42 @@ const DEBIAN = {
   openssl: 'openssl',
   curl: 'curl',
 } as const
-const INSTALL_MS = 300_000
+const INSTALL_TIMEOUT_MS = 300_000
 
-export type Built = {
+export type BuiltServers = {
   readonly kind: 'built'
   readonly folder: string
   readonly kubectl: string
   readonly helm: string
 }
-export type Missing = { readonly kind: 'missing'; readonly reason: string }
+export type MissingPrerequisite = { readonly kind: 'missing'; readonly reason: string }
 
-const missing = (reason: string): Missing => ({ kind: 'missing', reason })
+const missingPrerequisite = (reason: string): MissingPrerequisite => ({ kind: 'missing', reason })
 
 /** Fetches everything that the cluster needs, or returns the reason why it cannot run on this machine. */
-export async function buildServers(print: (line: string) => void): Promise<Built | Missing> {
+export async function buildServers(
+  print: (line: string) => void,
+): Promise<BuiltServers | MissingPrerequisite> {
   if (process.platform !== 'linux')
-    return missing(`the test cluster needs Linux namespaces, but this system is ${process.platform}`)
-  if (process.getuid?.() !== 0) return missing('the test cluster needs root to create namespaces')
-  if (!canNamespace()) return missing('this system does not permit creating namespaces (unshare failed)')
+    return missingPrerequisite(
+      `the test cluster needs Linux namespaces, but this system is ${process.platform}`,
+    )
+  if (process.getuid?.() !== 0) return missingPrerequisite('the test cluster needs root to create namespaces')
+  if (!canCreateNamespaces())
+    return missingPrerequisite('this system does not permit creating namespaces (unshare failed)')
   const name = cacheKey()
-  if (!existsSync(join(cacheFolder(), name)) && !runs('micromamba', ['--version']))
-    return missing('micromamba is needed to install the Kubernetes servers: https://mamba.readthedocs.io')
+  if (!existsSync(join(cacheFolder(), name)) && !commandSucceeds('micromamba', ['--version']))
+    return missingPrerequisite(
+      'micromamba is needed to install the Kubernetes servers: https://mamba.readthedocs.io',
+    )
   const tools = await findKubeTools()
-  if (tools.kind === 'missing') return missing(tools.reason)
+  if (tools.kind === 'missing') return missingPrerequisite(tools.reason)
   const packages = installPackages(print)
-  if (packages !== undefined) return missing(packages)
+  if (packages !== undefined) return missingPrerequisite(packages)
   const { kubectl, helm4: helm } = tools.tools
   await getOrCreateCachedFolder(name, async (into) => {
-    print(`downloading ${SERVERS.join(', ')} to the tool cache`)
-    const error = fetchPrograms(into, SERVERS)
+    print(`downloading ${CONDA_PACKAGES.join(', ')} to the tool cache`)
+    const error = fetchPrograms(into, CONDA_PACKAGES)
     if (error !== undefined) throw new Error(`cannot download the Kubernetes servers: ${error}`)
     await buildImages(join(into, 'bin'))
     for (const [program, path] of Object.entries({ kubectl, helm }))
@@ -64,28 +71,43 @@ export async function buildServers(print: (line: string) => void): Promise<Built
 }
 
 const cacheKey = (): string =>
-  `servers-${keyOf([FORMAT, process.arch, ...SERVERS, ...Object.values(KUBE_PACKAGES)])}`
+  `servers-${keyOf([CACHE_FORMAT_VERSION, process.arch, ...CONDA_PACKAGES, ...Object.values(KUBE_PACKAGES)])}`
 
 /** Returns the cache directory of the server binaries. */
 export const serversFolder = (): string => join(cacheFolder(), cacheKey(), 'bin')
 
-const runs = (program: string, args: readonly string[]): boolean =>
+const commandSucceeds = (program: string, args: readonly string[]): boolean =>
   spawnSync(program, args, { stdio: 'ignore' }).status === 0
 
-const canNamespace = (): boolean =>
-  runs('unshare', ['--mount', '--net', '--pid', '--uts', '--fork', 'ip', 'link', 'set', 'lo', 'up']) ||
-  runs('unshare', ['--mount', '--net', '--pid', '--uts', '--fork', 'true'])
+const canCreateNamespaces = (): boolean =>
+  commandSucceeds('unshare', [
+    '--mount',
+    '--net',
+    '--pid',
+    '--uts',
+    '--fork',
+    'ip',
+    'link',
+    'set',
+    'lo',
+    'up',
+  ]) || commandSucceeds('unshare', ['--mount', '--net', '--pid', '--uts', '--fork', 'true'])
 
 function installPackages(print: (line: string) => void): string | undefined {
-  const absent = Object.entries(DEBIAN)
+  const absent = Object.entries(DEBIAN_PACKAGES)
     .filter(([, program]) =>
-      program.startsWith('/') ? !existsSync(program) : !runs('sh', ['-c', `command -v ${program}`]),
+      program.startsWith('/')
+        ? !existsSync(program)
+        : !commandSucceeds('sh', ['-c', `command -v ${program}`]),
     )
     .map(([name]) => name)
   if (absent.length === 0) return undefined
-  if (!runs('sh', ['-c', 'command -v apt-get'])) return `not installed: ${absent.join(', ')}`
+  if (!commandSucceeds('sh', ['-c', 'command -v apt-get'])) return `not installed: ${absent.join(', ')}`
   print(`installing ${absent.join(', ')}`)
-  const options = { env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' }, timeout: INSTALL_MS } as const
+  const options = {
+    env: { ...process.env, DEBIAN_FRONTEND: 'noninteractive' },
+    timeout: INSTALL_TIMEOUT_MS,
+  } as const
   spawnSync('apt-get', ['update', '-qq'], { ...options, stdio: 'ignore' })
   const done = spawnSync('apt-get', ['install', '-y', '-qq', '--no-install-recommends', ...absent], {
     ...options,

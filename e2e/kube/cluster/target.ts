@@ -50,19 +50,21 @@ export type TargetOptions = {
   readonly print: (line: string) => void
 }
 
-const REPOSITORY = 'localhost/skep'
-const nextPatch = (version: string): string => version.replace(/\d+$/, (patch) => String(Number(patch) + 1))
+const IMAGE_REPOSITORY = 'localhost/skep'
+const nextPatchVersion = (version: string): string =>
+  version.replace(/\d+$/, (patch) => String(Number(patch) + 1))
 /** Between releases this tree has the version number of the latest one, but its image needs its own tag. */
-const VERSION = `v${THIS_TREE.version}` === LATEST_RELEASE ? nextPatch(THIS_TREE.version) : THIS_TREE.version
-const NEXT_VERSION = nextPatch(VERSION)
-const IMPORT_MS = 300_000
+const IMAGE_VERSION =
+  `v${THIS_TREE.version}` === LATEST_RELEASE ? nextPatchVersion(THIS_TREE.version) : THIS_TREE.version
+const NEXT_IMAGE_VERSION = nextPatchVersion(IMAGE_VERSION)
+const IMAGE_IMPORT_TIMEOUT_MS = 300_000
 
 export async function openTarget(options: TargetOptions): Promise<Target | { missing: string }> {
-  return (process.env.KUBECONFIG ?? '') === '' ? openLab(options) : openExternal(options)
+  return (process.env.KUBECONFIG ?? '') === '' ? openLab(options) : openExternalCluster(options)
 }
 
 /** Returns kubectl and helm runners for the cluster. */
-function programs(
+function createToolRunners(
   inside: readonly string[],
   env: NodeJS.ProcessEnv,
   helms: { 3: string; 4: string },
@@ -103,7 +105,7 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
     images,
     env,
     api: await openApi(lab.inside, env),
-    ...programs(lab.inside, env, { 3: helm3, 4: helm4 }, kubectl),
+    ...createToolRunners(lab.inside, env, { 3: helm3, 4: helm4 }, kubectl),
     users: async (namespace, service, seed) =>
       startExternalClients(lab.outside, env, {
         kubectl,
@@ -115,7 +117,7 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
   }
 }
 
-async function openExternal(options: TargetOptions): Promise<Target | { missing: string }> {
+async function openExternalCluster(options: TargetOptions): Promise<Target | { missing: string }> {
   const found = await findKubeTools()
   const { helm3, helm4, kubectl } =
     found.kind === 'tools' ? found.tools : { helm3: 'helm', helm4: 'helm', kubectl: 'kubectl' }
@@ -132,14 +134,14 @@ async function openExternal(options: TargetOptions): Promise<Target | { missing:
     images,
     env,
     api,
-    ...programs([], env, { 3: helm3, 4: helm4 }, kubectl),
+    ...createToolRunners([], env, { 3: helm3, 4: helm4 }, kubectl),
     users: async (namespace, service, seed) =>
       startExternalClients([], env, {
         kubectl,
         namespace,
         service,
         seed: String(seed),
-        addresses: await addressTowards(api),
+        addresses: await localAddressTowardsCluster(api),
       }),
   }
 }
@@ -166,7 +168,7 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
   try {
     return await buildAndLoadImages(options, folder, async (archive) => {
       const load = ['kind', 'load', 'image-archive', archive, '--name', name]
-      const done = await runProgram(load, { env, timeoutMs: IMPORT_MS })
+      const done = await runProgram(load, { env, timeoutMs: IMAGE_IMPORT_TIMEOUT_MS })
       if (done.code !== 0) throw new Error(`kind load image-archive: ${done.err}`)
     })
   } finally {
@@ -182,20 +184,20 @@ async function buildAndLoadImages(
 ): Promise<Images> {
   const each = async (tag: string, pack: (output: string, name: string) => unknown): Promise<void> => {
     const output = join(folder, `${tag}.tar`)
-    await pack(output, `${REPOSITORY}:${tag}`)
+    await pack(output, `${IMAGE_REPOSITORY}:${tag}`)
     await load(output)
     rmSync(output)
   }
-  for (const version of [VERSION, NEXT_VERSION])
+  for (const version of [IMAGE_VERSION, NEXT_IMAGE_VERSION])
     await each(version, (output, name) => buildImage({ output, name, version }))
-  const images = { repository: REPOSITORY, tag: VERSION, next: NEXT_VERSION }
+  const images = { repository: IMAGE_REPOSITORY, tag: IMAGE_VERSION, next: NEXT_IMAGE_VERSION }
   if (from === undefined) return { ...images, older: undefined }
   // Without the older tree only the upgrade scenarios fail, so continue.
   const tree = await prepareOlderTree(from, print).catch((error: Error) => print(`FAILED  ${error.message}`))
   if (tree === undefined) return { ...images, older: undefined }
   await each(tree.version, async (output, name) => {
     const pack = ['npm', '--prefix', tree.root, 'run', 'image', '--', '--output', output, '--name', name]
-    const done = await runProgram(pack, { env: process.env, timeoutMs: IMPORT_MS })
+    const done = await runProgram(pack, { env: process.env, timeoutMs: IMAGE_IMPORT_TIMEOUT_MS })
     if (done.code !== 0)
       throw new Error(`cannot build the image of ${from}: ${done.err.trim() || done.out.trim()}`)
   })
@@ -203,7 +205,7 @@ async function buildAndLoadImages(
 }
 
 /** Returns the local address on the route to the nodes. The tracker sees this address unless there is NAT. */
-async function addressTowards(api: Api): Promise<string> {
+async function localAddressTowardsCluster(api: Api): Promise<string> {
   const [node] = await api.list('nodes', '')
   const addresses = (node?.status?.addresses ?? []) as { type: string; address: string }[]
   const address = addresses.find((one) => one.type === 'InternalIP')?.address ?? '127.0.0.1'

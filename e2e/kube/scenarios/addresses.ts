@@ -7,18 +7,18 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { startUdpProbe } from '../clients/udp-probe.ts'
 import type { Lab } from '../cluster/lab.ts'
 import {
-  CLUSTER,
-  leaderOf,
+  CLUSTER_NAME,
+  getLeaderPod,
+  getPodNode,
   measureEvent,
   NAMESPACE,
-  nodeOf,
   type Scenario,
   type ScenarioContext,
   setSpec,
   waitFor,
   waitUntilHealthy,
 } from './context.ts'
-import { nodeReady } from './faults.ts'
+import { checkNodeReadiness } from './faults.ts'
 
 /**
  * `stop` returns the longest gap between responses. It rejects if the client got no responses, or none near
@@ -45,8 +45,8 @@ const SETTLE_MS = 4000
 
 type ServiceSpec = { readonly clusterIP: string; readonly selector: Readonly<Record<string, string>> }
 
-async function ownService(context: ScenarioContext, ordinal: string): Promise<ServiceSpec> {
-  const name = `${CLUSTER}-udp-${ordinal}`
+async function replicaServiceSpec(context: ScenarioContext, ordinal: string): Promise<ServiceSpec> {
+  const name = `${CLUSTER_NAME}-udp-${ordinal}`
   const found = await context.target.api.get('services', NAMESPACE, name)
   if (found === undefined) throw new Error(`there is no Service ${name}`)
   return found.spec as unknown as ServiceSpec
@@ -57,10 +57,10 @@ const checkServiceTarget = async (
   ordinal: string,
   expectOwnPod: boolean,
 ): Promise<string | undefined> => {
-  const target = (await ownService(context, ordinal)).selector['statefulset.kubernetes.io/pod-name']
-  return (target === `${CLUSTER}-${ordinal}`) === expectOwnPod
+  const target = (await replicaServiceSpec(context, ordinal)).selector['statefulset.kubernetes.io/pod-name']
+  return (target === `${CLUSTER_NAME}-${ordinal}`) === expectOwnPod
     ? undefined
-    : `Service ${CLUSTER}-udp-${ordinal} selects ${target}`
+    : `Service ${CLUSTER_NAME}-udp-${ordinal} selects ${target}`
 }
 
 /**
@@ -69,9 +69,9 @@ const checkServiceTarget = async (
  */
 async function powerOffReplica(context: ScenarioContext, pod: string): Promise<void> {
   const lab = context.target.lab!
-  const ordinal = pod.slice(CLUSTER.length + 1)
-  const node = await nodeOf(context, pod)
-  const { clusterIP } = await ownService(context, ordinal)
+  const ordinal = pod.slice(CLUSTER_NAME.length + 1)
+  const node = await getPodNode(context, pod)
+  const { clusterIP } = await replicaServiceSpec(context, ordinal)
   const away = await startPinnedClient(lab, clusterIP)
   await sleep(SETTLE_MS)
   let silence = ''
@@ -92,7 +92,7 @@ async function powerOffReplica(context: ScenarioContext, pod: string): Promise<v
         checkServiceTarget(context, ordinal, false),
       )
       noticed = `the Service failed over after ${((performance.now() - begin) / 1000).toFixed(1)} s`
-      await waitFor(`${node} not ready`, 60, () => nodeReady(context, node, false))
+      await waitFor(`${node} not ready`, 60, () => checkNodeReadiness(context, node, false))
       await finish(away)
     },
     async () => `${noticed}; ${silence}`,
@@ -103,7 +103,7 @@ async function powerOffReplica(context: ScenarioContext, pod: string): Promise<v
     `${node} recovers, and the Service fails back`,
     async () => {},
     async () => {
-      await waitFor(`${node} ready`, 60, () => nodeReady(context, node, true))
+      await waitFor(`${node} ready`, 60, () => checkNodeReadiness(context, node, true))
       await waitFor('the Service selects its own replica again', 120, () =>
         checkServiceTarget(context, ordinal, true),
       )
@@ -114,7 +114,7 @@ async function powerOffReplica(context: ScenarioContext, pod: string): Promise<v
   )
 }
 
-export const addresses: Scenario = {
+export const addressesScenario: Scenario = {
   name: 'addresses',
   what: "each replica has its own Service, which fails over when the leader's node loses power",
   inDefaultTier: false,
@@ -129,7 +129,7 @@ export const addresses: Scenario = {
       }
       return undefined
     })
-    await powerOffReplica(context, await leaderOf(context))
+    await powerOffReplica(context, await getLeaderPod(context))
     await setSpec(context, { services: { perReplica: { enabled: false } } })
     await waitFor('the per-replica Services are deleted', 60, async () => {
       const left = await context.target.api.list('services', NAMESPACE, 'skep.dev/part=own-udp')

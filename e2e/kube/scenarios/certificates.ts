@@ -8,36 +8,36 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram, startJsonProcess } from '@skep/testing/harness/processes.ts'
 import type { HttpsReport } from '../clients/https-users.ts'
 import {
-  CLUSTER,
-  condition,
-  leaderOf,
+  CLUSTER_NAME,
+  findCondition,
+  getClusterStatus,
+  getLeaderPod,
+  getPodNode,
   measureEvent,
   NAMESPACE,
-  nodeOf,
   type Scenario,
   type ScenarioContext,
   setSpec,
-  statusOf,
   unhealthyReason,
   waitFor,
 } from './context.ts'
 import { HTTP_PORT } from './lifecycle.ts'
 
-const ROLL_OUTS_S = 420
+const ROLLOUT_TIMEOUT_SECONDS = 420
 /** The kubelet refreshes mounted Secrets about once a minute. */
-const MOUNTED_S = 180
+const SECRET_MOUNT_TIMEOUT_SECONDS = 180
 
 /** Returns the decoded value of one key of a Secret. */
-async function secretOf(context: ScenarioContext, name: string, entry: string): Promise<string> {
+async function readSecretValue(context: ScenarioContext, name: string, entry: string): Promise<string> {
   const found = await context.target.api.get('secrets', NAMESPACE, name)
   const { data = {} } = (found ?? {}) as { data?: Record<string, string> }
   return Buffer.from(data[entry] ?? '', 'base64').toString()
 }
 
 /** Runs `skep ctl` in the leader's pod and returns its JSON output. */
-export async function ctl<T>(context: ScenarioContext, ...args: string[]): Promise<T> {
+export async function runCtl<T>(context: ScenarioContext, ...args: string[]): Promise<T> {
   const key = ['--network-key-file', '/etc/skep-key/network.key']
-  const program = ['exec', await leaderOf(context), '-c', 'tracker', '--', 'node', '/app/skep.ts', 'ctl']
+  const program = ['exec', await getLeaderPod(context), '-c', 'tracker', '--', 'node', '/app/skep.ts', 'ctl']
   const done = await context.target.kubectl(['-n', NAMESPACE, ...program, ...args, '--json', ...key])
   if (done.code !== 0) throw new Error(`skep ctl ${args.join(' ')}: ${done.err.trim()}`)
   return JSON.parse(done.out) as T
@@ -48,11 +48,11 @@ export async function ctl<T>(context: ScenarioContext, ...args: string[]): Promi
  * starts with `flag`.
  */
 const waitForFlag = (context: ScenarioContext, flag: string, wanted: boolean): Promise<void> =>
-  waitFor(`${flag} ${wanted ? 'everywhere' : 'nowhere'}`, ROLL_OUTS_S, async () => {
+  waitFor(`${flag} ${wanted ? 'everywhere' : 'nowhere'}`, ROLLOUT_TIMEOUT_SECONDS, async () => {
     const pods = await context.target.api.list(
       'pods',
       NAMESPACE,
-      `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`,
+      `skep.dev/cluster=${CLUSTER_NAME},skep.dev/part=replica`,
     )
     const other = pods.find((pod) => {
       const [container] = (pod.spec?.containers ?? []) as { args: string[] }[]
@@ -67,13 +67,13 @@ type HttpsUsers = { report(): Promise<HttpsReport>; stop(): void }
 
 async function startUsers(context: ScenarioContext, path: string): Promise<HttpsUsers> {
   const { lab, env } = context.target
-  const { members = [] } = await statusOf(context)
+  const { members = [] } = await getClusterStatus(context)
   const nodes = new Set(members.flatMap(({ node }) => node ?? []))
   const options = {
     addresses: [...nodes].map((node) => lab!.nodeAddress(node)).join(','),
     port: String(HTTP_PORT),
-    name: `${CLUSTER}-http`,
-    ca: Buffer.from(await secretOf(context, `${CLUSTER}-tls`, 'ca.crt')).toString('base64'),
+    name: `${CLUSTER_NAME}-http`,
+    ca: Buffer.from(await readSecretValue(context, `${CLUSTER_NAME}-tls`, 'ca.crt')).toString('base64'),
     path,
   }
   const flags = Object.entries(options).map(([name, value]) => `--${name}=${value}`)
@@ -104,15 +104,15 @@ async function rotateWithoutErrors(
 }
 
 /** Marks the certificates as due for renewal, which makes the operator renew them. */
-const makeDue = async (context: ScenarioContext): Promise<void> => {
+const forceCertificateRenewal = async (context: ScenarioContext): Promise<void> => {
   const annotations = { 'skep.dev/renew-after': '2026-01-01T00:00:00Z' }
-  for (const name of [`${CLUSTER}-tls`, `${CLUSTER}-replica-tls`])
+  for (const name of [`${CLUSTER_NAME}-tls`, `${CLUSTER_NAME}-replica-tls`])
     await context.target.api.patch('secrets', NAMESPACE, name, { metadata: { annotations } })
 }
 
 const waitForNewCertificate = (context: ScenarioContext, users: HttpsUsers, before: string): Promise<void> =>
-  waitFor('all replicas present the new certificate', MOUNTED_S, async () => {
-    const now = await secretOf(context, `${CLUSTER}-tls`, 'tls.crt')
+  waitFor('all replicas present the new certificate', SECRET_MOUNT_TIMEOUT_SECONDS, async () => {
+    const now = await readSecretValue(context, `${CLUSTER_NAME}-tls`, 'tls.crt')
     if (now === before) return 'the Secret still holds the old certificate'
     const { fingerprint256 } = new X509Certificate(now)
     const { fingerprints } = await users.report()
@@ -121,16 +121,16 @@ const waitForNewCertificate = (context: ScenarioContext, users: HttpsUsers, befo
   })
 
 /** Returns true if the leader responds to an HTTP announce sent from `address` on external host 1. */
-async function answered(context: ScenarioContext, address: string): Promise<boolean> {
+async function isAnnounceAnswered(context: ScenarioContext, address: string): Promise<boolean> {
   const { outside, env, nodeAddress } = context.target.lab!
-  const url = `http://${nodeAddress(await nodeOf(context, await leaderOf(context)))}:${HTTP_PORT}/announce`
+  const url = `http://${nodeAddress(await getPodNode(context, await getLeaderPod(context)))}:${HTTP_PORT}/announce`
   const query = `info_hash=${'a'.repeat(20)}&peer_id=${'b'.repeat(20)}&port=6881&left=1&compact=1`
   const curl = ['curl', '--silent', '--max-time', '5', '--interface', address, `${url}?${query}`]
   const { out } = await runProgram([...outside, ...curl], { env })
   return out.includes('8:interval')
 }
 
-export const denied: Scenario = {
+export const deniedScenario: Scenario = {
   name: 'denied',
   what: 'spec.denyNetworks blocks a listed address but not its neighbor, until the entry is removed',
   inDefaultTier: true,
@@ -140,8 +140,8 @@ export const denied: Scenario = {
     const [neighbor, address] = context.target.lab!.outsideAddresses as [string, string]
     const want = (wanted: boolean): Promise<void> =>
       waitFor(`${address} ${wanted ? '' : 'not '}answered`, 30, async () => {
-        if (!(await answered(context, neighbor))) return `${neighbor} gets no response`
-        return (await answered(context, address)) === wanted
+        if (!(await isAnnounceAnswered(context, neighbor))) return `${neighbor} gets no response`
+        return (await isAnnounceAnswered(context, address)) === wanted
           ? undefined
           : 'the change has not taken effect yet'
       })
@@ -153,7 +153,7 @@ export const denied: Scenario = {
   },
 }
 
-export const certificates: Scenario = {
+export const certificatesScenario: Scenario = {
   name: 'certificates',
   what: 'replicas switch to certificates; a certificate and the passkey signing key are replaced without client errors',
   inDefaultTier: false,
@@ -172,10 +172,10 @@ export const certificates: Scenario = {
       () => waitForFlag(context, '--replica-tls=required', true),
     )
     await waitFor('CertificatesReady', 60, async () => {
-      const { status, message } = condition(await statusOf(context), 'CertificatesReady')
+      const { status, message } = findCondition(await getClusterStatus(context), 'CertificatesReady')
       return status === 'True' ? undefined : `${status}: ${message}`
     })
-    const { passkey } = await ctl<{ passkey: string }>(
+    const { passkey } = await runCtl<{ passkey: string }>(
       context,
       'passkeys',
       'add',
@@ -187,19 +187,19 @@ export const certificates: Scenario = {
         const { answered, fault } = await users.report()
         return answered > 100 ? undefined : fault
       })
-      const before = await secretOf(context, `${CLUSTER}-tls`, 'tls.crt')
+      const before = await readSecretValue(context, `${CLUSTER_NAME}-tls`, 'tls.crt')
       await rotateWithoutErrors(
         context,
         users,
         'certificates renewed',
-        () => makeDue(context),
+        () => forceCertificateRenewal(context),
         () => waitForNewCertificate(context, users, before),
       )
       await rotateWithoutErrors(
         context,
         users,
         'passkey signing key rotated',
-        async () => void (await ctl(context, 'passkeys', 'rotate')),
+        async () => void (await runCtl(context, 'passkeys', 'rotate')),
         () => sleep(5000),
       )
     } finally {

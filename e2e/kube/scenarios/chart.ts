@@ -7,18 +7,18 @@ import { runProgram } from '@skep/testing/harness/processes.ts'
 import { fetchK6, findK6 } from '@skep/testing/tools/k6.ts'
 import { packProgram } from '../cluster/servers.ts'
 import {
-  CLUSTER,
+  CLUSTER_NAME,
   measureEvent,
   NAMESPACE,
-  RELEASE,
+  RELEASE_NAME,
   type Scenario,
   type ScenarioContext,
   scaledTimeout,
   waitFor,
   waitUntilHealthy,
 } from './context.ts'
-import { CHART, values } from './lifecycle.ts'
-import { helm } from './upgrade.ts'
+import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
+import { runHelm } from './upgrade.ts'
 
 const runOrThrow = async (
   what: string,
@@ -29,22 +29,22 @@ const runOrThrow = async (
   return done.out
 }
 
-export const lint: Scenario = {
+export const lintScenario: Scenario = {
   name: 'lint',
   what: 'Helm 3 and Helm 4 lint and render the chart, and the API server accepts the output',
   inDefaultTier: false,
   minutes: 2,
   async run(context) {
     for (const major of [3, 4] as const) {
-      await runOrThrow(`helm ${major} lint`, context.target.helm(['lint', '--strict', CHART], { major }))
+      await runOrThrow(`helm ${major} lint`, context.target.helm(['lint', '--strict', CHART_PATH], { major }))
       const args = [
         'template',
-        RELEASE,
-        CHART,
+        RELEASE_NAME,
+        CHART_PATH,
         '--namespace',
         NAMESPACE,
         '--include-crds',
-        ...values(context),
+        ...chartValueFlags(context),
       ]
       const out = await runOrThrow(`helm ${major} template`, context.target.helm(args, { major }))
       context.print(`  Helm ${major}: ${out.split('\n---').length} objects rendered`)
@@ -56,13 +56,13 @@ export const lint: Scenario = {
   },
 }
 
-export const test: Scenario = {
+export const helmTestScenario: Scenario = {
   name: 'test',
   what: 'helm test announces over UDP and HTTP from inside the cluster',
   inDefaultTier: true,
   minutes: 4,
   async run(context) {
-    const args = ['test', RELEASE, '--namespace', NAMESPACE, '--timeout', '180s']
+    const args = ['test', RELEASE_NAME, '--namespace', NAMESPACE, '--timeout', '180s']
     const out = await runOrThrow(
       'helm test',
       context.target.helm(args, { timeoutMs: scaledTimeout(200_000) }),
@@ -73,7 +73,7 @@ export const test: Scenario = {
 
 const K6_IMAGE = 'localhost/k6:1'
 
-export const k6: Scenario = {
+export const k6Scenario: Scenario = {
   name: 'k6',
   what: "the chart's k6 Job load-tests the tracker from inside the cluster, and its thresholds pass",
   inDefaultTier: false,
@@ -90,23 +90,30 @@ export const k6: Scenario = {
     rmSync(archive)
     const job = { enabled: 'true', image: K6_IMAGE, seconds: '20', rate: '1000' }
     const more = Object.entries(job).map(([name, value]) => [`tests.k6.${name}`, value])
-    const all = values(context, { 'cluster.tls.mode': 'optional', ...Object.fromEntries(more) })
-    const named = [RELEASE, '--namespace', NAMESPACE]
-    await helm(context, 'upgrade', RELEASE, CHART, ...all)
+    const all = chartValueFlags(context, { 'cluster.tls.mode': 'optional', ...Object.fromEntries(more) })
+    const named = [RELEASE_NAME, '--namespace', NAMESPACE]
+    await runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...all)
     await runOrThrow(
       'helm test',
       context.target.helm(['test', ...named, '--timeout', '240s'], { timeoutMs: scaledTimeout(250_000) }),
     )
-    const logs = ['-n', NAMESPACE, 'logs', `job/${CLUSTER}-k6`, '-c', 'k6']
+    const logs = ['-n', NAMESPACE, 'logs', `job/${CLUSTER_NAME}-k6`, '-c', 'k6']
     for (const line of (await runOrThrow('kubectl logs', context.target.kubectl(logs))).split('\n'))
       if (/tracker_(answered|loss|violations|announce_p99)\./.test(line)) context.print(`  ${line.trim()}`)
   },
   async end(context) {
-    await context.target.kubectl(['-n', NAMESPACE, 'delete', 'job', `${CLUSTER}-k6`, '--ignore-not-found'])
+    await context.target.kubectl([
+      '-n',
+      NAMESPACE,
+      'delete',
+      'job',
+      `${CLUSTER_NAME}-k6`,
+      '--ignore-not-found',
+    ])
   },
 }
 
-export const release: Scenario = {
+export const releaseScenario: Scenario = {
   name: 'release',
   what: 'helm upgrade and helm rollback while users announce',
   inDefaultTier: false,
@@ -122,7 +129,15 @@ export const release: Scenario = {
       context,
       'helm upgrade',
       async () => {
-        const args = ['upgrade', RELEASE, CHART, '--namespace', NAMESPACE, ...values(context), ...change]
+        const args = [
+          'upgrade',
+          RELEASE_NAME,
+          CHART_PATH,
+          '--namespace',
+          NAMESPACE,
+          ...chartValueFlags(context),
+          ...change,
+        ]
         await runOrThrow('helm upgrade', context.target.helm(args, { timeoutMs: 120_000 }))
       },
       () => waitForAnnotation(context, 'upgraded'),
@@ -133,7 +148,9 @@ export const release: Scenario = {
       async () => {
         await runOrThrow(
           'helm rollback',
-          context.target.helm(['rollback', RELEASE, '1', '--namespace', NAMESPACE], { timeoutMs: 120_000 }),
+          context.target.helm(['rollback', RELEASE_NAME, '1', '--namespace', NAMESPACE], {
+            timeoutMs: 120_000,
+          }),
         )
       },
       () => waitForAnnotation(context, undefined),
@@ -147,7 +164,7 @@ const waitForAnnotation = async (context: ScenarioContext, wanted: string | unde
     const pods = await context.target.api.list(
       'pods',
       NAMESPACE,
-      `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`,
+      `skep.dev/cluster=${CLUSTER_NAME},skep.dev/part=replica`,
     )
     const other = pods.find(({ metadata }) => metadata.annotations?.e2e !== wanted)
     return other === undefined
@@ -158,7 +175,7 @@ const waitForAnnotation = async (context: ScenarioContext, wanted: string | unde
 }
 
 /** The namespaced resource types that a release can create. */
-const KINDS = [
+const RELEASE_RESOURCE_TYPES = [
   'pods',
   'services',
   'statefulsets',
@@ -175,7 +192,7 @@ const KINDS = [
 /** Objects that Kubernetes itself creates in every namespace. */
 const BUILT_IN_OBJECTS = new Set(['configmaps/kube-root-ca.crt', 'serviceaccounts/default'])
 
-export const uninstall: Scenario = {
+export const uninstallScenario: Scenario = {
   name: 'uninstall',
   what: 'helm uninstall leaves nothing behind except the CRDs, which Helm never deletes',
   inDefaultTier: true,
@@ -183,11 +200,11 @@ export const uninstall: Scenario = {
   async run(context) {
     context.externalClients?.stop()
     context.externalClients = undefined
-    const args = ['uninstall', RELEASE, '--namespace', NAMESPACE, '--wait', '--timeout', '150s']
+    const args = ['uninstall', RELEASE_NAME, '--namespace', NAMESPACE, '--wait', '--timeout', '150s']
     await runOrThrow('helm uninstall', context.target.helm(args, { timeoutMs: 180_000 }))
     await waitFor('all objects are deleted', 60, async () => {
       const left: string[] = []
-      for (const plural of KINDS)
+      for (const plural of RELEASE_RESOURCE_TYPES)
         for (const { metadata } of await context.target.api.list(plural, NAMESPACE))
           if (!BUILT_IN_OBJECTS.has(`${plural}/${metadata.name}`)) left.push(`${plural}/${metadata.name}`)
       return left.length === 0 ? undefined : `still there: ${left.join(', ')}`

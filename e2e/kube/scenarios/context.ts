@@ -10,10 +10,10 @@ import type { KubeObject } from '../cluster/api.ts'
 import type { Target } from '../cluster/target.ts'
 
 export const NAMESPACE = 'skep-e2e'
-export const RELEASE = 'skep'
-export const CLUSTER = 'skep'
+export const RELEASE_NAME = 'skep'
+export const CLUSTER_NAME = 'skep'
 /** Extra measurement time after an event, so that requests still in flight count toward it. */
-const TRAILING_MS = 1500
+const MEASURE_AFTER_EVENT_MS = 1500
 
 export type Member = {
   name: string
@@ -103,9 +103,9 @@ export async function waitFor(
   })
 }
 
-export async function clusterOf(
+export async function getTrackerCluster(
   context: ScenarioContext,
-  name = CLUSTER,
+  name = CLUSTER_NAME,
   namespace = NAMESPACE,
 ): Promise<KubeObject> {
   const found = await context.target.api.get('trackerclusters', namespace, name)
@@ -113,15 +113,15 @@ export async function clusterOf(
   return found
 }
 
-export async function statusOf(
+export async function getClusterStatus(
   context: ScenarioContext,
-  name = CLUSTER,
+  name = CLUSTER_NAME,
   namespace = NAMESPACE,
 ): Promise<ClusterStatus> {
-  return ((await clusterOf(context, name, namespace)).status ?? {}) as ClusterStatus
+  return ((await getTrackerCluster(context, name, namespace)).status ?? {}) as ClusterStatus
 }
 
-export const condition = (
+export const findCondition = (
   status: ClusterStatus,
   type: string,
 ): { status: string; reason: string; message: string } => {
@@ -136,12 +136,12 @@ export const condition = (
 export async function unhealthyReason(
   context: ScenarioContext,
   replicas: number,
-  name = CLUSTER,
+  name = CLUSTER_NAME,
   namespace = NAMESPACE,
 ): Promise<string | undefined> {
-  const cluster = await clusterOf(context, name, namespace)
+  const cluster = await getTrackerCluster(context, name, namespace)
   const status = (cluster.status ?? {}) as ClusterStatus
-  const ready = condition(status, 'Ready')
+  const ready = findCondition(status, 'Ready')
   const last = `${ready.reason}: ${ready.message}; last step ${status.lastStep?.reason ?? 'none'}: ${status.lastStep?.message ?? ''}`
   if (status.observedGeneration !== cluster.metadata.generation)
     return 'the operator has not seen the change yet'
@@ -154,7 +154,7 @@ export async function unhealthyReason(
   if (voters !== desiredVoters) return `${voters} of ${desiredVoters} desired voters: ${last}`
   if ((status.members?.length ?? 0) !== replicas)
     return `${status.members?.length} members of ${replicas}: ${last}`
-  const progressing = condition(status, 'Progressing')
+  const progressing = findCondition(status, 'Progressing')
   if (progressing.status === 'True') return `still progressing: ${progressing.reason}: ${progressing.message}`
   return undefined
 }
@@ -163,37 +163,37 @@ export const waitUntilHealthy = (
   context: ScenarioContext,
   replicas: number,
   seconds: number,
-  name = CLUSTER,
+  name = CLUSTER_NAME,
 ): Promise<void> =>
   waitFor(`${name} is healthy with ${replicas} replicas`, seconds, () =>
     unhealthyReason(context, replicas, name),
   )
 
-export async function leaderOf(context: ScenarioContext, name = CLUSTER): Promise<string> {
+export async function getLeaderPod(context: ScenarioContext, name = CLUSTER_NAME): Promise<string> {
   let leader: string | undefined
   await waitFor('a leader', 30, async () => {
-    leader = (await statusOf(context, name)).leader
+    leader = (await getClusterStatus(context, name)).leader
     return leader === undefined ? 'there is no leader' : undefined
   })
   return leader!
 }
 
 /** Returns the name of a random voting follower. */
-export async function followerOf(context: ScenarioContext): Promise<string> {
-  const { members = [] } = await statusOf(context)
+export async function pickFollowerPod(context: ScenarioContext): Promise<string> {
+  const { members = [] } = await getClusterStatus(context)
   const voters = members.filter((one) => one.role === 'Voter')
   if (voters.length === 0) throw new Error('there is no follower')
   return context.random.pick(voters).name
 }
 
-export async function nodeOf(context: ScenarioContext, pod: string): Promise<string> {
+export async function getPodNode(context: ScenarioContext, pod: string): Promise<string> {
   const found = await context.target.api.get('pods', NAMESPACE, pod)
   const node = found?.spec?.nodeName
   if (typeof node !== 'string') throw new Error(`${pod} is not scheduled on a node`)
   return node
 }
 
-export const setSpec = (context: ScenarioContext, spec: object, name = CLUSTER): Promise<void> =>
+export const setSpec = (context: ScenarioContext, spec: object, name = CLUSTER_NAME): Promise<void> =>
   context.target.api.patch('trackerclusters', NAMESPACE, name, { spec })
 
 /**
@@ -214,7 +214,7 @@ export async function measureEvent(
   await act()
   await until()
   const durationMs = performance.now() - begin
-  await sleep(TRAILING_MS)
+  await sleep(MEASURE_AFTER_EVENT_MS)
   const { longestGapMs, maxLatencyMs, unanswered } = await externalClients.report()
   const row = {
     scenario: context.scenario,
@@ -241,7 +241,7 @@ async function assertNothingLost(context: ScenarioContext): Promise<void> {
   if (report.acknowledged === 0) throw new Error('no announce was acknowledged')
 }
 
-const seconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`
+const formatSeconds = (ms: number): string => `${(ms / 1000).toFixed(1)} s`
 
 export const formatEventTimings = ({
   event: name,
@@ -251,4 +251,4 @@ export const formatEventTimings = ({
   unanswered,
   note,
 }: EventRow): string =>
-  `  ${name}: took ${seconds(durationMs)}; longest response gap ${longestGapMs.toFixed(0)} ms, max latency ${maxLatencyMs.toFixed(0)} ms, ${unanswered} requests without a response${note === '' ? '' : `; ${note}`}`
+  `  ${name}: took ${formatSeconds(durationMs)}; longest response gap ${longestGapMs.toFixed(0)} ms, max latency ${maxLatencyMs.toFixed(0)} ms, ${unanswered} requests without a response${note === '' ? '' : `; ${note}`}`

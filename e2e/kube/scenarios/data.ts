@@ -6,18 +6,18 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExternalClients } from '../clients/external-process.ts'
 import { KubeApiError } from '../cluster/api.ts'
 import {
-  clusterOf,
-  condition,
+  findCondition,
+  getClusterStatus,
+  getTrackerCluster,
   measureEvent,
   NAMESPACE,
   type Scenario,
   type ScenarioContext,
-  statusOf,
   waitFor,
   waitUntilHealthy,
 } from './context.ts'
 
-const spec = (context: ScenarioContext, overrides: object = {}): Record<string, unknown> => ({
+const buildClusterSpec = (context: ScenarioContext, overrides: object = {}): Record<string, unknown> => ({
   replicas: 1,
   image: {
     repository: context.target.images.repository,
@@ -36,10 +36,10 @@ const createCluster = (context: ScenarioContext, name: string, overrides: object
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerCluster',
     metadata: { name },
-    spec: spec(context, overrides),
+    spec: buildClusterSpec(context, overrides),
   })
 
-const claimsOf = async (context: ScenarioContext, name: string): Promise<string[]> => {
+const listVolumeClaims = async (context: ScenarioContext, name: string): Promise<string[]> => {
   const claims = await context.target.api.list(
     'persistentvolumeclaims',
     NAMESPACE,
@@ -75,8 +75,8 @@ const startUsers = async (context: ScenarioContext, name: string): Promise<Exter
   return outside
 }
 
-const dropClaims = async (context: ScenarioContext, name: string): Promise<void> => {
-  for (const claim of await claimsOf(context, name))
+const deleteVolumeClaims = async (context: ScenarioContext, name: string): Promise<void> => {
+  for (const claim of await listVolumeClaims(context, name))
     await context.target.api.remove('persistentvolumeclaims', NAMESPACE, claim)
 }
 
@@ -96,11 +96,11 @@ async function withCluster(
     context.externalClients = before
     await context.target.api.remove('trackerclusters', NAMESPACE, name)
     await waitUntilDeleted(context, name).catch((error: Error) => context.print(`  ${error.message}`))
-    await dropClaims(context, name)
+    await deleteVolumeClaims(context, name)
   }
 }
 
-export const deletion: Scenario = {
+export const deletionScenario: Scenario = {
   name: 'deletion',
   what: 'a TrackerCluster is deleted and recreated on its retained volumes, and then deleted with its volumes',
   inDefaultTier: false,
@@ -108,7 +108,7 @@ export const deletion: Scenario = {
   async run(context) {
     await withCluster(context, 'kept', { storage: { size: '256Mi', retention: 'Retain' } }, async () => {
       await waitUntilHealthy(context, 1, 120, 'kept')
-      const { clusterID } = await statusOf(context, 'kept')
+      const { clusterID } = await getClusterStatus(context, 'kept')
       context.externalClients = await startUsers(context, 'kept')
       await sleep(3000)
       await measureEvent(
@@ -117,13 +117,13 @@ export const deletion: Scenario = {
         async () => {
           await context.target.api.remove('trackerclusters', NAMESPACE, 'kept')
           await waitUntilDeleted(context, 'kept')
-          if ((await claimsOf(context, 'kept')).length !== 1)
+          if ((await listVolumeClaims(context, 'kept')).length !== 1)
             throw new Error('a volume that should be retained was deleted')
           await createCluster(context, 'kept', { storage: { size: '256Mi', retention: 'Retain' } })
         },
         () => waitUntilHealthy(context, 1, 120, 'kept'),
       )
-      if ((await statusOf(context, 'kept')).clusterID !== clusterID)
+      if ((await getClusterStatus(context, 'kept')).clusterID !== clusterID)
         throw new Error('a new cluster was bootstrapped')
     })
     await withCluster(context, 'given', { storage: { size: '256Mi', retention: 'Delete' } }, async () => {
@@ -134,7 +134,7 @@ export const deletion: Scenario = {
       await context.target.api.remove('trackerclusters', NAMESPACE, 'given')
       await waitUntilDeleted(context, 'given')
       await waitFor('the volume is deleted', 60, async () => {
-        const claims = await claimsOf(context, 'given')
+        const claims = await listVolumeClaims(context, 'given')
         return claims.length === 0 ? undefined : `still there: ${claims.join(', ')}`
       })
       // Prove that the clients can detect data loss, using an empty cluster of the same name.
@@ -178,7 +178,7 @@ const INVALID_SPECS: readonly { name: string; field: RegExp; spec: object }[] = 
   },
 ]
 
-export const wrong: Scenario = {
+export const invalidSpecScenario: Scenario = {
   name: 'wrong',
   what: 'invalid specs are rejected with a message that names the field',
   inDefaultTier: false,
@@ -191,7 +191,7 @@ export const wrong: Scenario = {
         await createCluster(context, metadata, overrides)
         // If the schema accepts the spec, the operator must report the error in a condition.
         await waitFor(`${name} is reported`, 20, async () => {
-          const status = await statusOf(context, metadata)
+          const status = await getClusterStatus(context, metadata)
           message = (status.conditions ?? [])
             .map((one) => `${one.reason}: ${one.message}`)
             .find((text) => field.test(text))
@@ -203,13 +203,13 @@ export const wrong: Scenario = {
       } finally {
         await context.target.api.remove('trackerclusters', NAMESPACE, metadata)
         await waitUntilDeleted(context, metadata)
-        await dropClaims(context, metadata)
+        await deleteVolumeClaims(context, metadata)
       }
       if (!field.test(message ?? ''))
         throw new Error(`${name}: the error does not name the field: ${message}`)
       context.print(`  ${name}: ${message!.replace(/\s+/g, ' ').slice(0, 150)}`)
     }
-    const main = await clusterOf(context).catch(() => undefined)
+    const main = await getTrackerCluster(context).catch(() => undefined)
     if (main === undefined) return
     // Immutable fields must reject changes.
     const refusal = await context.target.api
@@ -223,7 +223,7 @@ export const wrong: Scenario = {
   },
 }
 
-export const quorum: Scenario = {
+export const quorumScenario: Scenario = {
   name: 'quorum',
   what: 'after two of three disks are lost, the operator changes nothing until the user accepts the loss, and then recovers',
   inDefaultTier: false,
@@ -235,7 +235,7 @@ export const quorum: Scenario = {
       { replicas: 3, storage: { size: '256Mi', retention: 'Delete' } },
       async () => {
         await waitUntilHealthy(context, 3, 180, 'poor')
-        const before = await statusOf(context, 'poor')
+        const before = await getClusterStatus(context, 'poor')
         const outside = await startUsers(context, 'poor')
         try {
           await sleep(2000)
@@ -245,15 +245,17 @@ export const quorum: Scenario = {
             await context.target.api.remove('pods', NAMESPACE, pod, true)
           }
           await waitFor('the status reports the loss', 120, async () => {
-            const ready = condition(await statusOf(context, 'poor'), 'Ready')
+            const ready = findCondition(await getClusterStatus(context, 'poor'), 'Ready')
             return ready.status === 'False' ? undefined : `Ready is ${ready.status}: ${ready.message}`
           })
           await sleep(15_000)
-          const status = await statusOf(context, 'poor')
+          const status = await getClusterStatus(context, 'poor')
           if (status.clusterID !== before.clusterID) throw new Error('a new cluster was bootstrapped')
-          if (!(await claimsOf(context, 'poor')).includes('data-poor-0'))
+          if (!(await listVolumeClaims(context, 'poor')).includes('data-poor-0'))
             throw new Error("the surviving replica's volume was changed")
-          context.print(`  ${condition(status, 'Ready').reason}: ${condition(status, 'Ready').message}`)
+          context.print(
+            `  ${findCondition(status, 'Ready').reason}: ${findCondition(status, 'Ready').message}`,
+          )
           const begin = performance.now()
           await context.target.api.patch('trackerclusters', NAMESPACE, 'poor', {
             metadata: {
@@ -278,13 +280,13 @@ export const quorum: Scenario = {
   },
 }
 
-export const backup: Scenario = {
+export const backupScenario: Scenario = {
   name: 'backup',
   what: 'a cluster that is restored from a backup taken over TLS has the same peers as the deleted one',
   inDefaultTier: false,
   minutes: 8,
   async run(context) {
-    const claims = async (): Promise<void> => dropClaims(context, 'restored')
+    const claims = async (): Promise<void> => deleteVolumeClaims(context, 'restored')
     try {
       // TLS is required, so the backup Job has to trust the cluster's certificate.
       const saved = { storage: { size: '256Mi', retention: 'Delete' }, tls: { mode: 'required' } }
@@ -307,7 +309,7 @@ export const backup: Scenario = {
             ? `not yet: ${lastFailure ?? JSON.stringify(found?.status ?? {})}`
             : undefined
         })
-        const { peers, torrents } = (await clusterOf(context, 'saved')).status as {
+        const { peers, torrents } = (await getTrackerCluster(context, 'saved')).status as {
           peers?: number
           torrents?: number
         }
@@ -319,7 +321,7 @@ export const backup: Scenario = {
         })
         await waitUntilHealthy(context, 1, 180, 'restored')
         await waitFor('the restored cluster has the same peers', 60, async () => {
-          const status = (await clusterOf(context, 'restored')).status as {
+          const status = (await getTrackerCluster(context, 'restored')).status as {
             peers?: number
             torrents?: number
           }

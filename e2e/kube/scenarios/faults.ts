@@ -7,21 +7,21 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { startUdpProbe } from '../clients/udp-probe.ts'
 import {
-  CLUSTER,
-  followerOf,
-  leaderOf,
+  CLUSTER_NAME,
+  getClusterStatus,
+  getLeaderPod,
+  getPodNode,
   measureEvent,
   NAMESPACE,
-  nodeOf,
+  pickFollowerPod,
   type Scenario,
   type ScenarioContext,
   setSpec,
-  statusOf,
   unhealthyReason,
   waitFor,
   waitUntilHealthy,
 } from './context.ts'
-import { rollOut } from './upgrade.ts'
+import { rollOutImage } from './upgrade.ts'
 
 /** Waits until the pod has been recreated with a new UID and the cluster is healthy. */
 const waitUntilReplaced = async (
@@ -37,11 +37,11 @@ const waitUntilReplaced = async (
   await waitUntilHealthy(context, replicas, 120)
 }
 
-const uidOf = async (context: ScenarioContext, pod: string): Promise<string | undefined> =>
+const getPodUid = async (context: ScenarioContext, pod: string): Promise<string | undefined> =>
   (await context.target.api.get('pods', NAMESPACE, pod))?.metadata.uid
 
 const deletePod = async (context: ScenarioContext, what: string, pod: string): Promise<void> => {
-  const uid = await uidOf(context, pod)
+  const uid = await getPodUid(context, pod)
   await measureEvent(
     context,
     what,
@@ -51,10 +51,10 @@ const deletePod = async (context: ScenarioContext, what: string, pod: string): P
 }
 
 /** Kills a replica's process abruptly. The kubelet restarts the container in the same pod. */
-async function crash(context: ScenarioContext, pod: string): Promise<void> {
-  const id = (await containerOf(context, pod)).replace('containerd://', '')
+async function crashReplica(context: ScenarioContext, pod: string): Promise<void> {
+  const id = (await getContainerId(context, pod)).replace('containerd://', '')
   if (id === '') throw new Error(`${pod} is not running`)
-  await context.target.lab!.crash(await nodeOf(context, pod), id)
+  await context.target.lab!.crash(await getPodNode(context, pod), id)
 }
 
 /**
@@ -83,10 +83,10 @@ async function containerStatusOf(context: ScenarioContext, pod: string): Promise
   return all.find((one) => one.name === 'tracker') ?? {}
 }
 
-const containerOf = async (context: ScenarioContext, pod: string): Promise<string> =>
+const getContainerId = async (context: ScenarioContext, pod: string): Promise<string> =>
   (await containerStatusOf(context, pod)).containerID ?? ''
 
-export const crashes: Scenario = {
+export const crashScenario: Scenario = {
   name: 'crashes',
   what: "the leader's process is killed with SIGKILL, and then a follower's",
   inDefaultTier: true,
@@ -94,33 +94,33 @@ export const crashes: Scenario = {
   minutes: 5,
   async run(context) {
     for (const [what, pod] of [
-      ['leader crashes', await leaderOf(context)],
+      ['leader crashes', await getLeaderPod(context)],
       ['follower crashes', ''],
     ] as const) {
-      const victim = pod === '' ? await followerOf(context) : pod
-      const before = await containerOf(context, victim)
+      const victim = pod === '' ? await pickFollowerPod(context) : pod
+      const before = await getContainerId(context, victim)
       await measureEvent(
         context,
         what,
-        () => crash(context, victim),
+        () => crashReplica(context, victim),
         () => waitUntilRestarted(context, victim, before, 3),
       )
     }
   },
 }
 
-export const pods: Scenario = {
+export const podDeletionScenario: Scenario = {
   name: 'pods',
   what: "a follower's pod is deleted, and then the leader's",
   inDefaultTier: false,
   minutes: 6,
   async run(context) {
-    await deletePod(context, 'follower deleted', await followerOf(context))
-    await deletePod(context, 'leader deleted', await leaderOf(context))
+    await deletePod(context, 'follower deleted', await pickFollowerPod(context))
+    await deletePod(context, 'leader deleted', await getLeaderPod(context))
   },
 }
 
-export const nodeReady = async (
+export const checkNodeReadiness = async (
   context: ScenarioContext,
   node: string,
   wanted: boolean,
@@ -138,8 +138,8 @@ async function loseNode(
   verbs: ['kill', 'start'] | ['cut', 'heal'],
 ): Promise<void> {
   const lab = context.target.lab!
-  const node = await nodeOf(context, pod)
-  const before = await containerOf(context, pod)
+  const node = await getPodNode(context, pod)
+  const before = await getContainerId(context, pod)
   let seen = 0
   const begin = performance.now()
   await measureEvent(
@@ -147,7 +147,7 @@ async function loseNode(
     `${what} (${node})`,
     () => lab.changeNodeState(verbs[0], node),
     async () => {
-      await waitFor(`${node} not ready`, 60, () => nodeReady(context, node, false))
+      await waitFor(`${node} not ready`, 60, () => checkNodeReadiness(context, node, false))
       seen = performance.now() - begin
       await sleep(2000)
     },
@@ -158,7 +158,7 @@ async function loseNode(
     `${node} is back`,
     async () => {},
     async () => {
-      await waitFor(`${node} ready`, 60, () => nodeReady(context, node, true))
+      await waitFor(`${node} ready`, 60, () => checkNodeReadiness(context, node, true))
       // After a power cut, pods keep their old status until the kubelet has resynced them.
       if (verbs[0] === 'kill') await waitUntilRestarted(context, pod, before, 3)
       else await waitUntilHealthy(context, 3, 150)
@@ -166,22 +166,22 @@ async function loseNode(
   )
 }
 
-export const power: Scenario = {
+export const powerLossScenario: Scenario = {
   name: 'power',
   what: "a follower's node loses power, and then the leader's",
   inDefaultTier: false,
   needsTestCluster: true,
   minutes: 6,
   async run(context) {
-    await loseNode(context, "power cut, a follower's node", await followerOf(context), ['kill', 'start'])
-    await loseNode(context, "power cut, the leader's node", await leaderOf(context), ['kill', 'start'])
+    await loseNode(context, "power cut, a follower's node", await pickFollowerPod(context), ['kill', 'start'])
+    await loseNode(context, "power cut, the leader's node", await getLeaderPod(context), ['kill', 'start'])
   },
 }
 
 /** How long the partitioned leader is observed after the cut. */
-const OBSERVE_MS = 12_500
+const PARTITION_OBSERVATION_MS = 12_500
 
-export const cut: Scenario = {
+export const partitionScenario: Scenario = {
   name: 'cut',
   what: "the leader's node is partitioned: the leader stops responding, and another replica is elected",
   inDefaultTier: true,
@@ -189,8 +189,8 @@ export const cut: Scenario = {
   minutes: 5,
   async run(context) {
     const lab = context.target.lab!
-    const leader = await leaderOf(context)
-    const node = await nodeOf(context, leader)
+    const leader = await getLeaderPod(context)
+    const node = await getPodNode(context, leader)
     const pod = await context.target.api.get('pods', NAMESPACE, leader)
     const address = String(pod?.status?.podIP)
     // The probe runs on the leader's own node, so the partition does not affect it.
@@ -206,13 +206,13 @@ export const cut: Scenario = {
       },
       async () => {
         await waitFor('another leader is elected', 60, async () => {
-          const status = await statusOf(context)
+          const status = await getClusterStatus(context)
           return status.leader !== undefined && status.leader !== leader
             ? undefined
             : `${status.leader} is still the leader`
         })
-        await waitFor(`${node} not ready`, 60, () => nodeReady(context, node, false))
-        await sleep(Math.max(0, cutAt + OBSERVE_MS - Date.now()))
+        await waitFor(`${node} not ready`, 60, () => checkNodeReadiness(context, node, false))
+        await sleep(Math.max(0, cutAt + PARTITION_OBSERVATION_MS - Date.now()))
         times = await stopProbe()
       },
     ).finally(() => lab.changeNodeState('heal', node))
@@ -235,14 +235,14 @@ export const cut: Scenario = {
   },
 }
 
-export const disk: Scenario = {
+export const volumeLossScenario: Scenario = {
   name: 'disk',
   what: 'a replica loses its volume and rejoins as a new member',
   inDefaultTier: true,
   minutes: 4,
   async run(context) {
-    const pod = await followerOf(context)
-    const before = await statusOf(context)
+    const pod = await pickFollowerPod(context)
+    const before = await getClusterStatus(context)
     const idBefore = before.members?.find((one) => one.name === pod)?.id
     const claim = `data-${pod}`
     await measureEvent(
@@ -258,18 +258,18 @@ export const disk: Scenario = {
       },
       () =>
         waitFor(`${pod} is a new member`, 180, async () => {
-          const status = await statusOf(context)
+          const status = await getClusterStatus(context)
           const id = status.members?.find((one) => one.name === pod)?.id
           if (id === undefined || id === idBefore) return `${pod} is member ${id}, as before`
           return unhealthyReason(context, 3)
         }),
     )
-    if ((await statusOf(context)).clusterID !== before.clusterID)
+    if ((await getClusterStatus(context)).clusterID !== before.clusterID)
       throw new Error('the cluster ID has changed')
   },
 }
 
-export const two: Scenario = {
+export const twoCrashesScenario: Scenario = {
   name: 'two',
   what: 'two of five replicas crash at once, including the leader',
   inDefaultTier: false,
@@ -282,13 +282,13 @@ export const two: Scenario = {
       () => setSpec(context, { replicas: 5 }),
       () => waitUntilHealthy(context, 5, 180),
     )
-    const lost = [await leaderOf(context), await followerOf(context)]
-    const before = await Promise.all(lost.map((pod) => containerOf(context, pod)))
+    const lost = [await getLeaderPod(context), await pickFollowerPod(context)]
+    const before = await Promise.all(lost.map((pod) => getContainerId(context, pod)))
     await measureEvent(
       context,
       `${lost.join(' and ')} crash`,
       async () => {
-        await Promise.all(lost.map((pod) => crash(context, pod)))
+        await Promise.all(lost.map((pod) => crashReplica(context, pod)))
       },
       async () => {
         for (const [i, pod] of lost.entries()) await waitUntilRestarted(context, pod, before[i]!, 5)
@@ -311,13 +311,13 @@ async function killOperator(context: ScenarioContext): Promise<void> {
   await Promise.all(
     found.map(({ metadata }) => context.target.api.remove('pods', NAMESPACE, metadata.name, true)),
   )
-  const { lastStep } = await statusOf(context)
+  const { lastStep } = await getClusterStatus(context)
   context.print(
     `  operator killed ${waitMs} ms after it began, after its step ${lastStep?.kind} (${lastStep?.reason})`,
   )
 }
 
-export const operator: Scenario = {
+export const operatorFailureScenario: Scenario = {
   name: 'operator',
   what: 'the operator is killed during a scale-up, an upgrade, a replacement and a scale-down',
   inDefaultTier: false,
@@ -340,17 +340,17 @@ export const operator: Scenario = {
       )
     }
     await killed('3 -> 5', () => setSpec(context, { replicas: 5 }), 5)
-    const leader = await leaderOf(context)
+    const leader = await getLeaderPod(context)
     await killed('leader deleted', () => context.target.api.remove('pods', NAMESPACE, leader), 5)
     await killed('5 -> 3', () => setSpec(context, { replicas: 3 }), 3)
     if (next === undefined) return
     const killing = sleep(500).then(() => killOperator(context))
-    await rollOut(context, next, 'rolling upgrade, operator killed')
+    await rollOutImage(context, next, 'rolling upgrade, operator killed')
     await killing
   },
 }
 
-export const key: Scenario = {
+export const keyRotationScenario: Scenario = {
   name: 'key',
   what: 'the network key is rotated, and both keys are valid during the rotation',
   inDefaultTier: true,
@@ -358,7 +358,7 @@ export const key: Scenario = {
   async run(context) {
     const rotation = `e2e-${context.random.below(1 << 30)}`
     const secret = async (): Promise<string> => {
-      const found = (await context.target.api.get('secrets', NAMESPACE, `${CLUSTER}-network-key`)) as
+      const found = (await context.target.api.get('secrets', NAMESPACE, `${CLUSTER_NAME}-network-key`)) as
         | { data?: Record<string, string> }
         | undefined
       return JSON.stringify(found?.data ?? {})
@@ -368,12 +368,12 @@ export const key: Scenario = {
       context,
       'network key rotated',
       () =>
-        context.target.api.patch('trackerclusters', NAMESPACE, CLUSTER, {
+        context.target.api.patch('trackerclusters', NAMESPACE, CLUSTER_NAME, {
           metadata: { annotations: { 'skep.dev/rotate-key': rotation } },
         }),
       () =>
         waitFor('the rotation completes', 420, async () => {
-          const { networkKey } = await statusOf(context)
+          const { networkKey } = await getClusterStatus(context)
           if (networkKey?.rotation !== rotation || networkKey.phase !== 'Done')
             return `rotation ${networkKey?.rotation} is in phase ${networkKey?.phase}`
           return unhealthyReason(context, 3)

@@ -2,11 +2,11 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import {
-  CLUSTER,
+  CLUSTER_NAME,
   formatEventTimings,
   measureEvent,
   NAMESPACE,
-  RELEASE,
+  RELEASE_NAME,
   type Scenario,
   type ScenarioContext,
   setSpec,
@@ -19,16 +19,19 @@ import {
 const UDP_PORT = 30_969
 export const HTTP_PORT = 30_868
 
-export const CHART = new URL('../../../charts/skep', import.meta.url).pathname
+export const CHART_PATH = new URL('../../../charts/skep', import.meta.url).pathname
 
 /** Returns the chart values for the tests as `--set` arguments. */
-export function values(context: ScenarioContext, more: Readonly<Record<string, string>> = {}): string[] {
+export function chartValueFlags(
+  context: ScenarioContext,
+  more: Readonly<Record<string, string>> = {},
+): string[] {
   const { repository, tag } = context.target.images
   const all: Record<string, string> = {
     'image.repository': repository,
     'image.tag': tag,
     'image.pullPolicy': context.target.lab === undefined ? 'IfNotPresent' : 'Never',
-    'cluster.name': CLUSTER,
+    'cluster.name': CLUSTER_NAME,
     'cluster.replicas': '3',
     'cluster.allowPrivate': 'on',
     'cluster.services.udp.type': 'NodePort',
@@ -49,7 +52,7 @@ export function values(context: ScenarioContext, more: Readonly<Record<string, s
   return Object.entries(all).flatMap(([name, value]) => ['--set', `${name}=${value}`])
 }
 
-export const create: Scenario = {
+export const createScenario: Scenario = {
   name: 'create',
   what: 'helm install: time to the first response and to Ready with 3 replicas',
   inDefaultTier: true,
@@ -57,19 +60,27 @@ export const create: Scenario = {
   async run(context) {
     const { target } = context
     const begin = performance.now()
-    if ((await target.api.get('trackerclusters', NAMESPACE, CLUSTER)) !== undefined) {
+    if ((await target.api.get('trackerclusters', NAMESPACE, CLUSTER_NAME)) !== undefined) {
       // Reuse the cluster that an earlier run left behind.
       await setSpec(context, { replicas: 3, image: { tag: target.images.tag }, autoscaling: null })
-      context.externalClients = await target.users(NAMESPACE, `${CLUSTER}-udp`, context.random.below(1 << 30))
+      context.externalClients = await target.users(
+        NAMESPACE,
+        `${CLUSTER_NAME}-udp`,
+        context.random.below(1 << 30),
+      )
       await waitUntilHealthy(context, 3, 150)
       return
     }
     // Browsers may send a token only over TLS. Other clients keep using plain connections.
-    const all = values(context, { 'cluster.tls.mode': 'optional' })
-    const args = ['install', RELEASE, CHART, '--namespace', NAMESPACE, '--create-namespace', ...all]
+    const all = chartValueFlags(context, { 'cluster.tls.mode': 'optional' })
+    const args = ['install', RELEASE_NAME, CHART_PATH, '--namespace', NAMESPACE, '--create-namespace', ...all]
     const done = await target.helm(args)
     if (done.code !== 0) throw new Error(`helm install: ${done.err.trim()}`)
-    context.externalClients = await target.users(NAMESPACE, `${CLUSTER}-udp`, context.random.below(1 << 30))
+    context.externalClients = await target.users(
+      NAMESPACE,
+      `${CLUSTER_NAME}-udp`,
+      context.random.below(1 << 30),
+    )
     let first = 0
     await waitFor('the first response', 120, async () => {
       const { responses } = await context.externalClients!.report()
@@ -106,7 +117,7 @@ const scaleTo = async (context: ScenarioContext, from: number, to: number): Prom
         '-n',
         NAMESPACE,
         'scale',
-        `tc/${CLUSTER}`,
+        `tc/${CLUSTER_NAME}`,
         `--replicas=${to}`,
       ])
       if (done.code !== 0) throw new Error(done.err.trim())
@@ -115,7 +126,7 @@ const scaleTo = async (context: ScenarioContext, from: number, to: number): Prom
   )
 }
 
-export const scale: Scenario = {
+export const scaleScenario: Scenario = {
   name: 'scale',
   what: 'kubectl scale: 3 -> 1 -> 3 while users announce',
   inDefaultTier: true,
@@ -125,7 +136,7 @@ export const scale: Scenario = {
     const claims = await context.target.api.list(
       'persistentvolumeclaims',
       NAMESPACE,
-      `skep.dev/cluster=${CLUSTER}`,
+      `skep.dev/cluster=${CLUSTER_NAME}`,
     )
     const left = claims.filter(
       ({ metadata }) => /-[12]$/.test(metadata.name) && metadata.deletionTimestamp === undefined,
@@ -136,7 +147,7 @@ export const scale: Scenario = {
   },
 }
 
-export const autoscale: Scenario = {
+export const autoscaleScenario: Scenario = {
   name: 'autoscale',
   what: 'autoscaling adds replicas under load and removes them afterwards',
   inDefaultTier: false,

@@ -7,25 +7,25 @@ import { runProgram } from '@skep/testing/harness/processes.ts'
 import type { DiscoveredCluster } from '../../../tracker/multicast/common/discovery-client.ts'
 import { type GroupClientProcess, type GroupReport, startGroupClient } from '../../lan/multicast-client.ts'
 import {
-  CLUSTER,
-  condition,
-  leaderOf,
+  CLUSTER_NAME,
+  findCondition,
+  getClusterStatus,
+  getLeaderPod,
+  getPodNode,
   NAMESPACE,
-  nodeOf,
-  RELEASE,
+  RELEASE_NAME,
   type Scenario,
   type ScenarioContext,
-  statusOf,
   unhealthyReason,
   waitFor,
 } from './context.ts'
-import { cut } from './faults.ts'
-import { CHART, values } from './lifecycle.ts'
-import { helm, roll } from './upgrade.ts'
+import { partitionScenario } from './faults.ts'
+import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
+import { checkRollingUpdate, runHelm } from './upgrade.ts'
 
-const SKEP = new URL('../../../skep.ts', import.meta.url).pathname
+const SKEP_SCRIPT = new URL('../../../skep.ts', import.meta.url).pathname
 /** Network interface name on the nodes and the external hosts. */
-const INTERFACE = 'eth0'
+const NETWORK_INTERFACE = 'eth0'
 
 /**
  * Returns a check that all replicas have the host network and a sidecar, or that none has if `multicast` is
@@ -36,25 +36,25 @@ const checkPlacement =
     const pods = await context.target.api.list(
       'pods',
       NAMESPACE,
-      `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`,
+      `skep.dev/cluster=${CLUSTER_NAME},skep.dev/part=replica`,
     )
     for (const { metadata, spec } of pods) {
       const { hostNetwork = false, containers } = spec as { hostNetwork?: boolean; containers: object[] }
       if (hostNetwork !== multicast || containers.length !== (multicast ? 2 : 1))
         return `${metadata.name} has hostNetwork=${hostNetwork} and ${containers.length} containers`
     }
-    const ready = condition(await statusOf(context), 'MulticastReady')
+    const ready = findCondition(await getClusterStatus(context), 'MulticastReady')
     if (ready.status !== (multicast ? 'True' : 'absent'))
       return `MulticastReady is ${ready.status}: ${ready.message}`
     return unhealthyReason(context, 3)
   }
 
 const setMulticast = (context: ScenarioContext, on: boolean): Promise<void> => {
-  const more = { 'cluster.multicast.enabled': String(on), 'cluster.multicast.interface': INTERFACE }
-  return roll(
+  const more = { 'cluster.multicast.enabled': String(on), 'cluster.multicast.interface': NETWORK_INTERFACE }
+  return checkRollingUpdate(
     context,
     `multicast ${on ? 'on' : 'off'} by helm upgrade`,
-    () => helm(context, 'upgrade', RELEASE, CHART, ...values(context, more)),
+    () => runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...chartValueFlags(context, more)),
     checkPlacement(context, on),
   )
 }
@@ -68,9 +68,17 @@ const describeReport = (r: GroupReport): string =>
  */
 async function waitUntilDiscovered(context: ScenarioContext): Promise<void> {
   const lab = context.target.lab!
-  const command = [...lab.outside, process.execPath, SKEP, 'discover', '--json', '--interface', INTERFACE]
+  const command = [
+    ...lab.outside,
+    process.execPath,
+    SKEP_SCRIPT,
+    'discover',
+    '--json',
+    '--interface',
+    NETWORK_INTERFACE,
+  ]
   await waitFor('skep discover finds the cluster', 30, async () => {
-    const { clusterID, leader } = await statusOf(context)
+    const { clusterID, leader } = await getClusterStatus(context)
     const { out, err } = await runProgram(command, { env: lab.env })
     const [found] = JSON.parse(out || '[]') as DiscoveredCluster[]
     if (found === undefined) return err.trim()
@@ -85,11 +93,11 @@ async function waitUntilDiscovered(context: ScenarioContext): Promise<void> {
 }
 
 /** Waits until only the leader's node responds to group requests. */
-async function answeredByLeader(context: ScenarioContext, client: GroupClientProcess): Promise<void> {
+async function checkLeaderResponds(context: ScenarioContext, client: GroupClientProcess): Promise<void> {
   const lab = context.target.lab!
   let twice = 0
   await waitFor('only the leader responds to multicast requests', 30, async () => {
-    const address = lab.nodeAddress(await nodeOf(context, await leaderOf(context)))
+    const address = lab.nodeAddress(await getPodNode(context, await getLeaderPod(context)))
     await client.report()
     await new Promise((done) => setTimeout(done, 2000))
     const report = await client.report()
@@ -101,7 +109,7 @@ async function answeredByLeader(context: ScenarioContext, client: GroupClientPro
   if (twice > 0) throw new Error(`${twice} multicast requests got two responses`)
 }
 
-export const multicast: Scenario = {
+export const multicastScenario: Scenario = {
   name: 'multicast',
   what: "multicast requests are served while the leader's node is partitioned; the chart turns multicast on and off",
   inDefaultTier: false,
@@ -113,15 +121,15 @@ export const multicast: Scenario = {
     const { outside, outsideAddresses, env } = context.target.lab!
     const client = startGroupClient(outside, outsideAddresses[0]!, { env })
     try {
-      await answeredByLeader(context, client)
+      await checkLeaderResponds(context, client)
       await client.report()
-      await cut.run(context)
+      await partitionScenario.run(context)
       const over = await client.report()
       context.print(`  ${describeReport(over)}`)
       if (over.duplicated > 0) throw new Error('a multicast request got two responses')
       if (Object.keys(over.responsesBySource).length < 2)
         throw new Error('no other node responded after the partition')
-      await answeredByLeader(context, client)
+      await checkLeaderResponds(context, client)
     } finally {
       client.stop()
     }

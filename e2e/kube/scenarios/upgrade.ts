@@ -6,27 +6,27 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { MAX_CLUSTER_VERSION } from '../../../tracker/swarm/table/cluster-version.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
 import {
-  CLUSTER,
-  leaderOf,
+  CLUSTER_NAME,
+  getClusterStatus,
+  getLeaderPod,
   measureEvent,
   NAMESPACE,
-  RELEASE,
+  RELEASE_NAME,
   type Scenario,
   type ScenarioContext,
   scaledTimeout,
   setSpec,
-  statusOf,
   unhealthyReason,
   waitFor,
   waitUntilHealthy,
 } from './context.ts'
-import { CHART, values } from './lifecycle.ts'
+import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
 
-const HELM_MS = 180_000
+const HELM_TIMEOUT_MS = 180_000
 /** Delay before the replicas raise the cluster version, once rollback is no longer wanted. */
 const RAISE_VERSION_AFTER = '5s'
-const DEFINITIONS = ['trackerclusters', 'torrentpolicies', 'trackerbackups'].map((one) => `${one}.skep.dev`)
-const STATUS = ['ctl', 'status', '--json', '--network-key-file', '/etc/skep-key/network.key']
+const CRD_NAMES = ['trackerclusters', 'torrentpolicies', 'trackerbackups'].map((one) => `${one}.skep.dev`)
+const CTL_STATUS_ARGS = ['ctl', 'status', '--json', '--network-key-file', '/etc/skep-key/network.key']
 
 type Pod = {
   readonly name: string
@@ -35,8 +35,8 @@ type Pod = {
   readonly restarts: number
 }
 
-async function podsOf(context: ScenarioContext): Promise<Pod[]> {
-  const labels = `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`
+async function listReplicaPods(context: ScenarioContext): Promise<Pod[]> {
+  const labels = `skep.dev/cluster=${CLUSTER_NAME},skep.dev/part=replica`
   const pods = await context.target.api.list('pods', NAMESPACE, labels)
   return pods.map(({ metadata, spec, status }) => {
     const [container] = (spec?.containers ?? []) as { image: string }[]
@@ -50,9 +50,9 @@ async function podsOf(context: ScenarioContext): Promise<Pod[]> {
 /** Returns a check that all replicas run the image with this tag and the cluster is healthy. */
 const checkImage = (context: ScenarioContext, tag: string) => async (): Promise<string | undefined> => {
   const image = `${context.target.images.repository}:${tag}`
-  const pods = await podsOf(context)
+  const pods = await listReplicaPods(context)
   const other = pods.find((pod) => pod.image !== image)
-  const { members = [] } = await statusOf(context)
+  const { members = [] } = await getClusterStatus(context)
   return other === undefined ? unhealthyReason(context, members.length) : `${other.name} runs ${other.image}`
 }
 
@@ -60,17 +60,17 @@ const checkImage = (context: ScenarioContext, tag: string) => async (): Promise<
  * Triggers a rolling update with `act` and requires the leader to be replaced last. `pendingReason` returns
  * what is still outstanding, or undefined when the update is complete.
  */
-export async function roll(
+export async function checkRollingUpdate(
   context: ScenarioContext,
   what: string,
   act: () => Promise<void>,
   pendingReason: () => Promise<string | undefined>,
 ): Promise<void> {
-  const leader = await leaderOf(context)
+  const leader = await getLeaderPod(context)
   const replaced: string[] = []
-  let seen = await podsOf(context)
+  let seen = await listReplicaPods(context)
   const follow = async (): Promise<string | undefined> => {
-    const now = await podsOf(context)
+    const now = await listReplicaPods(context)
     const before = (name: string): string | undefined => seen.find((pod) => pod.name === name)?.uid
     for (const { name, uid } of now) if (![undefined, uid].includes(before(name))) replaced.push(name)
     // Remember pods that are briefly absent from the list.
@@ -88,10 +88,10 @@ export async function roll(
     throw new Error(`the leader ${leader} was not replaced last: ${replaced.join(', ')}`)
 }
 
-export const rollOut = (context: ScenarioContext, tag: string, what: string): Promise<void> =>
-  roll(context, what, () => setSpec(context, { image: { tag } }), checkImage(context, tag))
+export const rollOutImage = (context: ScenarioContext, tag: string, what: string): Promise<void> =>
+  checkRollingUpdate(context, what, () => setSpec(context, { image: { tag } }), checkImage(context, tag))
 
-export const rollout: Scenario = {
+export const rolloutScenario: Scenario = {
   name: 'rollout',
   what: 'a rollout to another image tag and back replaces the followers first and the leader last',
   inDefaultTier: false,
@@ -100,14 +100,14 @@ export const rollout: Scenario = {
     const { tag, next } = context.target.images
     if (next === undefined)
       throw new Error('this scenario needs a second image; pass --next-image REPOSITORY:TAG')
-    await rollOut(context, next, 'rolling upgrade')
-    await rollOut(context, tag, 'rollback')
+    await rollOutImage(context, next, 'rolling upgrade')
+    await rollOutImage(context, tag, 'rollback')
   },
 }
 
-export async function helm(context: ScenarioContext, ...args: string[]): Promise<void> {
+export async function runHelm(context: ScenarioContext, ...args: string[]): Promise<void> {
   const whole = [...args, '--namespace', NAMESPACE]
-  const done = await context.target.helm(whole, { timeoutMs: scaledTimeout(HELM_MS) })
+  const done = await context.target.helm(whole, { timeoutMs: scaledTimeout(HELM_TIMEOUT_MS) })
   if (done.code !== 0) throw new Error(`helm ${args[0]}: ${done.err.trim() || done.out.trim().slice(-600)}`)
 }
 
@@ -117,17 +117,17 @@ async function installRelease(
   chart: string,
   tag: string,
 ): Promise<ExternalClients> {
-  if ((await context.target.api.get('trackerclusters', NAMESPACE, CLUSTER)) !== undefined)
+  if ((await context.target.api.get('trackerclusters', NAMESPACE, CLUSTER_NAME)) !== undefined)
     throw new Error('a TrackerCluster already exists; the upgrade scenarios need a test cluster without one')
-  await helm(
+  await runHelm(
     context,
     'install',
-    RELEASE,
+    RELEASE_NAME,
     chart,
     '--create-namespace',
-    ...values(context, { 'image.tag': tag }),
+    ...chartValueFlags(context, { 'image.tag': tag }),
   )
-  const outside = await context.target.users(NAMESPACE, `${CLUSTER}-udp`, context.random.below(1 << 30))
+  const outside = await context.target.users(NAMESPACE, `${CLUSTER_NAME}-udp`, context.random.below(1 << 30))
   context.externalClients = outside
   await waitUntilHealthy(context, 3, 240)
   await waitFor('the first response', 120, async () => {
@@ -139,13 +139,13 @@ async function installRelease(
 
 const upgradeToThisTree = (context: ScenarioContext, raiseAfter: string): Promise<void> => {
   const more = { 'cluster.options.raise-level-after': raiseAfter }
-  return helm(context, 'upgrade', RELEASE, CHART, ...values(context, more))
+  return runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...chartValueFlags(context, more))
 }
 
 /** Returns the cluster version that each replica reports. */
 async function clusterVersions(context: ScenarioContext): Promise<number[]> {
   const all: number[] = []
-  for (const { name } of await podsOf(context)) {
+  for (const { name } of await listReplicaPods(context)) {
     const done = await context.target.kubectl([
       '-n',
       NAMESPACE,
@@ -154,7 +154,7 @@ async function clusterVersions(context: ScenarioContext): Promise<number[]> {
       '--',
       'node',
       'skep.ts',
-      ...STATUS,
+      ...CTL_STATUS_ARGS,
     ])
     if (done.code !== 0) throw new Error(`${name}: ${done.err.trim()}`)
     // Version 0.1.0 does not report a cluster version, and always uses 1.
@@ -183,12 +183,12 @@ async function attemptLateRollback(context: ScenarioContext, older: string, tag:
     async () => {
       await setSpec(context, { image: { tag: older } })
       await waitFor(`a replica of ${older} refuses to start`, 120, async () => {
-        refused = (await podsOf(context)).find(
+        refused = (await listReplicaPods(context)).find(
           ({ image, restarts }) => image.endsWith(`:${older}`) && restarts > 0,
         )
         return refused === undefined ? 'no container has exited yet' : undefined
       })
-      const others = (await podsOf(context)).filter(({ name }) => name !== refused!.name)
+      const others = (await listReplicaPods(context)).filter(({ name }) => name !== refused!.name)
       const more = others.filter(({ image }) => !image.endsWith(`:${tag}`))
       if (others.length !== 2 || more.length > 0)
         throw new Error(
@@ -202,7 +202,7 @@ async function attemptLateRollback(context: ScenarioContext, older: string, tag:
 }
 
 /** Installs the released version, runs `go`, and waits for the cluster version to be raised. */
-async function fromRelease(
+async function runFromOlderRelease(
   context: ScenarioContext,
   go: (tag: string, older: string) => Promise<void>,
 ): Promise<void> {
@@ -223,22 +223,22 @@ async function fromRelease(
 async function uninstallRelease(context: ScenarioContext): Promise<void> {
   context.externalClients?.stop()
   context.externalClients = undefined
-  await helm(context, 'uninstall', RELEASE, '--wait', '--timeout', '150s')
+  await runHelm(context, 'uninstall', RELEASE_NAME, '--wait', '--timeout', '150s')
   // Delete the CRDs only on the test cluster. On another cluster, other releases may use them.
   if (context.target.lab === undefined) return
-  const done = await context.target.kubectl(['delete', 'crd', ...DEFINITIONS])
+  const done = await context.target.kubectl(['delete', 'crd', ...CRD_NAMES])
   if (done.code !== 0) throw new Error(done.err.trim())
 }
 
-export const upgrade: Scenario = {
+export const upgradeScenario: Scenario = {
   name: 'upgrade',
   what: "a released chart and image are upgraded to this checkout's",
   inDefaultTier: true,
   installsOwnCluster: true,
   minutes: 8,
   run: (context) =>
-    fromRelease(context, (tag, older) =>
-      roll(
+    runFromOlderRelease(context, (tag, older) =>
+      checkRollingUpdate(
         context,
         `helm upgrade from ${older} to ${tag}`,
         () => upgradeToThisTree(context, RAISE_VERSION_AFTER),
@@ -248,7 +248,7 @@ export const upgrade: Scenario = {
   end: uninstallRelease,
 }
 
-export const rollback: Scenario = {
+export const rollbackScenario: Scenario = {
   name: 'rollback',
   what: 'an upgrade is rolled back with Helm and repeated; after the cluster version rises, a rollback is refused',
   inDefaultTier: false,
@@ -256,14 +256,24 @@ export const rollback: Scenario = {
   minutes: 12,
   async run(context) {
     let kept = 0
-    await fromRelease(context, async (tag, older) => {
+    await runFromOlderRelease(context, async (tag, older) => {
       kept = (await clusterVersions(context))[0]!
       const keeping = `helm upgrade from ${older} to ${tag}`
-      await roll(context, keeping, () => upgradeToThisTree(context, 'never'), checkImage(context, tag))
+      await checkRollingUpdate(
+        context,
+        keeping,
+        () => upgradeToThisTree(context, 'never'),
+        checkImage(context, tag),
+      )
       await waitForClusterVersion(context, kept)
       const back = `helm rollback to ${older}`
-      await roll(context, back, () => helm(context, 'rollback', RELEASE, '1'), checkImage(context, older))
-      await roll(
+      await checkRollingUpdate(
+        context,
+        back,
+        () => runHelm(context, 'rollback', RELEASE_NAME, '1'),
+        checkImage(context, older),
+      )
+      await checkRollingUpdate(
         context,
         `second upgrade to ${tag}`,
         () => upgradeToThisTree(context, RAISE_VERSION_AFTER),

@@ -4,24 +4,24 @@
 
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import {
-  CLUSTER,
-  condition,
+  CLUSTER_NAME,
+  findCondition,
+  getClusterStatus,
   NAMESPACE,
-  RELEASE,
+  RELEASE_NAME,
   type Scenario,
   type ScenarioContext,
-  statusOf,
   unhealthyReason,
 } from './context.ts'
-import { CHART, values } from './lifecycle.ts'
-import { helm, roll } from './upgrade.ts'
+import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
+import { checkRollingUpdate, runHelm } from './upgrade.ts'
 
-const SKEP = new URL('../../../skep.ts', import.meta.url).pathname
+const SKEP_SCRIPT = new URL('../../../skep.ts', import.meta.url).pathname
 const PORT = 6969
 /**
  * Connect requests are short enough to pass. The background clients use the node port and are not affected.
  */
-const FIREWALL = `table ip announces {
+const FIREWALL_RULES = `table ip announces {
   chain before {
     type filter hook prerouting priority -300
     udp dport ${PORT} udp length > 64 drop
@@ -34,9 +34,9 @@ const FIREWALL = `table ip announces {
  */
 const PRIVILEGES_SCRIPT = `[...new Set(fs.readdirSync('/proc/1/task').flatMap((task) =>
   fs.readFileSync('/proc/1/task/' + task + '/status', 'utf8').match(/^(Uid|CapPrm|Seccomp):.*/gm)))].join(' ')`
-const [IPC_LOCK, NONE] = ['0000000000004000', '0000000000000000']
+const [IPC_LOCK_CAPABILITY, NO_CAPABILITIES] = ['0000000000004000', '0000000000000000']
 
-export const xdp: Scenario = {
+export const xdpScenario: Scenario = {
   name: 'xdp',
   what: "replicas serve over AF_XDP without root, bypassing their nodes' firewalls; the chart turns AF_XDP on and off",
   inDefaultTier: false,
@@ -45,31 +45,36 @@ export const xdp: Scenario = {
   async run(context) {
     const before = await memberIds(context)
     await setXdp(context, true)
-    context.print(`  XdpReady: ${condition(await statusOf(context), 'XdpReady').message}`)
-    await assertCapabilities(context, IPC_LOCK)
-    await firewall(context, FIREWALL)
+    context.print(`  XdpReady: ${findCondition(await getClusterStatus(context), 'XdpReady').message}`)
+    await assertCapabilities(context, IPC_LOCK_CAPABILITY)
+    await applyFirewallRules(context, FIREWALL_RULES)
     try {
       await assertRespondingNodes(context, 3, 'with AF_XDP, behind firewalls that drop announces')
       await setXdp(context, false)
-      await assertCapabilities(context, NONE)
+      await assertCapabilities(context, NO_CAPABILITIES)
       await assertRespondingNodes(context, 0, 'without AF_XDP, behind the same firewalls')
     } finally {
-      await firewall(context, 'delete table ip announces\n')
+      await applyFirewallRules(context, 'delete table ip announces\n')
     }
     await assertRespondingNodes(context, 3, 'without AF_XDP and without firewalls')
     if ((await memberIds(context)) !== before) throw new Error('a replica lost its volume during the rollout')
   },
   async end(context) {
-    await upgrade(context, 'switch back to the pod network', {}, ({ hostNetwork }) => hostNetwork !== true)
+    await upgradeRelease(
+      context,
+      'switch back to the pod network',
+      {},
+      ({ hostNetwork }) => hostNetwork !== true,
+    )
   },
 }
 
 const memberIds = async (context: ScenarioContext): Promise<string> =>
-  ((await statusOf(context)).members ?? []).map(({ id }) => id).join()
+  ((await getClusterStatus(context)).members ?? []).map(({ id }) => id).join()
 
 /** Turns AF_XDP on or off. The replicas use the host network in both cases. */
 const setXdp = (context: ScenarioContext, on: boolean): Promise<void> =>
-  upgrade(
+  upgradeRelease(
     context,
     `AF_XDP ${on ? 'on' : 'off'} by helm upgrade`,
     { 'cluster.hostNetwork': 'true', ...(on ? { 'cluster.xdp.interface': 'eth0' } : {}) },
@@ -78,32 +83,32 @@ const setXdp = (context: ScenarioContext, on: boolean): Promise<void> =>
 
 type PodSpec = { readonly hostNetwork?: boolean; readonly containers: readonly { args: string[] }[] }
 
-function upgrade(
+function upgradeRelease(
   context: ScenarioContext,
   what: string,
   more: Record<string, string>,
   isNew: (pod: PodSpec) => boolean,
 ): Promise<void> {
   const pendingReason = async (): Promise<string | undefined> => {
-    const labels = `skep.dev/cluster=${CLUSTER},skep.dev/part=replica`
+    const labels = `skep.dev/cluster=${CLUSTER_NAME},skep.dev/part=replica`
     const pods = await context.target.api.list('pods', NAMESPACE, labels)
     const old = pods.find(({ spec }) => !isNew(spec as PodSpec))
     if (old !== undefined) return `${old.metadata.name} has not been replaced yet`
-    const { status, message } = condition(await statusOf(context), 'XdpReady')
+    const { status, message } = findCondition(await getClusterStatus(context), 'XdpReady')
     const wanted = 'cluster.xdp.interface' in more ? 'True' : 'absent'
     return status === wanted ? unhealthyReason(context, 3) : `XdpReady is ${status}: ${message}`
   }
-  return roll(
+  return checkRollingUpdate(
     context,
     what,
-    () => helm(context, 'upgrade', RELEASE, CHART, ...values(context, more)),
+    () => runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...chartValueFlags(context, more)),
     pendingReason,
   )
 }
 
 async function assertCapabilities(context: ScenarioContext, capabilities: string): Promise<void> {
   const wanted = `Uid: 10001 10001 10001 10001 CapPrm: ${capabilities} Seccomp: 2`
-  for (const { name } of (await statusOf(context)).members ?? []) {
+  for (const { name } of (await getClusterStatus(context)).members ?? []) {
     const { out, err } = await context.target.kubectl([
       '-n',
       NAMESPACE,
@@ -120,7 +125,7 @@ async function assertCapabilities(context: ScenarioContext, capabilities: string
   context.print(`  every thread of every replica has ${wanted}`)
 }
 
-async function firewall(context: ScenarioContext, rules: string): Promise<void> {
+async function applyFirewallRules(context: ScenarioContext, rules: string): Promise<void> {
   const { nodes, on, env } = context.target.lab!
   for (const node of nodes) {
     const { code, err } = await runProgram([...on(node), 'nft', rules], { env })
@@ -131,7 +136,7 @@ async function firewall(context: ScenarioContext, rules: string): Promise<void> 
 /** Asserts that exactly `wanted` nodes respond to an external announce sent to the node's address. */
 async function assertRespondingNodes(context: ScenarioContext, wanted: number, when: string): Promise<void> {
   const { nodes, nodeAddress, outside, env } = context.target.lab!
-  const command = [...outside, process.execPath, SKEP, 'announce', '--timeout=5']
+  const command = [...outside, process.execPath, SKEP_SCRIPT, 'announce', '--timeout=5']
   const all = await Promise.all(
     nodes.map((node) => runProgram([...command, `udp://${nodeAddress(node)}:${PORT}`], { env })),
   )

@@ -45,7 +45,7 @@ export const CONTROL_PORT_OFFSET = 10_000
  * Returns the agent of the Skep checkout at `root`. It runs on the Node.js version from that checkout's lock
  * file.
  */
-const skepOf = (name: string, root: string): BenchClient => ({
+const skepClientAt = (name: string, root: string): BenchClient => ({
   name,
   command: ({ address, port, home, folder }) => [
     ...[join(root, 'node_modules/.bin/node'), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
@@ -63,7 +63,7 @@ const skepOf = (name: string, root: string): BenchClient => ({
 async function findOtherCheckout(root: string): Promise<BenchClient> {
   if (!existsSync(join(root, 'node_modules/.bin/node')))
     throw new Error(`${root} is not a Skep checkout with installed packages; run npm ci there`)
-  return skepOf(`${SKEP}-beside`, root)
+  return skepClientAt(`${SKEP}-beside`, root)
 }
 
 async function findLibtorrent(): Promise<BenchClient> {
@@ -149,8 +149,8 @@ async function findRqbit(): Promise<BenchClient> {
   }
 }
 
-const FINDERS: readonly [string, () => Promise<BenchClient>][] = [
-  [SKEP, async () => skepOf(SKEP, join(import.meta.dirname, '../../..'))],
+const CLIENT_FINDERS: readonly [string, () => Promise<BenchClient>][] = [
+  [SKEP, async () => skepClientAt(SKEP, join(import.meta.dirname, '../../..'))],
   [LIBTORRENT, findLibtorrent],
   ['aria2', findAria2],
   ['webtorrent', findWebTorrent],
@@ -158,7 +158,7 @@ const FINDERS: readonly [string, () => Promise<BenchClient>][] = [
   ['rqbit', findRqbit],
 ]
 
-export const CLIENT_NAMES = FINDERS.map(([name]) => name)
+export const CLIENT_NAMES = CLIENT_FINDERS.map(([name]) => name)
 
 /**
  * Returns the available clients, and the reasons why the others are missing. `beside` is another Skep
@@ -170,8 +170,8 @@ export async function findClients(
 ): Promise<{ clients: BenchClient[]; missing: string[] }> {
   const clients: BenchClient[] = []
   const missing: string[] = []
-  const finders: typeof FINDERS =
-    beside === undefined ? FINDERS : [...FINDERS, [SKEP, () => findOtherCheckout(beside)]]
+  const finders: typeof CLIENT_FINDERS =
+    beside === undefined ? CLIENT_FINDERS : [...CLIENT_FINDERS, [SKEP, () => findOtherCheckout(beside)]]
   for (const [name, find] of finders)
     if (only?.includes(name) ?? true)
       await find().then(

@@ -5,18 +5,18 @@ import { spawn } from 'node:child_process'
 import { hash } from 'node:crypto'
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { processSeconds } from '../../stats/process-cost.ts'
+import { processCpuSeconds } from '../../stats/process-cost.ts'
 import { PageReserve } from './page-reserve.ts'
 
 const BUFFER_BYTES = 1 << 20
-const BUFFERS = 1024
+const BUFFER_COUNT = 1024
 /**
  * Source of a process that prints its port, then writes `BUFFERS` buffers to the first connection as fast as
  * it can.
  */
-const SENDER = `
+const TCP_SENDER_SCRIPT = `
 const buffer = Buffer.alloc(${BUFFER_BYTES})
-let left = ${BUFFERS}
+let left = ${BUFFER_COUNT}
 const server = require('node:net').createServer((socket) => {
   const more = () => { while (left-- > 0) if (!socket.write(buffer)) return; socket.end() }
   socket.on('drain', more)
@@ -24,7 +24,7 @@ const server = require('node:net').createServer((socket) => {
 })
 server.listen(0, '127.0.0.1', () => console.log(server.address().port))`
 
-export type Limit = {
+export type ThroughputLimit = {
   readonly name: string
   readonly megabytesPerSecond: number
   /** CPU seconds per 10^9 bytes. */
@@ -32,41 +32,41 @@ export type Limit = {
 }
 
 /** Runs the measurements. `folder` is the download folder. */
-export async function limits(folder: string): Promise<Limit[]> {
+export async function measureMachineLimits(folder: string): Promise<ThroughputLimit[]> {
   const buffer = Buffer.alloc(BUFFER_BYTES)
-  const hashing = timed('SHA-1, one thread', () => {
-    for (let i = 0; i < BUFFERS; i++) hash('sha1', buffer)
+  const hashing = measureThroughput('SHA-1, one thread', () => {
+    for (let i = 0; i < BUFFER_COUNT; i++) hash('sha1', buffer)
   })
   // Write twice and time the second write. It reuses recently freed pages, as the downloads do.
-  let file = new PageReserve(folder, BUFFERS * BUFFER_BYTES)
+  let file = new PageReserve(folder, BUFFER_COUNT * BUFFER_BYTES)
   file.close()
-  const writing = timed('writing a new file', () => {
-    file = new PageReserve(folder, BUFFERS * BUFFER_BYTES)
+  const writing = measureThroughput('writing a new file', () => {
+    file = new PageReserve(folder, BUFFER_COUNT * BUFFER_BYTES)
   })
   file.close()
-  return [hashing, writing, ...(await tcp())]
+  return [hashing, writing, ...(await measureTcpThroughput())]
 }
 
-function timed(name: string, work: () => void): Limit {
+function measureThroughput(name: string, work: () => void): ThroughputLimit {
   const [from, before] = [performance.now(), process.cpuUsage()]
   work()
   const { user, system } = process.cpuUsage(before)
-  return row(name, performance.now() - from, (user + system) / 1e6)
+  return toThroughputLimit(name, performance.now() - from, (user + system) / 1e6)
 }
 
-const row = (name: string, milliseconds: number, cpuSeconds: number): Limit => {
-  const bytes = BUFFER_BYTES * BUFFERS
+const toThroughputLimit = (name: string, milliseconds: number, cpuSeconds: number): ThroughputLimit => {
+  const bytes = BUFFER_BYTES * BUFFER_COUNT
   return { name, megabytesPerSecond: bytes / 1e3 / milliseconds, cpu: (cpuSeconds * 1e9) / bytes }
 }
 
-async function tcp(): Promise<Limit[]> {
-  const sender = spawn(process.execPath, ['-e', SENDER], { stdio: ['ignore', 'pipe', 'inherit'] })
+async function measureTcpThroughput(): Promise<ThroughputLimit[]> {
+  const sender = spawn(process.execPath, ['-e', TCP_SENDER_SCRIPT], { stdio: ['ignore', 'pipe', 'inherit'] })
   try {
     const [port] = (await once(sender.stdout, 'data')) as [Buffer]
     const [from, before, senderCpuBefore] = [
       performance.now(),
       process.cpuUsage(),
-      processSeconds(sender.pid!),
+      processCpuSeconds(sender.pid!),
     ]
     const buffer = Buffer.alloc(BUFFER_BYTES)
     const onread = { buffer, callback: () => true }
@@ -74,8 +74,8 @@ async function tcp(): Promise<Limit[]> {
     const milliseconds = performance.now() - from
     const { user, system } = process.cpuUsage(before)
     return [
-      row('TCP, receiver', milliseconds, (user + system) / 1e6),
-      row('TCP, sender', milliseconds, processSeconds(sender.pid!) - senderCpuBefore),
+      toThroughputLimit('TCP, receiver', milliseconds, (user + system) / 1e6),
+      toThroughputLimit('TCP, sender', milliseconds, processCpuSeconds(sender.pid!) - senderCpuBefore),
     ]
   } finally {
     sender.kill('SIGKILL')

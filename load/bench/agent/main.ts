@@ -9,20 +9,27 @@ import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
 import { parseArgsOrExitCode, printErrorLines } from '@skep/cli/errors.ts'
 import { canCreateNamespaces, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { nameListParser } from '@skep/testing/harness/suite.ts'
-import { invocationOf, machine, saveResult } from '../common/results.ts'
-import { printGoals } from '../rivals/report.ts'
+import { describeMachine, formatCommandLine, saveResult } from '../common/results.ts'
+import { formatGoals } from '../rivals/report.ts'
 import { type BenchClient, CLIENT_NAMES, findClients, LIBTORRENT, SKEP } from './clients.ts'
 import { makeContent, touchMemory } from './content.ts'
 import { agentGoals, type Results } from './goals.ts'
-import { limits } from './limits.ts'
-import { crowdRows, hostileRows, idleRow, memoryRow, type Settings, shapeRow } from './measurements.ts'
+import { measureMachineLimits } from './limits.ts'
+import {
+  measureIdleCost,
+  measureMemory,
+  measureSwarmShape,
+  measureWithHostilePeers,
+  measureWithSlowPeers,
+  type Settings,
+} from './measurements.ts'
 import { BENCH_ADDRESS, makeNetwork } from './network.ts'
-import { printAgents } from './report.ts'
+import { formatAgentResults } from './report.ts'
 import { openTracker } from './tracker.ts'
 
-const ROWS = ['pair', 'two', 'three', 'memory', 'crowd', 'idle', 'hostile', 'limits'] as const
-const DEFAULT_ROWS = ROWS.filter((name) => name !== 'hostile')
-type RowName = (typeof ROWS)[number]
+const MEASUREMENT_NAMES = ['pair', 'two', 'three', 'memory', 'crowd', 'idle', 'hostile', 'limits'] as const
+const DEFAULT_MEASUREMENTS = MEASUREMENT_NAMES.filter((name) => name !== 'hostile')
+type MeasurementName = (typeof MEASUREMENT_NAMES)[number]
 /** Default location of the files. It is a tmpfs, so that disk speed is not measured. */
 const TMPFS_DIR = '/dev/shm'
 const FIRST_PORT = 7000
@@ -32,7 +39,7 @@ const PREFAULT_LARGE_BYTES = 9 * 2 ** 30
 const PIECE_BYTES = 1 << 20
 
 type Options = {
-  rows: readonly RowName[]
+  rows: readonly MeasurementName[]
   rounds: number
   size: number
   only?: readonly string[]
@@ -49,7 +56,12 @@ const command = newCommand(
   'npm run bench -- agent',
   'Compare the agent with libtorrent and other clients, over plain TCP in a private network namespace.',
 )
-  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, nameListParser(ROWS), DEFAULT_ROWS)
+  .option(
+    '--rows <names>',
+    `Measure only these rows: ${MEASUREMENT_NAMES.join(',')}.`,
+    nameListParser(MEASUREMENT_NAMES),
+    DEFAULT_MEASUREMENTS,
+  )
   .option('--hostile', 'Measure only the download speed with and without hostile peers.')
   .option('--rounds <n>', 'Number of interleaved rounds.', integerArgumentParser(1), 5)
   .option('--size <MiB>', 'Size of the transferred file.', integerArgumentParser(16, 16_384), 1024)
@@ -67,7 +79,11 @@ const command = newCommand(
 
 const print = (line: string): void => void process.stderr.write(`${line}\n`)
 
-async function measure(options: Options, clients: readonly BenchClient[], folder: string): Promise<Results> {
+async function runMeasurements(
+  options: Options,
+  clients: readonly BenchClient[],
+  folder: string,
+): Promise<Results> {
   const tracker = await openTracker(BENCH_ADDRESS)
   let port = FIRST_PORT
   const context = { folder, tracker, nextPort: () => port++ }
@@ -82,14 +98,15 @@ async function measure(options: Options, clients: readonly BenchClient[], folder
   const shapes = { pair: ['1 to 1', 1, 1], two: ['2 to 1', 2, 1], three: ['1 to 3', 1, 3] } as const
   for (const key of ['pair', 'two', 'three'] as const) {
     const [name, seeders, leechers] = shapes[key]
-    if (rows.has(key)) results[key] = await shapeRow(name, clients, content, { seeders, leechers }, settings)
+    if (rows.has(key))
+      results[key] = await measureSwarmShape(name, clients, content, { seeders, leechers }, settings)
   }
-  if (rows.has('hostile')) results.hostile = await hostileRows(main, content, settings)
-  if (rows.has('crowd')) results.crowd = await crowdRows(main, content, settings)
+  if (rows.has('hostile')) results.hostile = await measureWithHostilePeers(main, content, settings)
+  if (rows.has('crowd')) results.crowd = await measureWithSlowPeers(main, content, settings)
   rmSync(join(folder, 'content'), { recursive: true })
-  if (rows.has('memory')) results.memory = await memoryRow(main, tracker.url, settings)
-  if (rows.has('idle')) results.idle = await idleRow(main, tracker.url, settings)
-  if (rows.has('limits')) results.limits = await limits(folder)
+  if (rows.has('memory')) results.memory = await measureMemory(main, tracker.url, settings)
+  if (rows.has('idle')) results.idle = await measureIdleCost(main, tracker.url, settings)
+  if (rows.has('limits')) results.limits = await measureMachineLimits(folder)
   tracker.close()
   return results
 }
@@ -100,20 +117,20 @@ async function run(options: Options): Promise<number> {
   const folder = mkdtempSync(join(options.folder, 'skep-agent-'))
   let results: Results
   try {
-    results = await measure(options, clients, folder)
+    results = await runMeasurements(options, clients, folder)
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
   const goals = agentGoals(results)
   const text = [
-    printAgents(results),
-    printGoals(goals),
+    formatAgentResults(results),
+    formatGoals(goals),
     ...missing.map((reason) => `skipped: ${reason}\n`),
   ].join('')
-  process.stdout.write(`\n${machine()}\n${text}`)
+  process.stdout.write(`\n${describeMachine()}\n${text}`)
   const result = {
     title: 'The agent compared with other clients',
-    command: invocationOf('agent'),
+    command: formatCommandLine('agent'),
     text,
     raw: results,
   }
@@ -121,7 +138,7 @@ async function run(options: Options): Promise<number> {
   if (options.json !== undefined)
     writeFileSync(
       options.json,
-      `${JSON.stringify({ machine: machine(), results, goals, missing }, null, 2)}\n`,
+      `${JSON.stringify({ machine: describeMachine(), results, goals, missing }, null, 2)}\n`,
     )
   const { pair, two, three } = results
   const failed = [pair, two, three].flatMap(

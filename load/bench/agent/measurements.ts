@@ -4,12 +4,18 @@
 import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { seeded } from '../../generator/random.ts'
-import { anonymousBytes, processSeconds } from '../../stats/process-cost.ts'
+import { seededRandom } from '../../generator/random.ts'
+import { anonymousBytes, processCpuSeconds } from '../../stats/process-cost.ts'
 import { median } from '../../stats/statistics.ts'
 import type { BenchClient } from './clients.ts'
 import { type Content, makeContent } from './content.ts'
-import { type Shape, startClient, type TransferContext, type TransferResult, transfer } from './transfer.ts'
+import {
+  measureTransfer,
+  type SwarmShape,
+  startClient,
+  type TransferContext,
+  type TransferResult,
+} from './transfer.ts'
 
 export type Settings = {
   readonly context: TransferContext
@@ -29,18 +35,18 @@ export type ClientResult = {
 export type ShapeRow = { readonly name: string; readonly results: readonly ClientResult[] }
 
 /** File size for the memory measurement. The piece size is what clients typically choose for it. */
-const LARGE_BYTES = 4 * 2 ** 30
+const LARGE_TORRENT_BYTES = 4 * 2 ** 30
 const LARGE_PIECE_BYTES = 4 << 20
 const IDLE_TORRENTS = 1000
-const IDLE_BYTES = 64 * 1024
+const IDLE_TORRENT_BYTES = 64 * 1024
 const IDLE_SETTLE_MS = 5000
-const IDLE_MS = 20_000
-const SEEDED_MS = 180_000
+const IDLE_MEASURE_MS = 20_000
+const SEEDING_TIMEOUT_MS = 180_000
 const SLOW_PEERS = 200
 /** Bytes per second of each slow peer. Together they match one fast peer. */
-const SLOW_PEER_RATE = 1_000_000
+const SLOW_PEER_BYTES_PER_SECOND = 1_000_000
 
-const medians = (rounds: readonly TransferResult[]): TransferResult => {
+const medianTransferResult = (rounds: readonly TransferResult[]): TransferResult => {
   const of = (pick: (one: TransferResult) => number): number => median(rounds.map(pick))
   return {
     megabytesPerSecond: of((one) => one.megabytesPerSecond),
@@ -52,14 +58,14 @@ const medians = (rounds: readonly TransferResult[]): TransferResult => {
 }
 
 /** Measures one transfer layout. Each round runs every client once, in random order. */
-export async function shapeRow(
+export async function measureSwarmShape(
   name: string,
   clients: readonly BenchClient[],
   content: Content,
-  shape: Shape,
+  shape: SwarmShape,
   { context, rounds, seed, print }: Settings,
 ): Promise<ShapeRow> {
-  const random = seeded(seed)
+  const random = seededRandom(seed)
   const results = new Map<BenchClient, (TransferResult | undefined)[]>(clients.map((one) => [one, []]))
   const failures = new Map<BenchClient, string>()
   for (let round = 0; round < rounds; round++) {
@@ -69,7 +75,7 @@ export async function shapeRow(
       ;[order[i], order[j]] = [order[j]!, order[i]!]
     }
     for (const client of order) {
-      const done = await transfer(context, client, content, shape).catch((error: Error) => {
+      const done = await measureTransfer(context, client, content, shape).catch((error: Error) => {
         failures.set(client, error.message)
         print(`${name}: ${client.name} failed: ${error.message}`)
         return undefined
@@ -85,13 +91,13 @@ export async function shapeRow(
     const all = results.get(client)!
     const succeeded = all.filter((one) => one !== undefined)
     const failed = succeeded.length > rounds / 2 ? undefined : failures.get(client)
-    return { name: client.name, failed, rounds: all, medians: medians(succeeded) }
+    return { name: client.name, failed, rounds: all, medians: medianTransferResult(succeeded) }
   })
   return { name, results: standings }
 }
 
 /** Measures memory use while downloading 4 GiB, for up to three rounds. */
-export async function memoryRow(
+export async function measureMemory(
   clients: readonly BenchClient[],
   announce: string,
   settings: Settings,
@@ -99,9 +105,9 @@ export async function memoryRow(
   const folder = join(settings.context.folder, 'large')
   mkdirSync(folder)
   try {
-    const content = makeContent(folder, 'large.bin', LARGE_BYTES, LARGE_PIECE_BYTES, announce)
+    const content = makeContent(folder, 'large.bin', LARGE_TORRENT_BYTES, LARGE_PIECE_BYTES, announce)
     const few = { ...settings, rounds: Math.min(settings.rounds, 3) }
-    return await shapeRow('leeching 4 GiB', clients, content, { seeders: 1, leechers: 1 }, few)
+    return await measureSwarmShape('leeching 4 GiB', clients, content, { seeders: 1, leechers: 1 }, few)
   } finally {
     rmSync(folder, { recursive: true })
   }
@@ -117,7 +123,7 @@ export type IdleRow = {
 }
 
 /** Measures the cost of seeding 1,000 small idle torrents. */
-export async function idleRow(
+export async function measureIdleCost(
   clients: readonly BenchClient[],
   announce: string,
   { context, print }: Settings,
@@ -125,31 +131,31 @@ export async function idleRow(
   const folder = join(context.folder, 'idle')
   mkdirSync(folder)
   const contents = Array.from({ length: IDLE_TORRENTS }, (_, i) =>
-    makeContent(folder, `idle-${i}.bin`, IDLE_BYTES, IDLE_BYTES, announce),
+    makeContent(folder, `idle-${i}.bin`, IDLE_TORRENT_BYTES, IDLE_TORRENT_BYTES, announce),
   )
   const rows: IdleRow[] = []
   const watch = async (client: BenchClient, some: readonly Content[]): Promise<[number, number]> => {
     context.tracker.forget()
-    const { server, setAddress } = await startClient(context, client, some, {
+    const { server, setup } = await startClient(context, client, some, {
       number: 2,
       port: context.nextPort(),
       folder,
     })
     try {
-      const end = performance.now() + SEEDED_MS
-      while (context.tracker.seeded(setAddress.port) < some.length) {
+      const end = performance.now() + SEEDING_TIMEOUT_MS
+      while (context.tracker.seeded(setup.port) < some.length) {
         if (!server.alive()) throw new Error(await server.exited)
         if (performance.now() > end)
-          throw new Error(`the client seeds only ${context.tracker.seeded(setAddress.port)} of the torrents`)
+          throw new Error(`the client seeds only ${context.tracker.seeded(setup.port)} of the torrents`)
         await sleep(100)
       }
       await sleep(IDLE_SETTLE_MS)
-      const before = processSeconds(server.pid)
-      await sleep(IDLE_MS)
-      return [anonymousBytes(server.pid), (processSeconds(server.pid) - before) / (IDLE_MS / 1000)]
+      const before = processCpuSeconds(server.pid)
+      await sleep(IDLE_MEASURE_MS)
+      return [anonymousBytes(server.pid), (processCpuSeconds(server.pid) - before) / (IDLE_MEASURE_MS / 1000)]
     } finally {
       await server.stop()
-      rmSync(setAddress.home, { recursive: true, force: true })
+      rmSync(setup.home, { recursive: true, force: true })
     }
   }
   for (const client of clients) {
@@ -171,48 +177,61 @@ export async function idleRow(
 }
 
 /** Measures the same download from one fast peer and from many slow peers. */
-export async function crowdRows(
+export async function measureWithSlowPeers(
   clients: readonly BenchClient[],
   content: Content,
   settings: Settings,
 ): Promise<{ one: ShapeRow; crowd: ShapeRow }> {
-  const from = (count: number, rate?: number): Shape => ({
+  const from = (count: number, rate?: number): SwarmShape => ({
     seeders: 0,
     leechers: 1,
     simulatedPeers: [{ behavior: 'honest', count, ...(rate === undefined ? {} : { rate }) }],
   })
   return {
-    one: await shapeRow('from one peer', clients, content, from(1), settings),
-    crowd: await shapeRow(
+    one: await measureSwarmShape('from one peer', clients, content, from(1), settings),
+    crowd: await measureSwarmShape(
       `from ${SLOW_PEERS} slow peers`,
       clients,
       content,
-      from(SLOW_PEERS, SLOW_PEER_RATE),
+      from(SLOW_PEERS, SLOW_PEER_BYTES_PER_SECOND),
       settings,
     ),
   }
 }
 
 /** The hostile behaviors that slow a download most. `npm run e2e -- hostile` tests all of them. */
-const HOSTILE = ['garbage', 'garbage-64', 'unasked', 'silent', 'loris', 'flood', 'extensions'] as const
-const HOSTILE_EACH = 3
+const HOSTILE_BEHAVIORS = [
+  'garbage',
+  'garbage-64',
+  'unasked',
+  'silent',
+  'loris',
+  'flood',
+  'extensions',
+] as const
+const PEERS_PER_HOSTILE_BEHAVIOR = 3
 
 /**
  * Measures a download from one honest peer, alone and together with `HOSTILE_EACH` peers of each hostile
  * behavior.
  */
-export async function hostileRows(
+export async function measureWithHostilePeers(
   clients: readonly BenchClient[],
   content: Content,
   settings: Settings,
 ): Promise<ShapeRow[]> {
   const honest = { behavior: 'honest', count: 1 }
   const rows: ShapeRow[] = []
-  for (const behavior of [undefined, ...HOSTILE]) {
-    const simulatedPeers = behavior === undefined ? [honest] : [honest, { behavior, count: HOSTILE_EACH }]
+  for (const behavior of [undefined, ...HOSTILE_BEHAVIORS]) {
+    const simulatedPeers =
+      behavior === undefined ? [honest] : [honest, { behavior, count: PEERS_PER_HOSTILE_BEHAVIOR }]
     const name =
-      behavior === undefined ? 'an honest peer alone' : `with ${HOSTILE_EACH} peers of type ${behavior}`
-    rows.push(await shapeRow(name, clients, content, { seeders: 0, leechers: 1, simulatedPeers }, settings))
+      behavior === undefined
+        ? 'an honest peer alone'
+        : `with ${PEERS_PER_HOSTILE_BEHAVIOR} peers of type ${behavior}`
+    rows.push(
+      await measureSwarmShape(name, clients, content, { seeders: 0, leechers: 1, simulatedPeers }, settings),
+    )
   }
   return rows
 }

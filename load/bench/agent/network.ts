@@ -3,14 +3,14 @@
 
 import { runIpCommand } from '@skep/testing/harness/network.ts'
 
-const CLIENTS = 9
+const CLIENT_COUNT = 9
 /** Address of the tracker and the benchmark process. */
 export const BENCH_ADDRESS = '10.99.0.1'
 
 export function makeNetwork(): void {
   runIpCommand('link', 'set', 'lo', 'up')
   // Assign the first addresses explicitly, for clients that enumerate their interface addresses.
-  for (let i = 1; i <= CLIENTS; i++) runIpCommand('addr', 'add', `10.99.0.${i}/16`, 'dev', 'lo')
+  for (let i = 1; i <= CLIENT_COUNT; i++) runIpCommand('addr', 'add', `10.99.0.${i}/16`, 'dev', 'lo')
   // This interface carries no traffic. It makes the network count as local, for clients that refuse to dial
   // private addresses of other networks.
   runIpCommand('link', 'add', 'near', 'type', 'veth', 'peer', 'name', 'far')

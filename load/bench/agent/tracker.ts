@@ -7,7 +7,7 @@ import type { AddressInfo } from 'node:net'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { encodePeers, type Peer } from '@skep/wire/bittorrent/compact.ts'
 
-const INTERVAL_SECONDS = 1800
+const ANNOUNCE_INTERVAL_SECONDS = 1800
 /** Maximum number of peers in a response. It must cover the largest simulated swarm. */
 const MAX_PEERS = 400
 
@@ -27,7 +27,7 @@ export type BenchTracker = {
   close(): void
 }
 
-type Waiting = { readonly key: string; readonly done: (at: number) => void }
+type CompletionWaiter = { readonly key: string; readonly done: (at: number) => void }
 
 export async function openTracker(address: string): Promise<BenchTracker> {
   const addresses = new Map<number, string>()
@@ -35,12 +35,12 @@ export async function openTracker(address: string): Promise<BenchTracker> {
   /** Maps an info hash to its peers' ports, each with true for a seeder. */
   const swarms = new Map<string, Map<number, boolean>>()
   const complete = new Map<string, number>()
-  let waiting: Waiting[] = []
+  let waiting: CompletionWaiter[] = []
 
   const announce = (url: string): Uint8Array => {
     const query = url.slice(url.indexOf('?') + 1)
     const value = (name: string): string => new RegExp(`(?:^|&)${name}=([^&]*)`).exec(query)?.[1] ?? ''
-    const infoHash = bytesOf(value('info_hash')).toString('hex')
+    const infoHash = percentDecode(value('info_hash')).toString('hex')
     const port = Number(value('port'))
     const swarm = swarms.get(infoHash) ?? new Map<number, boolean>()
     swarms.set(infoHash, swarm)
@@ -57,7 +57,7 @@ export async function openTracker(address: string): Promise<BenchTracker> {
       .filter((other) => other !== port && !(isSeeder && swarm.get(other)))
       .map((other) => ({ address: addresses.get(other) ?? address, port: other }))
     const all = [...(isSeeder ? [] : (staticPeers.get(infoHash) ?? [])), ...peers].slice(0, MAX_PEERS)
-    return encode({ interval: INTERVAL_SECONDS, peers: encodePeers(all, 4) })
+    return encode({ interval: ANNOUNCE_INTERVAL_SECONDS, peers: encodePeers(all, 4) })
   }
 
   const server: Server = createServer((request, response) => {
@@ -92,7 +92,7 @@ export async function openTracker(address: string): Promise<BenchTracker> {
 }
 
 /** Decodes percent-encoded bytes. Clients differ in which bytes they escape. */
-const bytesOf = (text: string): Buffer =>
+const percentDecode = (text: string): Buffer =>
   Buffer.from(
     text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16))),
     'latin1',

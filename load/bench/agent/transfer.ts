@@ -7,7 +7,7 @@ import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Program } from '@skep/testing/harness/processes.ts'
-import { anonymousBytes, processSeconds } from '../../stats/process-cost.ts'
+import { anonymousBytes, processCpuSeconds } from '../../stats/process-cost.ts'
 import { startServer } from '../common/pin.ts'
 import type { BenchClient, ClientSetup } from './clients.ts'
 import type { Content } from './content.ts'
@@ -22,8 +22,8 @@ const MEMORY_POLL_MS = 100
 const IDLE_POLLS = 2
 const IDLE_POLL_MS = 150
 const MAX_IDLE_POLLS = 40
-const SEED_MS = 120_000
-const FINISH_MS = 120_000
+const SEEDER_TIMEOUT_MS = 120_000
+const DOWNLOAD_TIMEOUT_MS = 120_000
 
 export type TransferContext = {
   readonly folder: string
@@ -52,20 +52,20 @@ export type TransferResult = {
  * process.
  */
 export type SimulatedPeers = { readonly behavior: string; readonly count: number; readonly rate?: number }
-export type Shape = {
+export type SwarmShape = {
   readonly seeders: number
   readonly leechers: number
   readonly simulatedPeers?: readonly SimulatedPeers[]
 }
-type Client = {
+type RunningClient = {
   readonly server: Program
-  readonly setAddress: ClientSetup
+  readonly setup: ClientSetup
   /** Resolves to the time at which the client logged completion. If absent, the tracker's record is used. */
-  readonly written?: Promise<number>
+  readonly completionLoggedAt?: Promise<number>
 }
 
 /** Returns the total bytes that have passed through the loopback device. */
-function carriedBytes(): number {
+function loopbackBytesTransferred(): number {
   const line = /lo:\s*(\d+)/.exec(readFileSync('/proc/self/net/dev', 'utf8'))
   return Number(line?.[1] ?? 0)
 }
@@ -74,15 +74,19 @@ function carriedBytes(): number {
  * Runs one transfer and returns its measurements. `inspect` is called for each leecher after completion,
  * while it still runs.
  */
-export async function transfer(
+export async function measureTransfer(
   context: TransferContext,
   contender: BenchClient,
   content: Content,
-  shape: Shape,
+  shape: SwarmShape,
   inspect?: (leecher: ClientSetup) => Promise<void>,
 ): Promise<TransferResult> {
-  const clients: Client[] = []
-  const start = async (number: number, seeding: boolean, port = context.nextPort()): Promise<Client> => {
+  const clients: RunningClient[] = []
+  const start = async (
+    number: number,
+    seeding: boolean,
+    port = context.nextPort(),
+  ): Promise<RunningClient> => {
     const folder = seeding ? content.folder : undefined
     const client = await startClient(context, contender, [content], { number, port, folder })
     clients.push(client)
@@ -92,56 +96,59 @@ export async function transfer(
   context.tracker.forget()
   const filler = new PageReserve(context.folder, content.bytes * shape.leechers)
   try {
-    const seeders: Client[] = []
+    const seeders: RunningClient[] = []
     for (let i = 0; i < shape.seeders; i++) seeders.push(await start(2 + i, true))
-    for (const seeder of seeders) await waitForCompletion(seeder, 'seed', SEED_MS, context, hash)
+    for (const seeder of seeders) await waitForCompletion(seeder, 'seed', SEEDER_TIMEOUT_MS, context, hash)
     // Simulated peers dial the first leecher, so reserve its port now.
     const first = context.nextPort()
     const dial = `10.99.0.${2 + shape.seeders}:${first}`
-    const play = (peers: SimulatedPeers, number: number): Promise<Client> =>
+    const play = (peers: SimulatedPeers, number: number): Promise<RunningClient> =>
       startSimulatedPeers(context, content, { ...peers, dial, number, port: context.nextPort() })
     const played = await Promise.all((shape.simulatedPeers ?? []).map(play))
     seeders.push(...played)
     clients.push(...played)
-    const before = carriedBytes()
+    const before = loopbackBytesTransferred()
     const leechers = await Promise.all(
       Array.from({ length: shape.leechers }, (_, i) =>
         start(2 + shape.seeders + i, false, i === 0 ? first : undefined),
       ),
     )
-    while (carriedBytes() - before < PAYLOAD_BYTES && clients.every(({ server }) => server.alive()))
+    while (
+      loopbackBytesTransferred() - before < PAYLOAD_BYTES &&
+      clients.every(({ server }) => server.alive())
+    )
       await sleep(POLL_MS)
     const from = performance.now()
-    const cpu = new Map(clients.map((client) => [client, processSeconds(client.server.pid)]))
+    const cpu = new Map(clients.map((client) => [client, processCpuSeconds(client.server.pid)]))
     filler.shrink(0)
     let memory = 0
     const watching = setInterval(() => {
-      filler.shrink(carriedBytes() - before)
+      filler.shrink(loopbackBytesTransferred() - before)
       for (const { server } of leechers) memory = Math.max(memory, anonymousBytes(server.pid))
     }, MEMORY_POLL_MS)
     const ends = await Promise.all(
-      leechers.map((leecher) => waitForCompletion(leecher, 'finish', FINISH_MS, context, hash)),
+      leechers.map((leecher) => waitForCompletion(leecher, 'finish', DOWNLOAD_TIMEOUT_MS, context, hash)),
     ).finally(() => clearInterval(watching))
     await waitUntilIdle(clients)
-    const spent = (some: readonly Client[]): number =>
-      some.reduce((sum, client) => sum + processSeconds(client.server.pid) - cpu.get(client)!, 0)
+    const spent = (some: readonly RunningClient[]): number =>
+      some.reduce((sum, client) => sum + processCpuSeconds(client.server.pid) - cpu.get(client)!, 0)
     const gigabytes = (content.bytes * shape.leechers) / 1e9
     const result = {
       megabytesPerSecond: content.bytes / 1e3 / (Math.max(...ends) - from),
       leecherCpu: spent(leechers) / gigabytes,
       seederCpu: spent(seeders) / gigabytes,
       anonymousBytes: memory,
-      wireBytesPerByte: (carriedBytes() - before) / content.bytes / shape.leechers,
+      wireBytesPerByte: (loopbackBytesTransferred() - before) / content.bytes / shape.leechers,
     }
-    for (const { setAddress } of leechers) {
-      compare(content, setAddress.folder)
-      await inspect?.(setAddress)
+    for (const { setup } of leechers) {
+      verifyDownloadedContent(content, setup.folder)
+      await inspect?.(setup)
     }
     return result
   } finally {
     filler.close()
     await Promise.all(clients.map(({ server }) => server.stop()))
-    for (const { setAddress } of clients) rmSync(setAddress.home, { recursive: true, force: true })
+    for (const { setup } of clients) rmSync(setup.home, { recursive: true, force: true })
   }
 }
 
@@ -158,28 +165,28 @@ export async function startClient(
   client: BenchClient,
   contents: readonly Content[],
   { number, port, folder }: ClientSlot,
-): Promise<Client> {
+): Promise<RunningClient> {
   const home = join(context.folder, `client-${port}`)
   const seeding = folder !== undefined
   const own = folder ?? join(home, 'content')
   for (const path of [home, own]) mkdirSync(path, { recursive: true })
   const address = `10.99.0.${number}`
   const torrents = contents.map(({ torrent, magnet }) => (seeding ? torrent : (magnet ?? torrent)))
-  const setAddress = { address, port, home, folder: own, seeding, torrents }
+  const setup = { address, port, home, folder: own, seeding, torrents }
   context.tracker.setAddress(port, address)
   const log = join(context.folder, `${client.name}-${port}.log`)
-  const server = startServer(client.command(setAddress), {
+  const server = startServer(client.command(setup), {
     log,
     cwd: home,
     env: client.environment,
   })
-  await client.begin?.(setAddress)
+  await client.begin?.(setup)
   const { completionLog } = client
-  if (seeding || completionLog === undefined) return { server, setAddress }
-  return { server, setAddress, written: written(log, completionLog, server) }
+  if (seeding || completionLog === undefined) return { server, setup }
+  return { server, setup, completionLoggedAt: waitForLogText(log, completionLog, server) }
 }
 
-async function written(log: string, word: string, server: Program): Promise<number> {
+async function waitForLogText(log: string, word: string, server: Program): Promise<number> {
   while (!readFileSync(log, 'utf8').includes(word)) {
     // The caller detects the exit through `server.exited`.
     if (!server.alive()) return new Promise(() => {})
@@ -199,7 +206,7 @@ export async function startSimulatedPeers(
   context: TransferContext,
   content: Content,
   { behavior, count, rate, dial, number, port }: SimulatedPeersSetup,
-): Promise<Client> {
+): Promise<RunningClient> {
   const address = `10.99.${number + 1}.1`
   const peers = Array.from({ length: count }, (_, i) => ({ address: `10.99.${number + 1}.${i + 1}`, port }))
   const home = join(context.folder, `played-${port}`)
@@ -217,12 +224,12 @@ export async function startSimulatedPeers(
   const server = startServer([process.execPath, program, JSON.stringify(config)], { log, cwd: home })
   await server.waitForLog(/^ready/m, 60_000)
   context.tracker.addStaticPeers(Buffer.from(content.infoHash).toString('hex'), peers)
-  return { server, setAddress: { address, port, home, folder: content.folder, seeding: true, torrents: [] } }
+  return { server, setup: { address, port, home, folder: content.folder, seeding: true, torrents: [] } }
 }
 
 /** Returns the time at which the client reported completion. Rejects if it exits first or times out. */
 async function waitForCompletion(
-  { server, setAddress, written }: Client,
+  { server, setup, completionLoggedAt }: RunningClient,
   what: string,
   milliseconds: number,
   context: TransferContext,
@@ -231,7 +238,7 @@ async function waitForCompletion(
   const cancel = new AbortController()
   const timeout = sleep(milliseconds, undefined, { signal: cancel.signal }).catch(() => {})
   const at = await Promise.race([
-    written ?? context.tracker.complete(setAddress.port, hash),
+    completionLoggedAt ?? context.tracker.complete(setup.port, hash),
     server.exited,
     timeout.then(() => `did not ${what} in ${milliseconds / 1000} s`),
   ])
@@ -240,8 +247,8 @@ async function waitForCompletion(
   return at
 }
 
-async function waitUntilIdle(clients: readonly Client[]): Promise<void> {
-  const spent = (): number => clients.reduce((sum, { server }) => sum + processSeconds(server.pid), 0)
+async function waitUntilIdle(clients: readonly RunningClient[]): Promise<void> {
+  const spent = (): number => clients.reduce((sum, { server }) => sum + processCpuSeconds(server.pid), 0)
   for (let polls = 0, idle = 0; polls < MAX_IDLE_POLLS && idle < IDLE_POLLS; polls++) {
     const before = spent()
     await sleep(IDLE_POLL_MS)
@@ -249,7 +256,7 @@ async function waitUntilIdle(clients: readonly Client[]): Promise<void> {
   }
 }
 
-function compare(content: Content, folder: string): void {
+function verifyDownloadedContent(content: Content, folder: string): void {
   const [from, to] = [join(content.folder, content.name), join(folder, content.name)]
   const done = spawnSync('cmp', [from, to], { encoding: 'utf8' })
   if (done.status !== 0) throw new Error(`the file differs: ${done.stdout}${done.stderr}`.trim())

@@ -12,13 +12,13 @@ type Client = {
 }
 
 const [folder = '', port = '', role = '', ...torrents] = process.argv.slice(2)
-const program = join(process.env.WEBTORRENT ?? '', 'node_modules', 'webtorrent', 'index.js')
-const { default: WebTorrent } = (await import(pathToFileURL(program).href)) as {
+const webTorrentModulePath = join(process.env.WEBTORRENT ?? '', 'node_modules', 'webtorrent', 'index.js')
+const { default: WebTorrent } = (await import(pathToFileURL(webTorrentModulePath).href)) as {
   default: new (options: object) => Client
 }
-const trackerOnly = { dht: false, lsd: false, utPex: false, utp: false, natUpnp: false, natPmp: false }
+const trackerOnlyOptions = { dht: false, lsd: false, utPex: false, utp: false, natUpnp: false, natPmp: false }
 const client = new WebTorrent({
-  ...trackerOnly,
+  ...trackerOnlyOptions,
   torrentPort: Number(port),
   maxConns: 400,
   tracker: { wrtc: false },

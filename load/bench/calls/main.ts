@@ -15,23 +15,23 @@ import { numberRangeParser } from '@skep/testing/harness/suite.ts'
 import { announceQuery, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { cpuMicroseconds } from '../../stats/process-cost.ts'
 import { median } from '../../stats/statistics.ts'
-import { table } from '../../stats/table.ts'
+import { formatTable } from '../../stats/table.ts'
 import { pinInPlace } from '../common/pin.ts'
 import {
-  CONNECTIONS,
-  constantServer,
-  drive,
-  randomOf,
-  scattered,
-  start,
+  CONNECTION_COUNT,
+  constantServerScript,
+  createSeededRandom,
+  iterateScattered,
+  sendRequests,
   startSkep,
+  startTargetServer,
   type Tally,
   type Target,
 } from '../http/servers.ts'
-import { CHANGES, type WatchCost, watching } from './watch.ts'
+import { measureWatchCost, SWARM_CHANGES_PER_SECOND, type WatchCost } from './watch.ts'
 
 /** Maximum CPU cost of one watcher, as a fraction of a core. */
-const WATCHING_GOAL = 0.1
+const MAX_WATCH_CPU_SHARE = 0.1
 const NUMWANT = 30
 type Options = {
   seconds: number
@@ -64,7 +64,7 @@ type PeerAnnounce = {
  * Returns one announce per peer, with a skewed distribution over the torrents. One peer in four is a leecher.
  */
 function generateAnnounces(torrents: number, peers: number): PeerAnnounce[] {
-  const random = randomOf(42)
+  const random = createSeededRandom(42)
   const hashes = Array.from({ length: torrents }, () => Uint8Array.from({ length: 20 }, () => random() * 256))
   return Array.from({ length: peers }, (_, n) => ({
     infoHash: hashes[Math.floor(random() ** 3 * torrents)]!,
@@ -74,39 +74,39 @@ function generateAnnounces(torrents: number, peers: number): PeerAnnounce[] {
   }))
 }
 
-const PATH = '/skep.tracker.v1.Tracker/Announce'
-const queryOf = (announce: PeerAnnounce): string => {
+const ANNOUNCE_RPC_PATH = '/skep.tracker.v1.Tracker/Announce'
+const encodeQueryRequest = (announce: PeerAnnounce): string => {
   const query = announceQuery({ ...announce, uploaded: 0, downloaded: 0, numwant: NUMWANT })
   return `GET /announce?${query} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n`
 }
 
-function jsonOf({ infoHash, peerId, port, left }: PeerAnnounce): string {
+function encodeJsonRequest({ infoHash, peerId, port, left }: PeerAnnounce): string {
   const [hash, id] = [infoHash, peerId].map((bytes) => Buffer.from(bytes).toString('hex'))
   const body = JSON.stringify({ infoHash: hash, peerId: id, port, leftBytes: String(left), numwant: NUMWANT })
-  const head = `POST ${PATH} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n`
+  const head = `POST ${ANNOUNCE_RPC_PATH} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json\r\n`
   return `${head}Content-Length: ${body.length}\r\n\r\n${body}`
 }
 
 /** Encodes fields 1, 2, 3, 4 and 6 of an AnnounceRequest, after the five-byte gRPC prefix. */
-function messageOf({ infoHash, peerId, port, left }: PeerAnnounce): Buffer {
+function encodeGrpcMessage({ infoHash, peerId, port, left }: PeerAnnounce): Buffer {
   const ids = [10, 20, ...infoHash, 18, 20, ...peerId]
   const numbers = [24, (port & 127) | 128, ((port >> 7) & 127) | 128, port >> 14, 32, left, 48, NUMWANT]
   return Buffer.from([0, 0, 0, 0, ids.length + numbers.length, ...ids, ...numbers])
 }
 
-const wrongPeerCount = (peers: number, counted: number): boolean => peers !== Math.min(NUMWANT, counted - 1)
+const isWrongPeerCount = (peers: number, counted: number): boolean => peers !== Math.min(NUMWANT, counted - 1)
 
-function checkQuery(_head: string, body: Uint8Array, tally: Tally): void {
+function checkQueryResponse(_head: string, body: Uint8Array, tally: Tally): void {
   const reply = strictAnnounceReply(body)
   if (reply.kind !== 'announce') tally.wrong.push(JSON.stringify(reply))
-  else if (wrongPeerCount(reply.peers.length, (reply.complete ?? 0) + (reply.incomplete ?? 0)))
+  else if (isWrongPeerCount(reply.peers.length, (reply.complete ?? 0) + (reply.incomplete ?? 0)))
     tally.wrong.push(`${reply.peers.length} peers by query`)
 }
 
-function checkJson(head: string, body: Uint8Array, tally: Tally): void {
+function checkJsonResponse(head: string, body: Uint8Array, tally: Tally): void {
   const text = Buffer.from(body).toString()
   const { peers, seeders, leechers } = JSON.parse(text)
-  if (!head.startsWith('HTTP/1.1 200 ') || wrongPeerCount(peers.length, seeders + leechers))
+  if (!head.startsWith('HTTP/1.1 200 ') || isWrongPeerCount(peers.length, seeders + leechers))
     tally.wrong.push(text)
 }
 
@@ -114,7 +114,7 @@ function checkJson(head: string, body: Uint8Array, tally: Tally): void {
  * Checks the peer count of a protobuf response. Field 1 repeats per peer, and fields 2 and 3 are the swarm
  * counts. Assumes varints of at most two bytes.
  */
-function checkMessage(body: Uint8Array, tally: Tally): void {
+function checkGrpcResponse(body: Uint8Array, tally: Tally): void {
   const counts = [0, 0, 0, 0]
   const number = (at: number): [number, number] =>
     body[at]! < 128 ? [body[at]!, at + 1] : [(body[at]! & 127) | (body[at + 1]! << 7), at + 2]
@@ -129,7 +129,7 @@ function checkMessage(body: Uint8Array, tally: Tally): void {
       at = next
     }
   }
-  if (wrongPeerCount(counts[1]!, counts[2]! + counts[3]!)) tally.wrong.push(`${counts} by gRPC`)
+  if (isWrongPeerCount(counts[1]!, counts[2]! + counts[3]!)) tally.wrong.push(`${counts} by gRPC`)
 }
 
 /** Runs `CONNECTIONS` concurrent loops of gRPC calls over one HTTP/2 connection. */
@@ -142,14 +142,14 @@ async function driveGrpc(
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   session.on('error', (error) => tally.wrong.push(error.message))
   const worker = async (): Promise<void> => {
-    for (let body = next(); body !== null; body = next()) await oneCall(session, body, tally, check)
+    for (let body = next(); body !== null; body = next()) await sendGrpcCall(session, body, tally, check)
   }
-  await Promise.all(Array.from({ length: CONNECTIONS }, worker))
+  await Promise.all(Array.from({ length: CONNECTION_COUNT }, worker))
   session.close()
   return tally
 }
 
-function oneCall(
+function sendGrpcCall(
   session: ClientHttp2Session,
   body: Buffer,
   tally: Tally,
@@ -157,7 +157,7 @@ function oneCall(
 ): Promise<void> {
   return new Promise((done) => {
     const type = { 'content-type': 'application/grpc', te: 'trailers' }
-    const stream = session.request({ ':method': 'POST', ':path': PATH, ...type })
+    const stream = session.request({ ':method': 'POST', ':path': ANNOUNCE_RPC_PATH, ...type })
     const chunks: Buffer[] = []
     let status: unknown = 'none'
     stream.on('trailers', (trailers) => {
@@ -180,7 +180,7 @@ function oneCall(
  * Returns the source of the gRPC baseline: a node:http2 server that sends a fixed message and a status
  * trailer.
  */
-const constantGrpc = (bytes: number): string => `
+const constantGrpcServerScript = (bytes: number): string => `
 const body = Buffer.alloc(${bytes}, 97)
 require('node:http2').createServer().on('stream', (stream) => {
   stream.resume()
@@ -192,7 +192,7 @@ require('node:http2').createServer().on('stream', (stream) => {
 }).listen(Number(process.argv[1]), '127.0.0.1')`
 
 /** Waits until the port accepts a connection. An HTTP/2-only server cannot be probed with /readyz. */
-async function listening(port: number, server: Program): Promise<void> {
+async function waitUntilListening(port: number, server: Program): Promise<void> {
   const accepts = () =>
     new Promise<boolean>((done) =>
       connect(port, '127.0.0.1', () => done(true))
@@ -210,7 +210,7 @@ type Row = {
   readonly costs: number[]
 }
 
-function walk<T>(all: readonly T[]): () => T | null {
+function iterateOnce<T>(all: readonly T[]): () => T | null {
   let n = 0
   return () => all[n++] ?? null
 }
@@ -224,22 +224,36 @@ const checkedAverageBytes = ({ requests, bytes, wrong }: Tally, name: string): n
  * Registers all peers and verifies each request style. Then starts the constant servers with matching
  * response sizes.
  */
-async function rowsOf(
+async function prepareBenchmarkRows(
   tracker: Target,
   all: readonly PeerAnnounce[],
   begin: (name: string, code: string, http2: boolean) => Promise<Target>,
 ): Promise<Row[]> {
-  const [queries, json, messages] = [all.map(queryOf), all.map(jsonOf), all.map(messageOf)]
+  const [queries, json, messages] = [
+    all.map(encodeQueryRequest),
+    all.map(encodeJsonRequest),
+    all.map(encodeGrpcMessage),
+  ]
   const { port } = tracker
-  checkedAverageBytes(await drive(port, walk(queries), null), 'joins')
-  const queryBytes = checkedAverageBytes(await drive(port, walk(queries), checkQuery), 'query')
-  const jsonBytes = checkedAverageBytes(await drive(port, walk(json), checkJson), 'JSON')
-  const grpcBytes = checkedAverageBytes(await driveGrpc(port, walk(messages), checkMessage), 'gRPC')
-  const http = await begin('node-http', constantServer(jsonBytes), false)
-  const http2 = await begin('node-http2', constantGrpc(grpcBytes), true)
+  checkedAverageBytes(await sendRequests(port, iterateOnce(queries), null), 'joins')
+  const queryBytes = checkedAverageBytes(
+    await sendRequests(port, iterateOnce(queries), checkQueryResponse),
+    'query',
+  )
+  const jsonBytes = checkedAverageBytes(
+    await sendRequests(port, iterateOnce(json), checkJsonResponse),
+    'JSON',
+  )
+  const grpcBytes = checkedAverageBytes(
+    await driveGrpc(port, iterateOnce(messages), checkGrpcResponse),
+    'gRPC',
+  )
+  const http = await begin('node-http', constantServerScript(jsonBytes), false)
+  const http2 = await begin('node-http2', constantGrpcServerScript(grpcBytes), true)
   const by = (at: Target, requests: readonly string[]) => (seconds: number) =>
-    drive(at.port, scattered(requests, seconds), null)
-  const byGrpc = (at: Target) => (seconds: number) => driveGrpc(at.port, scattered(messages, seconds), null)
+    sendRequests(at.port, iterateScattered(requests, seconds), null)
+  const byGrpc = (at: Target) => (seconds: number) =>
+    driveGrpc(at.port, iterateScattered(messages, seconds), null)
   return [
     { name: 'node:http, constant', target: http, bytes: jsonBytes, drive: by(http, json), costs: [] },
     { name: 'JSON announce', target: tracker, bytes: jsonBytes, drive: by(tracker, json), costs: [] },
@@ -249,7 +263,7 @@ async function rowsOf(
   ]
 }
 
-function report(rows: readonly Row[], watched: WatchCost | null, asJson: boolean): void {
+function printReport(rows: readonly Row[], watched: WatchCost | null, asJson: boolean): void {
   const us = rows.map(({ costs }) => median(costs))
   const ratios = [1, us[0]! / us[1]!, us[0]! / us[2]!, 1, us[3]! / us[4]!]
   /** Speed relative to ordinary HTTP announces. */
@@ -269,14 +283,14 @@ function report(rows: readonly Row[], watched: WatchCost | null, asJson: boolean
     return [name, String(bytes), us[i]!.toFixed(1), ratios[i]!.toFixed(2), ofQuery[i]!.toFixed(2)]
   })
   process.stdout.write(
-    `${table(['keep-alive connections', 'bytes', 'CPU us', 'speed / constant', '/ by query'], cells)}\n`,
+    `${formatTable(['keep-alive connections', 'bytes', 'CPU us', 'speed / constant', '/ by query'], cells)}\n`,
   )
   if (watched === null) return
   const { swarms, share, announces } = watched
   const percent = (part: number): string => `${(part * 100).toFixed(1)} % of a core`
   process.stdout.write(
-    `watching ${swarms} swarms with ${CHANGES} changes per second: ${percent(share)} ` +
-      `(goal ${percent(WATCHING_GOAL)} ${share <= WATCHING_GOAL ? 'met' : 'missed'}), ` +
+    `watching ${swarms} swarms with ${SWARM_CHANGES_PER_SECOND} changes per second: ${percent(share)} ` +
+      `(goal ${percent(MAX_WATCH_CPU_SHARE)} ${share <= MAX_WATCH_CPU_SHARE ? 'met' : 'missed'}), ` +
       `plus ${percent(announces)} for the announces that cause the changes\n`,
   )
 }
@@ -290,14 +304,20 @@ async function main(args: string[]): Promise<number> {
   const targets: Target[] = []
   const begin = async (name: string, code: string, http2: boolean): Promise<Target> => {
     const command = (port: number) => [process.execPath, '-e', code, String(port)]
-    const target = await start(name, folder, core, command, http2 ? listening : undefined)
+    const target = await startTargetServer(
+      name,
+      folder,
+      core,
+      command,
+      http2 ? waitUntilListening : undefined,
+    )
     targets.push(target)
     return target
   }
   try {
     const tracker = await startSkep(folder, core, undefined, undefined)
     targets.push(tracker)
-    const rows = await rowsOf(tracker, generateAnnounces(values.torrents, values.peers), begin)
+    const rows = await prepareBenchmarkRows(tracker, generateAnnounces(values.torrents, values.peers), begin)
     // The first round is a warm-up.
     for (let n = 0; n <= values.rounds; n++)
       for (const { name, target, drive: load, costs } of rows) {
@@ -307,8 +327,8 @@ async function main(args: string[]): Promise<number> {
         if (n > 0) costs.push((cpuMicroseconds([target.pid]) - before) / tally.requests)
       }
     const [swarms, length] = [values.watched, 5 * values.seconds]
-    const watched = swarms === 0 ? null : await watching(tracker, folder, swarms, 3, length)
-    report(rows, watched, values.json)
+    const watched = swarms === 0 ? null : await measureWatchCost(tracker, folder, swarms, 3, length)
+    printReport(rows, watched, values.json)
     return 0
   } catch (error) {
     process.stderr.write(`bench calls: ${(error as Error).message}\n`)

@@ -11,10 +11,10 @@ import { listingToken } from '@skep/wire/crypto/network-key.ts'
 import { announceQuery } from '@skep/wire/tracker/http-tracker.ts'
 import { cpuByThread, cpuMicroseconds } from '../../stats/process-cost.ts'
 import { median } from '../../stats/statistics.ts'
-import { drive, type Target } from '../http/servers.ts'
+import { sendRequests, type Target } from '../http/servers.ts'
 
 /** Number of swarms that change per second. */
-export const CHANGES = 1000
+export const SWARM_CHANGES_PER_SECOND = 1000
 
 export type WatchCost = {
   /** Number of swarms in the table. All are watched. */
@@ -25,42 +25,47 @@ export type WatchCost = {
   readonly announces: number
 }
 
-const hashOf = (n: number): Uint8Array => {
+const swarmInfoHash = (n: number): Uint8Array => {
   const bytes = Buffer.alloc(20, 7)
   bytes.writeUInt32BE(n)
   return bytes
 }
 
 /** Returns the HTTP request with which `peer` joins swarm `n`. */
-function joinOf(n: number, peer: number): string {
+function buildJoinRequest(n: number, peer: number): string {
   const fields = { uploaded: 0, downloaded: 0, left: 5, numwant: 0, event: 'started' } as const
   const peerId = Buffer.from(`-SK0100-${String(peer).padStart(12, '0')}`)
-  const query = announceQuery({ ...fields, infoHash: hashOf(n), peerId, port: 1024 + peer })
+  const query = announceQuery({ ...fields, infoHash: swarmInfoHash(n), peerId, port: 1024 + peer })
   return `GET /announce?${query} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n`
 }
 
-async function joins(port: number, from: number, count: number, peer: number): Promise<void> {
+async function sendJoins(port: number, from: number, count: number, peer: number): Promise<void> {
   let n = from
-  const { requests } = await drive(port, () => (n < from + count ? joinOf(n++, peer) : null), null)
+  const { requests } = await sendRequests(
+    port,
+    () => (n < from + count ? buildJoinRequest(n++, peer) : null),
+    null,
+  )
   if (requests !== count) throw new Error(`only ${requests} of ${count} joins got a response`)
 }
 
 /** Counts the swarms (field 3) in a stream of gRPC messages, which may be split at any byte. */
-class Counter {
+class UpdateCounter {
   swarms = 0
-  private rest = Buffer.alloc(0)
+  private unparsedBytes = Buffer.alloc(0)
 
   onUpdate(chunk: Buffer): void {
-    this.rest = Buffer.concat([this.rest, chunk])
+    this.unparsedBytes = Buffer.concat([this.unparsedBytes, chunk])
     for (;;) {
-      const end = this.rest.length < 5 ? Number.POSITIVE_INFINITY : 5 + this.rest.readUInt32BE(1)
-      if (this.rest.length < end) return
-      this.count(this.rest.subarray(5, end))
-      this.rest = this.rest.subarray(end)
+      const end =
+        this.unparsedBytes.length < 5 ? Number.POSITIVE_INFINITY : 5 + this.unparsedBytes.readUInt32BE(1)
+      if (this.unparsedBytes.length < end) return
+      this.countMessage(this.unparsedBytes.subarray(5, end))
+      this.unparsedBytes = this.unparsedBytes.subarray(end)
     }
   }
 
-  private count(message: Buffer): void {
+  private countMessage(message: Buffer): void {
     for (let at = 0; at < message.length; ) {
       const tag = message[at++]!
       let length = 0
@@ -76,8 +81,11 @@ class Counter {
 }
 
 /** Watches all swarms. `end` closes the session and resolves once it is closed. */
-function watch(port: number, token: string): { readonly counter: Counter; end(): Promise<void> } {
-  const counter = new Counter()
+function watchAllSwarms(
+  port: number,
+  token: string,
+): { readonly counter: UpdateCounter; end(): Promise<void> } {
+  const counter = new UpdateCounter()
   const session = connect(`http://127.0.0.1:${port}`)
   const stream = session.request({
     ':method': 'POST',
@@ -97,16 +105,16 @@ function watch(port: number, token: string): { readonly counter: Counter; end():
   return { counter, end }
 }
 
-type Cost = { readonly listing: number; readonly others: number }
+type ThreadCpuMicroseconds = { readonly listing: number; readonly others: number }
 
 /** Returns the CPU microseconds used by the listing thread and by all other threads. */
-function spent(pid: number): Cost {
+function readThreadCpu(pid: number): ThreadCpuMicroseconds {
   const listing = cpuByThread([pid]).get('listing') ?? 0
   return { listing, others: cpuMicroseconds([pid]) - listing }
 }
 
 /** Runs the measurement. `folder` contains the tracker's data directory. */
-export async function watching(
+export async function measureWatchCost(
   { port, pid }: Target,
   folder: string,
   swarms: number,
@@ -115,30 +123,39 @@ export async function watching(
 ): Promise<WatchCost> {
   const key = readFileSync(join(folder, 'data', 'network.key'), 'utf8').trim()
   const token = listingToken(key, hkdfSync)
-  await joins(port, 0, swarms, 1)
+  await sendJoins(port, 0, swarms, 1)
   let peer = 2
   /** Changes swarms for `length` seconds, and returns the CPU use as fractions of a core. */
-  const load = async (length: number): Promise<Cost> => {
-    const [before, startMs] = [spent(pid), performance.now()]
+  const load = async (length: number): Promise<ThreadCpuMicroseconds> => {
+    const [before, startMs] = [readThreadCpu(pid), performance.now()]
     for (let second = 1; second <= length; second++) {
-      await joins(port, ((peer * CHANGES) % swarms) | 0, CHANGES, peer++)
+      await sendJoins(
+        port,
+        ((peer * SWARM_CHANGES_PER_SECOND) % swarms) | 0,
+        SWARM_CHANGES_PER_SECOND,
+        peer++,
+      )
       await new Promise((done) => setTimeout(done, Math.max(0, startMs + second * 1000 - performance.now())))
     }
-    const [now, microseconds] = [spent(pid), (performance.now() - startMs) * 1000]
+    const [now, microseconds] = [readThreadCpu(pid), (performance.now() - startMs) * 1000]
     return {
       listing: (now.listing - before.listing) / microseconds,
       others: (now.others - before.others) / microseconds,
     }
   }
   await load(1)
-  const [without, withWatcher]: [Cost[], Cost[]] = [[], []]
+  const [without, withWatcher]: [ThreadCpuMicroseconds[], ThreadCpuMicroseconds[]] = [[], []]
   for (let round = 0; round < rounds; round++) {
     without.push(await load(seconds))
-    const { counter, end } = watch(port, token)
+    const { counter, end } = watchAllSwarms(port, token)
     await until('the watcher is notified', 60_000, () => counter.swarms >= swarms)
     const before = counter.swarms
     withWatcher.push(await load(seconds))
-    await until('the watcher is notified', 60_000, () => counter.swarms >= before + seconds * CHANGES)
+    await until(
+      'the watcher is notified',
+      60_000,
+      () => counter.swarms >= before + seconds * SWARM_CHANGES_PER_SECOND,
+    )
     await end()
   }
   const announces = median(without.map(({ others }) => others))

@@ -12,13 +12,13 @@ import { cpuMicroseconds } from '../../stats/process-cost.ts'
 import { median, quantile } from '../../stats/statistics.ts'
 import { startServer } from '../common/pin.ts'
 
-const MEMBERS = 3
-const SESSIONS = 8
+const MEMBER_COUNT = 3
+const HTTP2_SESSION_COUNT = 8
 /** Concurrent puts over all sessions. More did not raise etcd's throughput. */
-const CONCURRENCY = 512
+const CONCURRENT_PUTS = 512
 const VALUE_BYTES = 64
-const READY_MS = 30_000
-const WARM_MS = 1000
+const READY_TIMEOUT_MS = 30_000
+const WARMUP_MS = 1000
 
 export type EtcdRow = {
   readonly putsPerSecond: number
@@ -34,7 +34,7 @@ export type EtcdRow = {
  * Measures put throughput with the load spread over all members. Returns the reason instead if it cannot be
  * measured.
  */
-export async function etcdRow(
+export async function measureEtcd(
   folder: string,
   rounds: number,
   windowMs: number,
@@ -44,7 +44,7 @@ export async function etcdRow(
   print("== etcd's puts")
   const dataDir = mkdtempSync(join(folder, 'etcd-'))
   const ports: [number, number][] = []
-  for (let i = 0; i < MEMBERS; i++) ports.push([await freePort(), await freePort()])
+  for (let i = 0; i < MEMBER_COUNT; i++) ports.push([await freePort(), await freePort()])
   const url = (port: number): string => `http://127.0.0.1:${port}`
   const initial = ports.map(([, peer], i) => `e${i}=${url(peer)}`).join(',')
   const servers = ports.map(([client, peer], i) =>
@@ -60,19 +60,19 @@ export async function etcdRow(
   )
   const sessions: ClientHttp2Session[] = []
   try {
-    await healthy(
+    await waitUntilHealthy(
       ports.map(([client]) => client),
       servers,
     )
-    for (let i = 0; i < SESSIONS; i++) {
-      const session = connect(url(ports[i % MEMBERS]![0]))
+    for (let i = 0; i < HTTP2_SESSION_COUNT; i++) {
+      const session = connect(url(ports[i % MEMBER_COUNT]![0]))
       session.on('error', () => {})
       sessions.push(session)
     }
     const pids = servers.map(({ pid }) => pid)
     const rows: EtcdRow[] = []
-    await window(sessions, pids, WARM_MS)
-    for (let i = 0; i < rounds; i++) rows.push(await window(sessions, pids, windowMs))
+    await measurePutWindow(sessions, pids, WARMUP_MS)
+    for (let i = 0; i < rounds; i++) rows.push(await measurePutWindow(sessions, pids, windowMs))
     const of = (pick: (row: EtcdRow) => number): number => median(rows.map(pick))
     const row: EtcdRow = {
       putsPerSecond: of((r) => r.putsPerSecond),
@@ -93,28 +93,28 @@ export async function etcdRow(
   }
 }
 
-async function healthy(ports: readonly number[], servers: readonly Program[]): Promise<void> {
+async function waitUntilHealthy(ports: readonly number[], servers: readonly Program[]): Promise<void> {
   for (const [i, port] of ports.entries())
-    await servers[i]!.until('etcd is healthy', READY_MS, async () =>
+    await servers[i]!.until('etcd is healthy', READY_TIMEOUT_MS, async () =>
       (await httpGet(`http://127.0.0.1:${port}/health`))?.includes('"true"'),
     )
 }
 
-const HEADERS = {
+const PUT_HEADERS = {
   ':method': 'POST',
   ':path': '/etcdserverpb.KV/Put',
   'content-type': 'application/grpc',
   te: 'trailers',
 }
 
-let number = 0
+let putCount = 0
 
 /**
  * Returns a gRPC-framed PutRequest with key (field 1) and value (field 2). Every key is new, just as every
  * join in Skep's benchmark is a new peer.
  */
 function putRequest(): Buffer {
-  const key = `peer-${String(++number).padStart(12, '0')}`
+  const key = `peer-${String(++putCount).padStart(12, '0')}`
   const body = Buffer.concat([
     Buffer.from([0x0a, key.length]),
     Buffer.from(key),
@@ -127,9 +127,9 @@ function putRequest(): Buffer {
 }
 
 /** Sends one put. Resolves to true if it succeeded (grpc-status 0). */
-const put = (session: ClientHttp2Session): Promise<boolean> =>
+const sendPut = (session: ClientHttp2Session): Promise<boolean> =>
   new Promise((done) => {
-    const stream = session.request(HEADERS)
+    const stream = session.request(PUT_HEADERS)
     let status = ''
     stream.on('trailers', (headers) => {
       status = String(headers['grpc-status'])
@@ -140,7 +140,7 @@ const put = (session: ClientHttp2Session): Promise<boolean> =>
     stream.end(putRequest())
   })
 
-async function window(
+async function measurePutWindow(
   sessions: readonly ClientHttp2Session[],
   pids: readonly number[],
   milliseconds: number,
@@ -153,11 +153,11 @@ async function window(
   const client = async (session: ClientHttp2Session): Promise<void> => {
     while (performance.now() - begin < milliseconds) {
       const sent = performance.now()
-      if (await put(session)) times.push(performance.now() - sent)
-      else if (++failed > CONCURRENCY) return
+      if (await sendPut(session)) times.push(performance.now() - sent)
+      else if (++failed > CONCURRENT_PUTS) return
     }
   }
-  await Promise.all(Array.from({ length: CONCURRENCY }, (_, i) => client(sessions[i % sessions.length]!)))
+  await Promise.all(Array.from({ length: CONCURRENT_PUTS }, (_, i) => client(sessions[i % sessions.length]!)))
   const seconds = (performance.now() - begin) / 1000
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)

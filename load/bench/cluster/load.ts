@@ -4,20 +4,20 @@
 import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
 import { Generator } from '../../generator/generator.ts'
 import { responseCount } from '../../generator/measure.ts'
-import { buildModel, type Shape } from '../../generator/model.ts'
+import { buildModel, type PopulationShape } from '../../generator/model.ts'
 import type { Workload } from '../../generator/sender.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
-import { faultsOf, newTally } from '../../generator/verify.ts'
-import { Latency } from '../../stats/latency.ts'
+import { countFaults, newTally } from '../../generator/verify.ts'
+import { LatencyHistogram } from '../../stats/latency.ts'
 import { cpuByThread, cpuMicroseconds } from '../../stats/process-cost.ts'
 import { pidsOf } from './replicas.ts'
 
-const SOURCES = 8
-const RESPONSE_BYTES = 2048
-const CONNECT_MS = 20_000
-const PRELOAD_MS = 180_000
+const SOURCE_SOCKET_COUNT = 8
+const MAX_RESPONSE_BYTES = 2048
+const CONNECT_TIMEOUT_MS = 20_000
+const PRELOAD_TIMEOUT_MS = 180_000
 /** Interval between timeout scans. */
-const SLICE_MS = 20
+const TIMEOUT_SCAN_INTERVAL_MS = 20
 const IDLE_SLEEP_MS = 0.2
 
 const idleSleep = (() => {
@@ -26,7 +26,7 @@ const idleSleep = (() => {
 })()
 const yieldToEventLoop = (): Promise<void> => new Promise((done) => setImmediate(done))
 
-export const clusterWork = (joinsPermille: number, more: Partial<Workload> = {}): Workload => ({
+export const clusterWorkload = (joinsPermille: number, more: Partial<Workload> = {}): Workload => ({
   mix: [1, 0, 0],
   joinsPermille,
   numwant: 30,
@@ -42,51 +42,59 @@ export const clusterWork = (joinsPermille: number, more: Partial<Workload> = {})
  * Opens and preloads one generator per member. Each has its own torrents (`seed` + i), so that all peers are
  * distinct.
  */
-export async function openLoads(
+export async function openGenerators(
   members: readonly LocalReplica[],
-  shape: Omit<Shape, 'seed'>,
+  shape: Omit<PopulationShape, 'seed'>,
   seed: number,
 ): Promise<Generator[]> {
   const loads: Generator[] = []
   for (const [i, member] of members.entries()) {
     const target = { address: '127.0.0.1', port: member.udpPort, family: 4 as const }
-    const sources = await defaultSources(target, SOURCES)
+    const sources = await defaultSources(target, SOURCE_SOCKET_COUNT)
     const model = buildModel({ ...shape, seed: seed + i })
     const { io, sourceLayout, raw } = await openSources(target, sources, {
       engine: 'auto',
-      maxResponseBytes: RESPONSE_BYTES,
+      maxResponseBytes: MAX_RESPONSE_BYTES,
     })
     const load = new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: seed + i })
     loads.push(load)
-    const missing = await load.connect(CONNECT_MS)
+    const missing = await load.connect(CONNECT_TIMEOUT_MS)
     if (missing > 0) throw new Error(`${member.name} did not respond to connect requests`)
-    const left = await load.preload(clusterWork(0, { window: 64, verify: true }), () => {}, PRELOAD_MS)
+    const left = await load.preload(
+      clusterWorkload(0, { window: 64, verify: true }),
+      () => {},
+      PRELOAD_TIMEOUT_MS,
+    )
     if (left > 0) throw new Error(`${member.name}: ${left} peers were never acknowledged`)
   }
   return loads
 }
 
-export const closeLoads = (loads: readonly Generator[]): void => {
+export const closeGenerators = (loads: readonly Generator[]): void => {
   for (const load of loads) load.close()
 }
 
 /**
  * Runs all generators for `milliseconds` and returns the elapsed time. `work.rate` is their combined rate.
  */
-async function runLoads(loads: readonly Generator[], work: Workload, milliseconds: number): Promise<number> {
+async function runGenerators(
+  loads: readonly Generator[],
+  work: Workload,
+  milliseconds: number,
+): Promise<number> {
   const each = { ...work, rate: work.rate / loads.length }
   const begin = performance.now()
   const end = begin + milliseconds
   let now = begin
   for (const load of loads) load.begin(each, now)
   while (now < end) {
-    const sliceEnd = Math.min(end, now + SLICE_MS)
+    const sliceEnd = Math.min(end, now + TIMEOUT_SCAN_INTERVAL_MS)
     while (now < sliceEnd) {
       let before = 0
       let after = 0
       for (const load of loads) {
         before += responseCount(load.counts)
-        load.round(each, now)
+        load.sendAndReceive(each, now)
         after += responseCount(load.counts)
         now = performance.now()
       }
@@ -95,13 +103,13 @@ async function runLoads(loads: readonly Generator[], work: Workload, millisecond
         now = performance.now()
       }
     }
-    for (const load of loads) load.sweep(each.timeoutMs)
+    for (const load of loads) load.expireRequests(each.timeoutMs)
     await yieldToEventLoop()
   }
   return performance.now() - begin
 }
 
-export type ClusterWindow = {
+export type ClusterMeasurement = {
   readonly responsesPerSecond: number
   readonly joinsPerSecond: number
   /** CPU microseconds of all replicas per response. `cpuUsPerJoin` is the same per join. */
@@ -122,9 +130,9 @@ export async function measureCluster(
   loads: readonly Generator[],
   work: Workload,
   window: { warmMs: number; ms: number },
-): Promise<ClusterWindow> {
+): Promise<ClusterMeasurement> {
   const pids = pidsOf(cluster)
-  if (window.warmMs > 0) await runLoads(loads, work, window.warmMs)
+  if (window.warmMs > 0) await runGenerators(loads, work, window.warmMs)
   for (const load of loads) {
     load.reset()
     Object.assign(load.verifier.tally, newTally())
@@ -132,13 +140,13 @@ export async function measureCluster(
   const cpu = cpuMicroseconds(pids)
   const byThread = cpuByThread(pids)
   const own = process.cpuUsage()
-  const seconds = (await runLoads(loads, work, window.ms)) / 1000
+  const seconds = (await runGenerators(loads, work, window.ms)) / 1000
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)
   const sum = (pick: (load: Generator) => number): number => loads.reduce((all, load) => all + pick(load), 0)
   const responses = sum((load) => responseCount(load.counts))
   const joins = sum((load) => load.counts.joins)
-  const latency = new Latency()
+  const latency = new LatencyHistogram()
   for (const load of loads) latency.merge(load.latency)
   const threads: Record<string, number> = {}
   for (const [name, us] of cpuByThread(pids)) {
@@ -161,13 +169,13 @@ export async function measureCluster(
         sum((load) => load.counts.sent),
       ),
     throttled: sum((load) => load.counts.throttled),
-    faults: sum((load) => faultsOf(load.verifier.tally)),
+    faults: sum((load) => countFaults(load.verifier.tally)),
     threads,
   }
 }
 
 /** Receives the outstanding responses, so that they do not spill into the next window. */
-export async function drain(
+export async function drainResponses(
   loads: readonly Generator[],
   work: Workload,
   milliseconds: number,

@@ -8,19 +8,24 @@ import { join, resolve } from 'node:path'
 import { InvalidArgumentError, integerArgumentParser, newCommand } from '@skep/cli/command.ts'
 import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { nameListParser } from '@skep/testing/harness/suite.ts'
-import { rerun } from '../common/pin.ts'
-import { invocationOf, machine, saveResult } from '../common/results.ts'
-import { printGoals } from '../rivals/report.ts'
-import { etcdRow } from './etcd.ts'
-import { bytesRows, type ClusterSettings, joinRows, mixRows } from './measurements.ts'
-import { leadershipTransferRow, outageRow } from './outage.ts'
-import { type ClusterResults, clusterGoals, printCluster } from './report.ts'
-import { transferRow } from './transfer.ts'
+import { runInForeground } from '../common/pin.ts'
+import { describeMachine, formatCommandLine, saveResult } from '../common/results.ts'
+import { formatGoals } from '../rivals/report.ts'
+import { measureEtcd } from './etcd.ts'
+import {
+  type ClusterSettings,
+  measureJoins,
+  measureMixedWorkload,
+  measureReplicationBytes,
+} from './measurements.ts'
+import { measureLeadershipTransfer, measureOutage } from './outage.ts'
+import { type ClusterResults, clusterGoals, formatClusterResults } from './report.ts'
+import { measureSnapshotTransfer } from './transfer.ts'
 
-const ROWS = ['joins', 'etcd', 'mix', 'bytes', 'kills', 'moves', 'transfer'] as const
-type RowName = (typeof ROWS)[number]
-const MILLIONS = 1
-const MILLIONS_FULL = 10
+const MEASUREMENT_NAMES = ['joins', 'etcd', 'mix', 'bytes', 'kills', 'moves', 'transfer'] as const
+type MeasurementName = (typeof MEASUREMENT_NAMES)[number]
+const PEER_MILLIONS = 1
+const FULL_RUN_PEER_MILLIONS = 10
 const KEEPALIVES_MS = [1000, 100]
 
 type Options = {
@@ -29,7 +34,7 @@ type Options = {
   rounds: number
   kills: number
   keepalive?: number
-  rows: readonly RowName[]
+  rows: readonly MeasurementName[]
   beside?: string
   json?: string
   save?: boolean
@@ -57,7 +62,12 @@ const command = newCommand(
     'Measure failover only at this heartbeat interval (default: 1s and 100ms).',
     readKeepalive,
   )
-  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, nameListParser(ROWS), [...ROWS])
+  .option(
+    '--rows <names>',
+    `Measure only these rows: ${MEASUREMENT_NAMES.join(',')}.`,
+    nameListParser(MEASUREMENT_NAMES),
+    [...MEASUREMENT_NAMES],
+  )
   .option('--beside <tree>', 'Also measure the joins and mix rows with another Skep checkout.', (path) =>
     resolve(path),
   )
@@ -87,28 +97,28 @@ async function run(options: Options): Promise<number> {
   }
   const results: ClusterResults = { outages: [], missing: [] }
   const keepalives = options.keepalive === undefined ? KEEPALIVES_MS : [options.keepalive]
-  const attempts: Record<RowName, () => Promise<void>> = {
-    joins: async () => void (results.joins = await joinRows(settings)),
+  const attempts: Record<MeasurementName, () => Promise<void>> = {
+    joins: async () => void (results.joins = await measureJoins(settings)),
     etcd: async () => {
-      const row = await etcdRow(folder, settings.rounds, settings.windowMs, print)
+      const row = await measureEtcd(folder, settings.rounds, settings.windowMs, print)
       if (typeof row === 'string') results.missing.push(row)
       else results.etcd = row
     },
-    mix: async () => void (results.mix = await mixRows(settings)),
-    bytes: async () => void (results.bytes = await bytesRows(settings)),
+    mix: async () => void (results.mix = await measureMixedWorkload(settings)),
+    bytes: async () => void (results.bytes = await measureReplicationBytes(settings)),
     kills: async () => {
-      for (const keepaliveMs of keepalives) results.outages.push(await outageRow(settings, keepaliveMs))
+      for (const keepaliveMs of keepalives) results.outages.push(await measureOutage(settings, keepaliveMs))
     },
-    moves: async () => void (results.moves = await leadershipTransferRow(settings)),
+    moves: async () => void (results.moves = await measureLeadershipTransfer(settings)),
     transfer: async () => {
-      const row = await transferRow(settings.full ? MILLIONS_FULL : MILLIONS, print)
+      const row = await measureSnapshotTransfer(settings.full ? FULL_RUN_PEER_MILLIONS : PEER_MILLIONS, print)
       if (typeof row === 'string') throw new Error(row)
       results.transfer = row
     },
   }
   let failed = 0
   try {
-    for (const name of ROWS) {
+    for (const name of MEASUREMENT_NAMES) {
       if (!options.rows.includes(name)) continue
       await attempts[name]().catch((error: Error) => {
         failed++
@@ -121,11 +131,11 @@ async function run(options: Options): Promise<number> {
   }
   const goals = clusterGoals(results)
   const missing = results.missing.map((reason) => `skipped: ${reason}\n`).join('')
-  const text = `${printCluster(results)}${printGoals(goals)}${missing}`
-  process.stdout.write(`\n${machine()}\n${text}`)
+  const text = `${formatClusterResults(results)}${formatGoals(goals)}${missing}`
+  process.stdout.write(`\n${describeMachine()}\n${text}`)
   const result = {
     title: 'The cost of replication',
-    command: invocationOf('cluster'),
+    command: formatCommandLine('cluster'),
     text,
     raw: results,
   }
@@ -133,7 +143,7 @@ async function run(options: Options): Promise<number> {
   if (options.json !== undefined)
     writeFileSync(
       options.json,
-      `${JSON.stringify({ machine: machine(), date: new Date().toISOString(), results, goals }, null, 2)}\n`,
+      `${JSON.stringify({ machine: describeMachine(), date: new Date().toISOString(), results, goals }, null, 2)}\n`,
     )
   return failed === 0 ? 0 : 1
 }
@@ -143,7 +153,10 @@ async function main(args: string[]): Promise<number> {
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.priority !== true) return run(options)
-  return rerun([process.execPath, import.meta.filename, ...args.filter((arg) => arg !== '--priority')], true)
+  return runInForeground(
+    [process.execPath, import.meta.filename, ...args.filter((arg) => arg !== '--priority')],
+    true,
+  )
 }
 
 process.exit(await main(process.argv.slice(2)))

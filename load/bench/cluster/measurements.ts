@@ -4,11 +4,18 @@
 import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import type { Generator } from '../../generator/generator.ts'
-import type { Shape } from '../../generator/model.ts'
+import type { PopulationShape } from '../../generator/model.ts'
 import type { Workload } from '../../generator/sender.ts'
 import { median } from '../../stats/statistics.ts'
-import { type ClusterWindow, closeLoads, clusterWork, drain, measureCluster, openLoads } from './load.ts'
-import { metricOf, openCluster } from './replicas.ts'
+import {
+  type ClusterMeasurement,
+  closeGenerators,
+  clusterWorkload,
+  drainResponses,
+  measureCluster,
+  openGenerators,
+} from './load.ts'
+import { fetchMetric, openCluster } from './replicas.ts'
 
 export type ClusterSettings = {
   readonly folder: string
@@ -24,33 +31,33 @@ export type ClusterSettings = {
   readonly print: (line: string) => void
 }
 
-export type LoadRow = Omit<ClusterWindow, 'threads'> & {
+export type LoadRow = Omit<ClusterMeasurement, 'threads'> & {
   readonly name: string
-  readonly rounds: readonly ClusterWindow[]
+  readonly rounds: readonly ClusterMeasurement[]
   readonly threads: Record<string, number>
   /** The same measurement for the other checkout. */
   readonly beside?: LoadRow | undefined
 }
 
-const SMALL = { torrents: 10_000, peers: 6_000, skew: 3, seeders: 0.75 }
-const LARGE = { torrents: 10_000, peers: 60_000, skew: 3, seeders: 0.75 }
-const WARM_MS = 500
-const SATURATED_WINDOW = 256
-const HALF_RATE = 36_000
-const RATE_WINDOW = 512
+const SMALL_POPULATION = { torrents: 10_000, peers: 6_000, skew: 3, seeders: 0.75 }
+const LARGE_POPULATION = { torrents: 10_000, peers: 60_000, skew: 3, seeders: 0.75 }
+const WARMUP_MS = 500
+const SATURATED_MAX_IN_FLIGHT = 256
+const HALF_LOAD_JOINS_PER_SECOND = 36_000
+const FIXED_RATE_MAX_IN_FLIGHT = 512
 /** Burst size at a fixed rate, as in the other benchmarks. */
-const RATE_BURST = 8
-const MIX_RATE = 60_000
-const MIX_WINDOW = 64
+const FIXED_RATE_BURST_SIZE = 8
+const MIX_REQUESTS_PER_SECOND = 60_000
+const MIX_MAX_IN_FLIGHT = 64
 /** Per 100 requests: 95 refreshes, 4 joins and 1 scrape. */
-const MIX: Partial<Workload> = { mix: [99, 1, 0], joinsPermille: 40 }
-const BYTES_RATE = 20_000
+const MIXED_WORKLOAD: Partial<Workload> = { mix: [99, 1, 0], joinsPermille: 40 }
+const BYTES_TEST_REQUESTS_PER_SECOND = 20_000
 /** A large log size, so that no snapshot truncates the log while its growth is measured. */
-const LONG_LOG = ['--snapshot-log-size', '8GiB']
+const LONG_LOG_FLAGS = ['--snapshot-log-size', '8GiB']
 const SETTLE_MS = 1500
 
-const medianRow = (name: string, rounds: readonly ClusterWindow[]): LoadRow => {
-  const of = (pick: (window: ClusterWindow) => number): number => median(rounds.map(pick))
+const medianRow = (name: string, rounds: readonly ClusterMeasurement[]): LoadRow => {
+  const of = (pick: (window: ClusterMeasurement) => number): number => median(rounds.map(pick))
   return {
     name,
     rounds,
@@ -70,9 +77,13 @@ const medianRow = (name: string, rounds: readonly ClusterWindow[]): LoadRow => {
 }
 
 /** Runs an unmeasured window in which every response is verified. Throws if any is wrong. */
-async function verified(cluster: LocalCluster, loads: readonly Generator[], work: Workload): Promise<void> {
+async function verifyResponses(
+  cluster: LocalCluster,
+  loads: readonly Generator[],
+  work: Workload,
+): Promise<void> {
   const window = await measureCluster(cluster, loads, { ...work, verify: true }, { warmMs: 0, ms: 1000 })
-  await drain(loads, work, 2000)
+  await drainResponses(loads, work, 2000)
   if (window.faults === 0) return
   const kinds = loads.flatMap((load) => Object.entries(load.verifier.tally).filter(([, count]) => count > 0))
   const texts = loads.flatMap((load) => [...load.errorTexts.keys()])
@@ -81,30 +92,30 @@ async function verified(cluster: LocalCluster, loads: readonly Generator[], work
   )
 }
 
-type Side = { readonly cluster: LocalCluster; readonly loads: Generator[] }
+type ClusterUnderLoad = { readonly cluster: LocalCluster; readonly loads: Generator[] }
 
 /**
  * Calls `use` with preloaded clusters of the given sizes, first from this checkout and then from the other
  * one.
  */
-async function withSides<T>(
+async function withComparedClusters<T>(
   { folder, seed, beside }: ClusterSettings,
   sizes: readonly number[],
-  shapeOf: (replicas: number) => Omit<Shape, 'seed'>,
-  use: (sides: readonly Side[]) => Promise<T>,
+  shapeOf: (replicas: number) => Omit<PopulationShape, 'seed'>,
+  use: (sides: readonly ClusterUnderLoad[]) => Promise<T>,
 ): Promise<T> {
-  const sides: Side[] = []
+  const sides: ClusterUnderLoad[] = []
   try {
     for (const tree of new Set([undefined, beside]))
       for (const replicas of sizes) {
-        const side: Side = { cluster: await openCluster(folder, replicas, [], tree), loads: [] }
+        const side: ClusterUnderLoad = { cluster: await openCluster(folder, replicas, [], tree), loads: [] }
         sides.push(side)
-        side.loads.push(...(await openLoads(side.cluster.replicas, shapeOf(replicas), seed)))
+        side.loads.push(...(await openGenerators(side.cluster.replicas, shapeOf(replicas), seed)))
       }
     return await use(sides)
   } finally {
     for (const { cluster, loads } of sides) {
-      closeLoads(loads)
+      closeGenerators(loads)
       await cluster.stop()
     }
   }
@@ -113,15 +124,15 @@ async function withSides<T>(
 /** Measures each cluster in turn, reversing the order every round. Returns one row per cluster. */
 async function measureAlternately(
   name: string,
-  sides: readonly Side[],
+  sides: readonly ClusterUnderLoad[],
   work: Workload,
   settings: ClusterSettings,
 ): Promise<LoadRow[]> {
-  const all = sides.map((side) => ({ ...side, rounds: [] as ClusterWindow[] }))
+  const all = sides.map((side) => ({ ...side, rounds: [] as ClusterMeasurement[] }))
   for (let i = 0; i < settings.rounds; i++)
     for (const { cluster, loads, rounds } of i % 2 === 0 ? all : all.toReversed()) {
-      rounds.push(await measureCluster(cluster, loads, work, { warmMs: WARM_MS, ms: settings.windowMs }))
-      await drain(loads, work, 2000)
+      rounds.push(await measureCluster(cluster, loads, work, { warmMs: WARMUP_MS, ms: settings.windowMs }))
+      await drainResponses(loads, work, 2000)
     }
   const rows = all.map(({ rounds }) => medianRow(name, rounds))
   settings.print(`${name}: ${rows.map(({ cpuUs }) => cpuUs.toFixed(1)).join(', ')} us per response`)
@@ -129,10 +140,10 @@ async function measureAlternately(
 }
 
 /** Returns the median of the per-round ratios a / b. */
-export const paired = (a: LoadRow, b: LoadRow, what: 'cpuUs' | 'p99Ms'): number =>
+export const medianRoundRatio = (a: LoadRow, b: LoadRow, what: 'cpuUs' | 'p99Ms'): number =>
   median(a.rounds.map((window, i) => window[what] / b.rounds[i]![what]))
 
-async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
+async function withLeaderOnlyLoad({ cluster, loads }: ClusterUnderLoad): Promise<ClusterUnderLoad> {
   return { cluster, loads: [loads[cluster.replicas.indexOf(await cluster.waitForLeader())]!] }
 }
 
@@ -140,26 +151,31 @@ async function leaderAlone({ cluster, loads }: Side): Promise<Side> {
  * Measures joins of new peers, saturated and at a fixed rate, sent to all replicas and to the leader only.
  * `maxRows` limits the number of rows.
  */
-export function joinRows(settings: ClusterSettings, maxRows = 4): Promise<LoadRow[]> {
+export function measureJoins(settings: ClusterSettings, maxRows = 4): Promise<LoadRow[]> {
   settings.print('== joins of new peers, each committed before its response')
-  const saturated = clusterWork(1000, { window: SATURATED_WINDOW })
-  const fixed = { ...saturated, window: RATE_WINDOW, burst: RATE_BURST, rate: HALF_RATE }
-  const measure = async (sides: readonly Side[]): Promise<LoadRow[]> => {
-    for (const { cluster, loads } of sides) await verified(cluster, loads, saturated)
-    const leaders = await Promise.all(sides.map(leaderAlone))
+  const saturated = clusterWorkload(1000, { window: SATURATED_MAX_IN_FLIGHT })
+  const fixed = {
+    ...saturated,
+    window: FIXED_RATE_MAX_IN_FLIGHT,
+    burst: FIXED_RATE_BURST_SIZE,
+    rate: HALF_LOAD_JOINS_PER_SECOND,
+  }
+  const measure = async (sides: readonly ClusterUnderLoad[]): Promise<LoadRow[]> => {
+    for (const { cluster, loads } of sides) await verifyResponses(cluster, loads, saturated)
+    const leaders = await Promise.all(sides.map(withLeaderOnlyLoad))
     const rows: LoadRow[] = []
     for (const [name, targets, work] of [
       ['saturated, sent to all replicas', sides, saturated],
-      [`${HALF_RATE}/s offered to each`, sides, fixed],
+      [`${HALF_LOAD_JOINS_PER_SECOND}/s offered to each`, sides, fixed],
       ['saturated, sent to the leader', leaders, saturated],
-      [`${HALF_RATE}/s offered to the leader`, leaders, fixed],
+      [`${HALF_LOAD_JOINS_PER_SECOND}/s offered to the leader`, leaders, fixed],
     ] as const) {
       const [own, beside] = await measureAlternately(name, targets, work, settings)
       if (rows.push({ ...own!, beside }) === maxRows) break
     }
     return rows
   }
-  return withSides(settings, [settings.replicas], () => SMALL, measure)
+  return withComparedClusters(settings, [settings.replicas], () => SMALL_POPULATION, measure)
 }
 
 export type MixRow = {
@@ -172,25 +188,35 @@ export type MixRow = {
 }
 
 /** Measures the mixed workload on the cluster and on a single replica, alternately. */
-export function mixRows(settings: ClusterSettings): Promise<MixRow[]> {
+export function measureMixedWorkload(settings: ClusterSettings): Promise<MixRow[]> {
   settings.print('== mix of refreshes, joins and scrapes, compared with a single replica')
-  const closed = clusterWork(0, { ...MIX, window: MIX_WINDOW })
-  const fixed = { ...closed, window: RATE_WINDOW, burst: RATE_BURST, rate: MIX_RATE }
-  const measure = async (sides: readonly Side[]): Promise<MixRow[]> => {
-    for (const { cluster, loads } of sides) await verified(cluster, loads, closed)
+  const closed = clusterWorkload(0, { ...MIXED_WORKLOAD, window: MIX_MAX_IN_FLIGHT })
+  const fixed = {
+    ...closed,
+    window: FIXED_RATE_MAX_IN_FLIGHT,
+    burst: FIXED_RATE_BURST_SIZE,
+    rate: MIX_REQUESTS_PER_SECOND,
+  }
+  const measure = async (sides: readonly ClusterUnderLoad[]): Promise<MixRow[]> => {
+    for (const { cluster, loads } of sides) await verifyResponses(cluster, loads, closed)
     const rows: MixRow[] = []
     for (const [name, work] of [
       ['saturated', closed],
-      [`${MIX_RATE}/s offered`, fixed],
+      [`${MIX_REQUESTS_PER_SECOND}/s offered`, fixed],
     ] as const) {
       const all = await measureAlternately(name, sides, work, settings)
       const rowOf = ([cluster, single]: readonly LoadRow[]): MixRow | undefined =>
-        cluster && single && { name, cluster, single, ratio: paired(single, cluster, 'cpuUs') }
+        cluster && single && { name, cluster, single, ratio: medianRoundRatio(single, cluster, 'cpuUs') }
       rows.push({ ...rowOf(all)!, beside: rowOf(all.slice(2)) })
     }
     return rows
   }
-  return withSides(settings, [settings.replicas, 1], (n) => ({ ...LARGE, peers: LARGE.peers / n }), measure)
+  return withComparedClusters(
+    settings,
+    [settings.replicas, 1],
+    (n) => ({ ...LARGE_POPULATION, peers: LARGE_POPULATION.peers / n }),
+    measure,
+  )
 }
 
 export type BytesRow = {
@@ -205,23 +231,27 @@ type Counters = { log: number; link: number; joins: number; refreshes: number }
 
 async function readCounters(leader: LocalReplica): Promise<Counters> {
   const stats = await trackerStats(leader)
-  const sent = await metricOf(leader, 'skep_link_bytes_total', 'direction="sent"')
-  const received = await metricOf(leader, 'skep_link_bytes_total', 'direction="received"')
+  const sent = await fetchMetric(leader, 'skep_link_bytes_total', 'direction="sent"')
+  const received = await fetchMetric(leader, 'skep_link_bytes_total', 'direction="received"')
   const { joins = 0, refreshes = 0 } = stats?.events ?? {}
   return { log: stats?.log.bytes ?? Number.NaN, link: sent + received, joins, refreshes }
 }
 
 /** Measures the bytes that a change and a refresh add to the log and to each of the leader's links. */
-export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> {
+export async function measureReplicationBytes(settings: ClusterSettings): Promise<BytesRow[]> {
   settings.print('== bytes in the log and on the links')
-  const cluster = await openCluster(settings.folder, settings.replicas, LONG_LOG)
+  const cluster = await openCluster(settings.folder, settings.replicas, LONG_LOG_FLAGS)
   const loads: Generator[] = []
   try {
-    loads.push(...(await openLoads(cluster.replicas, LARGE, settings.seed)))
+    loads.push(...(await openGenerators(cluster.replicas, LARGE_POPULATION, settings.seed)))
     const leader = await cluster.waitForLeader()
     const leaderLoads = [loads[cluster.replicas.indexOf(leader)]!]
     const paced = (joinsPermille: number): Workload =>
-      clusterWork(joinsPermille, { rate: BYTES_RATE, window: RATE_WINDOW, burst: RATE_BURST })
+      clusterWorkload(joinsPermille, {
+        rate: BYTES_TEST_REQUESTS_PER_SECOND,
+        window: FIXED_RATE_MAX_IN_FLIGHT,
+        burst: FIXED_RATE_BURST_SIZE,
+      })
     const rows: BytesRow[] = []
     for (const [name, some, work, what] of [
       ['change, sent to the leader', leaderLoads, paced(1000), 'joins'],
@@ -230,10 +260,10 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
       ['refresh, sent to all replicas', loads, paced(0), 'refreshes'],
     ] as const) {
       await measureCluster(cluster, some, work, { warmMs: 0, ms: 1000 })
-      await drain(some, work, SETTLE_MS)
+      await drainResponses(some, work, SETTLE_MS)
       const before = await readCounters(leader)
       await measureCluster(cluster, some, work, { warmMs: 0, ms: settings.windowMs * 2 })
-      await drain(some, work, SETTLE_MS)
+      await drainResponses(some, work, SETTLE_MS)
       const after = await readCounters(leader)
       if ((await cluster.waitForLeader()) !== leader)
         throw new Error('the leader changed during the measurement')
@@ -251,7 +281,7 @@ export async function bytesRows(settings: ClusterSettings): Promise<BytesRow[]> 
     }
     return rows
   } finally {
-    closeLoads(loads)
+    closeGenerators(loads)
     await cluster.stop()
   }
 }

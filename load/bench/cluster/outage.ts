@@ -14,18 +14,18 @@ import { openCluster } from './replicas.ts'
 
 const HOST = '127.0.0.1'
 /** Interval between requests to one replica. Joins and scrapes alternate. */
-const INTERVAL_MS = 2
+const REQUEST_INTERVAL_MS = 2
 /**
  * Sockets per replica. After an outage all pending responses arrive at once, and one receive buffer would
  * drop some.
  */
-const SOCKETS = 8
+const SOCKETS_PER_REPLICA = 8
 const BUFFER_BYTES = 4 << 20
-const ID_RENEW_MS = 45_000
+const CONNECTION_ID_RENEW_MS = 45_000
 /** A request without a response for this long counts as unanswered. */
 const RESPONSE_TIMEOUT_MS = 6000
 /** The cluster has recovered once every survivor has responded promptly to joins for this long. */
-const RECOVERED_MS = 500
+const STABLE_AFTER_RECOVERY_MS = 500
 const MAX_OUTAGE_MS = 30_000
 const BASELINE_MS = 1000
 const LEADERSHIP_TRANSFER_MS = 1500
@@ -41,16 +41,16 @@ type MemberProbe = {
 }
 
 /** Sends requests to every member continuously, and records their times. */
-class Probe {
+class ClusterProbe {
   readonly probes: MemberProbe[] = []
-  private readonly run = Math.floor(Math.random() * 2 ** 32)
-  private transaction = 0
+  private readonly runId = Math.floor(Math.random() * 2 ** 32)
+  private lastTransactionId = 0
   private timer: NodeJS.Timeout | undefined
-  private dueMs = 0
+  private nextSendAtMs = 0
 
   async start(members: readonly LocalReplica[]): Promise<void> {
     for (const member of members) {
-      const sockets = Array.from({ length: SOCKETS }, () => createSocket('udp4'))
+      const sockets = Array.from({ length: SOCKETS_PER_REPLICA }, () => createSocket('udp4'))
       const target: MemberProbe = {
         member,
         sockets,
@@ -68,8 +68,8 @@ class Probe {
       }
       this.probes.push(target)
     }
-    this.dueMs = performance.now()
-    this.timer = setInterval(() => this.tick(), INTERVAL_MS)
+    this.nextSendAtMs = performance.now()
+    this.timer = setInterval(() => this.sendDueRequests(), REQUEST_INTERVAL_MS)
   }
 
   stop(): void {
@@ -77,28 +77,28 @@ class Probe {
     for (const { sockets } of this.probes) for (const socket of sockets) socket.close()
   }
 
-  behavior(member: LocalReplica): MemberProbe {
+  probeFor(member: LocalReplica): MemberProbe {
     return this.probes.find((target) => target.member === member)!
   }
 
-  forget(): void {
+  clearRequests(): void {
     for (const target of this.probes) target.all = []
   }
 
-  private tick(): void {
+  private sendDueRequests(): void {
     const now = performance.now()
-    this.dueMs = Math.max(this.dueMs, now - 20)
-    for (; this.dueMs <= now; this.dueMs += INTERVAL_MS)
-      for (const target of this.probes) this.one(target, now)
+    this.nextSendAtMs = Math.max(this.nextSendAtMs, now - 20)
+    for (; this.nextSendAtMs <= now; this.nextSendAtMs += REQUEST_INTERVAL_MS)
+      for (const target of this.probes) this.sendRequest(target, now)
   }
 
-  private one(target: MemberProbe, now: number): void {
-    const transactionId = (this.transaction = (this.transaction + 1) & 0x7fffffff)
-    const socket = target.sockets[(transactionId >>> 2) % SOCKETS]!
+  private sendRequest(target: MemberProbe, now: number): void {
+    const transactionId = (this.lastTransactionId = (this.lastTransactionId + 1) & 0x7fffffff)
+    const socket = target.sockets[(transactionId >>> 2) % SOCKETS_PER_REPLICA]!
     const send = (bytes: Uint8Array): void => socket.send(bytes, target.member.udpPort, HOST)
     // A connection ID is valid at every replica and these sockets share one address, so one ID serves them
     // all.
-    if (now - target.idAtMs > ID_RENEW_MS && transactionId % 16 < this.probes.length)
+    if (now - target.idAtMs > CONNECTION_ID_RENEW_MS && transactionId % 16 < this.probes.length)
       send(encodeRequest({ kind: 'connect', transactionId }))
     if (target.id === 0n) return
     const join = transactionId % 2 === 0
@@ -106,7 +106,7 @@ class Probe {
     target.requested.set(transactionId, asked)
     target.all.push(asked)
     const infoHash = Buffer.alloc(20, 0x5c)
-    infoHash.writeUInt32BE(this.run, 0)
+    infoHash.writeUInt32BE(this.runId, 0)
     infoHash.writeUInt32BE(transactionId >>> 5, 4)
     const connectionId = target.id
     if (!join) {
@@ -154,7 +154,7 @@ class Probe {
 }
 
 /** Returns the longest gap between responses from `fromMs` to `toMs`. */
-export function longestGap(answeredMs: readonly number[], fromMs: number, toMs: number): number {
+export function longestGapMs(answeredMs: readonly number[], fromMs: number, toMs: number): number {
   const inside = answeredMs.filter((at) => at > fromMs && at < toMs).sort((a, b) => a - b)
   let last = fromMs
   let longest = 0
@@ -180,12 +180,12 @@ export type OutageRow = {
 }
 
 /** Kills the leader repeatedly. The killed replica is restarted before the next kill. */
-export async function outageRow(settings: ClusterSettings, keepaliveMs: number): Promise<OutageRow> {
+export async function measureOutage(settings: ClusterSettings, keepaliveMs: number): Promise<OutageRow> {
   settings.print(`== kill -9 of the leader, keepalive ${keepaliveMs} ms`)
   const cluster = await openCluster(settings.folder, settings.replicas, [
     ...['--keepalive', `${keepaliveMs}ms`],
   ])
-  const probe = new Probe()
+  const probe = new ClusterProbe()
   const [outageMs, joinOutageMs]: [number[], number[]] = [[], []]
   let [unanswered, requested] = [0, 0]
   try {
@@ -193,21 +193,21 @@ export async function outageRow(settings: ClusterSettings, keepaliveMs: number):
     await sleep(BASELINE_MS)
     for (let kill = 0; kill < settings.kills; kill++) {
       const leader = await cluster.waitForLeader()
-      probe.forget()
+      probe.clearRequests()
       await sleep(200)
       const survivors = cluster.replicas
         .filter((member) => member !== leader)
-        .map((member) => probe.behavior(member))
+        .map((member) => probe.probeFor(member))
       const killedMs = performance.now()
       process.kill(leader.program.pid, 'SIGKILL')
       const recoveredMs = await waitForRecovery(survivors, killedMs)
       const times = (target: MemberProbe, join: boolean): number[] =>
         target.all.filter((one) => one.respondedMs > 0 && (one.join || !join)).map((one) => one.respondedMs)
       outageMs.push(
-        Math.max(...survivors.map((target) => longestGap(times(target, false), killedMs, recoveredMs))),
+        Math.max(...survivors.map((target) => longestGapMs(times(target, false), killedMs, recoveredMs))),
       )
       joinOutageMs.push(
-        Math.max(...survivors.map((target) => longestGap(times(target, true), killedMs, recoveredMs))),
+        Math.max(...survivors.map((target) => longestGapMs(times(target, true), killedMs, recoveredMs))),
       )
       const during = survivors.flatMap((target) =>
         target.all.filter((one) => one.sentMs > killedMs && one.sentMs < recoveredMs),
@@ -239,12 +239,13 @@ async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: numb
     // recovery.
     const recovered = survivors.every((target) => {
       const joins = target.all.filter(
-        (one) => one.join && one.sentMs > now - RECOVERED_MS && one.sentMs < now - 100,
+        (one) => one.join && one.sentMs > now - STABLE_AFTER_RECOVERY_MS && one.sentMs < now - 100,
       )
-      const quick = joins.length > 20 && joins.every((one) => one.respondedMs - one.sentMs < RECOVERED_MS / 2)
+      const quick =
+        joins.length > 20 && joins.every((one) => one.respondedMs - one.sentMs < STABLE_AFTER_RECOVERY_MS / 2)
       return quick
     })
-    if (recovered && now - killedMs > RECOVERED_MS * 2) return now
+    if (recovered && now - killedMs > STABLE_AFTER_RECOVERY_MS * 2) return now
     if (now - killedMs > MAX_OUTAGE_MS) throw new Error('the surviving replicas did not resume responding')
   }
 }
@@ -264,10 +265,10 @@ export type LeadershipTransferRow = {
 }
 
 /** Measures planned leadership transfers under load. */
-export async function leadershipTransferRow(settings: ClusterSettings): Promise<LeadershipTransferRow> {
+export async function measureLeadershipTransfer(settings: ClusterSettings): Promise<LeadershipTransferRow> {
   settings.print('== planned leadership transfer')
   const cluster: LocalCluster = await openCluster(settings.folder, settings.replicas)
-  const probe = new Probe()
+  const probe = new ClusterProbe()
   const [addedMs, longestMs, baselineMs]: [number[], number[], number[]] = [[], [], []]
   let [requested, unanswered] = [0, 0]
   try {
@@ -277,7 +278,7 @@ export async function leadershipTransferRow(settings: ClusterSettings): Promise<
       const leader = await cluster.waitForLeader()
       const others = cluster.replicas.filter((member) => member !== leader)
       const to = others[move % others.length]!
-      probe.forget()
+      probe.clearRequests()
       await sleep(LEADERSHIP_TRANSFER_MS)
       const startMs = performance.now()
       await leader.control('TransferLeadership', { member: to.name })

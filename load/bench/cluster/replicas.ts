@@ -7,7 +7,7 @@ import { toFlags } from '@skep/testing/harness/processes.ts'
 import { THIS_TREE } from '@skep/testing/harness/release.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 
-const FLAGS = toFlags({
+const TRACKER_FLAGS = toFlags({
   memory: '1GiB',
   'peer-details': 'off',
   'log-level': 'warn',
@@ -25,7 +25,7 @@ export const openCluster = (
   root?: string,
 ): Promise<LocalCluster> =>
   LocalCluster.start(mkdtempSync(join(folder, `cluster-of-${count}-`)), count, {
-    extraFlags: [...FLAGS, ...more],
+    extraFlags: [...TRACKER_FLAGS, ...more],
     tree: root === undefined ? THIS_TREE : { ...THIS_TREE, root },
     detached: false,
   })
@@ -33,7 +33,7 @@ export const openCluster = (
 export const pidsOf = ({ replicas }: LocalCluster): number[] => replicas.map(({ program }) => program.pid)
 
 /** Returns the value of the first series in /metrics with this name whose line contains `label`, or NaN. */
-export async function metricOf({ httpPort }: LocalReplica, name: string, label = ''): Promise<number> {
+export async function fetchMetric({ httpPort }: LocalReplica, name: string, label = ''): Promise<number> {
   const text = (await httpGet(`http://127.0.0.1:${httpPort}/metrics`)) ?? ''
   const line = text.split('\n').find((each) => each.startsWith(name) && each.includes(label))
   return Number(line?.split(' ').at(-1) ?? Number.NaN)

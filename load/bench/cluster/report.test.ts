@@ -3,16 +3,16 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Latency } from '../../stats/latency.ts'
-import { longestGap } from './outage.ts'
-import { type ClusterResults, clusterGoals, printCluster } from './report.ts'
+import { LatencyHistogram } from '../../stats/latency.ts'
+import { longestGapMs } from './outage.ts'
+import { type ClusterResults, clusterGoals, formatClusterResults } from './report.ts'
 
 test('the longest gap includes the time before the first response and after the last', () => {
-  assert.equal(longestGap([10, 20, 90], 0, 100), 70)
-  assert.equal(longestGap([60, 90], 0, 100), 60)
-  assert.equal(longestGap([10, 20], 0, 100), 80)
-  assert.equal(longestGap([], 0, 100), 100)
-  assert.equal(longestGap([-50, 50, 300], 0, 100), 50, 'only what lies between')
+  assert.equal(longestGapMs([10, 20, 90], 0, 100), 70)
+  assert.equal(longestGapMs([60, 90], 0, 100), 60)
+  assert.equal(longestGapMs([10, 20], 0, 100), 80)
+  assert.equal(longestGapMs([], 0, 100), 100)
+  assert.equal(longestGapMs([-50, 50, 300], 0, 100), 50, 'only what lies between')
 })
 
 test('the outage goal measures the gap in joins beyond the election timeout, for any keepalive', () => {
@@ -31,7 +31,7 @@ test('the outage goal measures the gap in joins beyond the election timeout, for
       { max: 100, met: false },
     ],
   )
-  assert.match(printCluster(results), /keepalive 100 ms +2 +200 +\d+ +301 .* 0 of 900/)
+  assert.match(formatClusterResults(results), /keepalive 100 ms +2 +200 +\d+ +301 .* 0 of 900/)
 })
 
 test('an unmeasured row has no goal, and a NaN result is neither met nor missed', () => {
@@ -55,7 +55,7 @@ test('an unmeasured row has no goal, and a NaN result is neither met nor missed'
 })
 
 test('merging latency histograms preserves the quantiles and the total', () => {
-  const [all, one, two] = [new Latency(), new Latency(), new Latency()]
+  const [all, one, two] = [new LatencyHistogram(), new LatencyHistogram(), new LatencyHistogram()]
   for (let i = 1; i <= 100; i++) {
     all.add(i)
     ;(i % 3 === 0 ? one : two).add(i)

@@ -1,10 +1,10 @@
 // Result tables and performance goals of the cluster benchmark.
 
 import { median } from '../../stats/statistics.ts'
-import { fixed, short, table } from '../../stats/table.ts'
+import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
 import { type Goal, goalAtLeast, goalAtMost } from '../rivals/goals.ts'
 import type { EtcdRow } from './etcd.ts'
-import { type BytesRow, type LoadRow, type MixRow, paired } from './measurements.ts'
+import { type BytesRow, type LoadRow, type MixRow, medianRoundRatio } from './measurements.ts'
 import type { LeadershipTransferRow, OutageRow } from './outage.ts'
 import type { TransferRow } from './transfer.ts'
 
@@ -24,12 +24,12 @@ const MIN_JOINS_PER_SECOND = 100_000
 const MAX_JOIN_US = 11
 const MAX_JOIN_36K_US = 18
 const MAX_JOIN_36K_P99_MS = 10
-const MIN_TIMES_ETCD = 10
+const MIN_SPEEDUP_OVER_ETCD = 10
 const MIN_MIX_RATIO = 0.85
 const MAX_CHANGE_BYTES = 40
 const MAX_REFRESH_BYTES = 4
 const ELECTION_TIMEOUT_HEARTBEATS = 2
-const OUTAGE_BEYOND_MS = 100
+const MAX_OUTAGE_BEYOND_ELECTION_MS = 100
 const MAX_LEADERSHIP_TRANSFER_MS = 50
 const MIN_TRANSFER_RATIO = 0.5
 const MAX_PAUSE_MS = 50
@@ -57,7 +57,9 @@ export function clusterGoals(results: ClusterResults): Goal[] {
     goals.push(goalAtMost(`${row.name}: p99`, row.p99Ms, MAX_JOIN_36K_P99_MS, 'ms'))
   }
   if (saturated.length > 0 && etcd !== undefined)
-    goals.push(goalAtLeast("first joins / etcd's puts", best / etcd.putsPerSecond, MIN_TIMES_ETCD, 'x'))
+    goals.push(
+      goalAtLeast("first joins / etcd's puts", best / etcd.putsPerSecond, MIN_SPEEDUP_OVER_ETCD, 'x'),
+    )
   for (const { name, ratio } of mix)
     goals.push(
       goalAtLeast(
@@ -78,7 +80,7 @@ export function clusterGoals(results: ClusterResults): Goal[] {
       goalAtMost(
         `leader killed, keepalive ${keepaliveMs} ms: longest outage minus the election timeout`,
         Math.max(...joinOutageMs) - ELECTION_TIMEOUT_HEARTBEATS * keepaliveMs,
-        OUTAGE_BEYOND_MS,
+        MAX_OUTAGE_BEYOND_ELECTION_MS,
         'ms',
       ),
     )
@@ -114,22 +116,30 @@ export function clusterGoals(results: ClusterResults): Goal[] {
 const loadCells = (row: LoadRow, name = row.name): string[] => [
   ...[
     name,
-    short(row.responsesPerSecond),
-    short(row.joinsPerSecond),
-    fixed(row.cpuUs),
-    fixed(row.cpuUsPerJoin),
+    formatWithSuffix(row.responsesPerSecond),
+    formatWithSuffix(row.joinsPerSecond),
+    formatFixed(row.cpuUs),
+    formatFixed(row.cpuUsPerJoin),
   ],
-  ...[fixed(row.clusterCores), fixed(row.generatorCores), fixed(row.p50Ms, 1), fixed(row.p99Ms, 1)],
-  ...[`${fixed(row.loss * 100, 2)} %`, short(row.throttled)],
+  ...[
+    formatFixed(row.clusterCores),
+    formatFixed(row.generatorCores),
+    formatFixed(row.p50Ms, 1),
+    formatFixed(row.p99Ms, 1),
+  ],
+  ...[`${formatFixed(row.loss * 100, 2)} %`, formatWithSuffix(row.throttled)],
 ]
-const OTHER = '  the other checkout'
-const LOAD_HEAD = [
+const OTHER_CHECKOUT_LABEL = '  the other checkout'
+const LOAD_TABLE_HEADER = [
   ...['responses/s', 'joins/s', 'CPU us', 'CPU us/join', 'cores', 'generator', 'p50 ms', 'p99 ms', 'lost'],
   'held back',
 ]
-const ms = (values: readonly number[]): string[] => [fixed(median(values), 0), fixed(Math.max(...values), 0)]
+const medianAndMaxCells = (values: readonly number[]): string[] => [
+  formatFixed(median(values), 0),
+  formatFixed(Math.max(...values), 0),
+]
 
-export function printCluster(results: ClusterResults): string {
+export function formatClusterResults(results: ClusterResults): string {
   const { joins, etcd, mix, bytes, outages, moves, transfer } = results
   const parts: string[] = []
   if (joins !== undefined) parts.push(joinsTable(joins))
@@ -137,22 +147,33 @@ export function printCluster(results: ClusterResults): string {
   if (mix !== undefined) parts.push(mixTable(mix))
   if (bytes !== undefined) parts.push(bytesTable(bytes))
   if (outages.length > 0) parts.push(outagesTable(outages))
-  if (moves !== undefined) parts.push(movesTable(moves))
+  if (moves !== undefined) parts.push(leadershipTransferTable(moves))
   if (transfer !== undefined) parts.push(transferTable(transfer))
   return parts.map((part) => `\n${part}\n`).join('')
 }
 
 function etcdTable(etcd: NonNullable<ClusterResults['etcd']>): string {
   const head = ['puts/s', 'CPU us', 'cores', 'generator', 'p50 ms', 'p99 ms', 'failed']
-  const cost = [fixed(etcd.cpuUs, 0), fixed(etcd.clusterCores), fixed(etcd.generatorCores)]
-  const latency = [fixed(etcd.p50Ms, 1), fixed(etcd.p99Ms, 1)]
-  const row = ['gRPC, 512 concurrent', short(etcd.putsPerSecond), ...cost, ...latency, String(etcd.failed)]
-  return table(['etcd, three members, 64-byte puts', ...head], [row])
+  const cost = [formatFixed(etcd.cpuUs, 0), formatFixed(etcd.clusterCores), formatFixed(etcd.generatorCores)]
+  const latency = [formatFixed(etcd.p50Ms, 1), formatFixed(etcd.p99Ms, 1)]
+  const row = [
+    'gRPC, 512 concurrent',
+    formatWithSuffix(etcd.putsPerSecond),
+    ...cost,
+    ...latency,
+    String(etcd.failed),
+  ]
+  return formatTable(['etcd, three members, 64-byte puts', ...head], [row])
 }
 
 function bytesTable(bytes: NonNullable<ClusterResults['bytes']>): string {
-  const rows = bytes.map((row) => [row.name, fixed(row.logBytes), fixed(row.linkBytes), short(row.count)])
-  return table(['bytes', 'in the log', 'on a link', 'counted'], rows)
+  const rows = bytes.map((row) => [
+    row.name,
+    formatFixed(row.logBytes),
+    formatFixed(row.linkBytes),
+    formatWithSuffix(row.count),
+  ])
+  return formatTable(['bytes', 'in the log', 'on a link', 'counted'], rows)
 }
 
 function outagesTable(outages: ClusterResults['outages']): string {
@@ -161,48 +182,59 @@ function outagesTable(outages: ClusterResults['outages']): string {
     `keepalive ${row.keepaliveMs} ms`,
     String(row.kills),
     String(ELECTION_TIMEOUT_HEARTBEATS * row.keepaliveMs),
-    ...ms(row.joinOutageMs),
-    ...ms(row.outageMs),
+    ...medianAndMaxCells(row.joinOutageMs),
+    ...medianAndMaxCells(row.outageMs),
     `${row.unanswered} of ${row.requested}`,
   ])
-  return table(['leader killed, outage in ms', ...head], rows)
+  return formatTable(['leader killed, outage in ms', ...head], rows)
 }
 
-function movesTable(moves: NonNullable<ClusterResults['moves']>): string {
+function leadershipTransferTable(moves: NonNullable<ClusterResults['moves']>): string {
   const head = ['moves', 'max latency: median', 'worst', 'before: median', 'worst', 'unanswered']
   const unanswered = `${moves.unanswered} of ${moves.requested}`
-  const row = ['planned', String(moves.moves), ...ms(moves.longestMs), ...ms(moves.baselineMs), unanswered]
-  return table(['leadership transfer, ms', ...head], [row])
+  const row = [
+    'planned',
+    String(moves.moves),
+    ...medianAndMaxCells(moves.longestMs),
+    ...medianAndMaxCells(moves.baselineMs),
+    unanswered,
+  ]
+  return formatTable(['leadership transfer, ms', ...head], [row])
 }
 
 function joinsTable(joins: readonly LoadRow[]): string {
   const cells = joins.flatMap((row) => [
     loadCells(row),
-    ...(row.beside ? [loadCells(row.beside, OTHER)] : []),
+    ...(row.beside ? [loadCells(row.beside, OTHER_CHECKOUT_LABEL)] : []),
   ])
-  const lines = [table(['first joins, three replicas', ...LOAD_HEAD], cells), '']
+  const lines = [formatTable(['first joins, three replicas', ...LOAD_TABLE_HEADER], cells), '']
   for (const row of joins) {
-    const threads = Object.entries(row.threads).map(([name, us]) => `${name} ${fixed(us)}`)
+    const threads = Object.entries(row.threads).map(([name, us]) => `${name} ${formatFixed(us)}`)
     lines.push(`  ${row.name}, us per response by thread: ${threads.join(', ')}`)
     if (row.beside === undefined) continue
-    const [cpu, p99] = [paired(row, row.beside, 'cpuUs'), paired(row, row.beside, 'p99Ms')]
-    lines.push(`    relative to the other checkout, paired by round: CPU ${fixed(cpu)}, p99 ${fixed(p99)}`)
+    const [cpu, p99] = [
+      medianRoundRatio(row, row.beside, 'cpuUs'),
+      medianRoundRatio(row, row.beside, 'p99Ms'),
+    ]
+    lines.push(
+      `    relative to the other checkout, paired by round: CPU ${formatFixed(cpu)}, p99 ${formatFixed(p99)}`,
+    )
   }
   return lines.join('\n')
 }
 
 function mixTable(mix: readonly MixRow[]): string {
   const cellsOf = ({ cluster, single, ratio, beside }: MixRow, name: string): string[][] => [
-    [...loadCells(cluster, `${name}, three`), fixed(ratio)],
+    [...loadCells(cluster, `${name}, three`), formatFixed(ratio)],
     [...loadCells(single, `${name}, one`), ''],
-    ...(beside === undefined ? [] : cellsOf(beside, OTHER)),
+    ...(beside === undefined ? [] : cellsOf(beside, OTHER_CHECKOUT_LABEL)),
   ]
   const cells = mix.flatMap((row) => cellsOf(row, row.name))
-  return table(['95 refreshes, 4 joins, 1 scrape', ...LOAD_HEAD, 'ratio'], cells)
+  return formatTable(['95 refreshes, 4 joins, 1 scrape', ...LOAD_TABLE_HEADER, 'ratio'], cells)
 }
 
 const transferTable = (row: TransferRow): string =>
-  table(
+  formatTable(
     [
       'full transfer',
       'MB',
@@ -218,10 +250,19 @@ const transferTable = (row: TransferRow): string =>
     ],
     [
       [
-        ...[`${row.millions}M peers`, fixed(row.megabytes, 0), fixed(row.sentMBs, 0), fixed(row.plainMBs, 0)],
-        ...[fixed(row.sentMBs / row.plainMBs), fixed(row.bareTlsMBs, 0), fixed(row.bareDiskMBs, 0)],
-        ...[fixed(row.sendingPauseMs, 1), fixed(row.snapshotPauseMs, 1)],
-        ...[fixed(row.baselinePauseMs, 1), fixed(row.restoredSeconds, 1)],
+        ...[
+          `${row.millions}M peers`,
+          formatFixed(row.megabytes, 0),
+          formatFixed(row.sentMBs, 0),
+          formatFixed(row.plainMBs, 0),
+        ],
+        ...[
+          formatFixed(row.sentMBs / row.plainMBs),
+          formatFixed(row.bareTlsMBs, 0),
+          formatFixed(row.bareDiskMBs, 0),
+        ],
+        ...[formatFixed(row.sendingPauseMs, 1), formatFixed(row.snapshotPauseMs, 1)],
+        ...[formatFixed(row.baselinePauseMs, 1), formatFixed(row.restoredSeconds, 1)],
       ],
     ],
   )

@@ -7,7 +7,7 @@ import { createInterface } from 'node:readline'
 import { fileURLToPath } from 'node:url'
 import { median } from '../../stats/statistics.ts'
 
-const PROGRAM = fileURLToPath(new URL('../transfer.ts', import.meta.url))
+const TRANSFER_BENCHMARK_SCRIPT = fileURLToPath(new URL('../transfer.ts', import.meta.url))
 
 export type TransferRow = {
   readonly millions: number
@@ -27,12 +27,14 @@ export type TransferRow = {
   readonly restoredSeconds: number
 }
 
-export async function transferRow(
+export async function measureSnapshotTransfer(
   millions: number,
   print: (line: string) => void,
 ): Promise<TransferRow | string> {
   print(`== full transfer of ${millions}M peers`)
-  const child = spawn(process.execPath, [PROGRAM, String(millions)], { stdio: ['ignore', 'pipe', 'inherit'] })
+  const child = spawn(process.execPath, [TRANSFER_BENCHMARK_SCRIPT, String(millions)], {
+    stdio: ['ignore', 'pipe', 'inherit'],
+  })
   const end = (): void => void child.kill('SIGKILL')
   process.on('exit', end)
   const lines: string[] = []

@@ -16,12 +16,12 @@ export type Plot = {
 }
 
 const [PAGE_WIDTH, HEIGHT] = [760, 280]
-const [LEFT, RIGHT, TOP, BOTTOM] = [64, 16, 48, 40]
+const [MARGIN_LEFT, MARGIN_RIGHT, MARGIN_TOP, MARGIN_BOTTOM] = [64, 16, 48, 40]
 /** Approximate character width and row height of the event labels. */
-const [LETTER, ROW] = [5.6, 13]
+const [CHARACTER_WIDTH, TEXT_ROW_HEIGHT] = [5.6, 13]
 /** The Okabe-Ito palette, which is colorblind-safe on light and dark backgrounds. */
 const COLORS = ['#0072b2', '#d55e00', '#009e73', '#cc79a7', '#e69f00', '#56b4e9']
-const DASHES = ['', '6 3', '2 3', '8 3 2 3', '', '6 3']
+const DASH_PATTERNS = ['', '6 3', '2 3', '8 3 2 3', '', '6 3']
 
 export function linePlot(plot: Plot): string {
   const { title, unit, xLabel, width = PAGE_WIDTH, series, log = false, marks = [] } = plot
@@ -29,78 +29,81 @@ export function linePlot(plot: Plot): string {
   const [first, last] = [Math.min(...all.map(([x]) => x)), Math.max(...all.map(([x]) => x))]
   const positive = all.map(([, y]) => y).filter((y) => y > 0)
   const high = Math.max(...positive, log ? 10 : 1)
-  const ticks = log ? decades(Math.min(...positive, high), high) : steps(high)
+  const ticks = log ? logarithmicTicks(Math.min(...positive, high), high) : linearTicks(high)
   const [floor, ceiling] = [ticks[0]!, ticks.at(-1)!]
-  const x = (value: number): number => LEFT + ((value - first) / (last - first || 1)) * (width - LEFT - RIGHT)
+  const x = (value: number): number =>
+    MARGIN_LEFT + ((value - first) / (last - first || 1)) * (width - MARGIN_LEFT - MARGIN_RIGHT)
   const part = (value: number): number =>
     log ? Math.log(Math.max(value, floor) / floor) / Math.log(ceiling / floor) : value / ceiling
-  const y = (value: number): number => HEIGHT - BOTTOM - part(value) * (HEIGHT - TOP - BOTTOM)
+  const y = (value: number): number =>
+    HEIGHT - MARGIN_BOTTOM - part(value) * (HEIGHT - MARGIN_TOP - MARGIN_BOTTOM)
   const parts = [
-    `<text x="${LEFT}" y="16" font-weight="bold">${escaped(title)}</text>`,
+    `<text x="${MARGIN_LEFT}" y="16" font-weight="bold">${escapeXml(title)}</text>`,
     ...ticks.map(
       (tick) =>
-        `<path d="M${LEFT} ${fixed(y(tick))}H${width - RIGHT}" stroke="currentColor" stroke-opacity=".15"/>` +
-        `<text x="${LEFT - 6}" y="${fixed(y(tick) + 4)}" text-anchor="end">${short(tick)}</text>`,
+        `<path d="M${MARGIN_LEFT} ${formatCoordinate(y(tick))}H${width - MARGIN_RIGHT}" stroke="currentColor" stroke-opacity=".15"/>` +
+        `<text x="${MARGIN_LEFT - 6}" y="${formatCoordinate(y(tick) + 4)}" text-anchor="end">${formatTickLabel(tick)}</text>`,
     ),
-    `<text x="${width - RIGHT}" y="${TOP - 12}" text-anchor="end">${escaped(unit)}</text>`,
-    ...steps(last - first)
+    `<text x="${width - MARGIN_RIGHT}" y="${MARGIN_TOP - 12}" text-anchor="end">${escapeXml(unit)}</text>`,
+    ...linearTicks(last - first)
       .filter((tick) => tick <= last - first)
       .map(
         (tick) =>
-          `<text x="${fixed(x(first + tick))}" y="${HEIGHT - BOTTOM + 18}" text-anchor="middle">${short(first + tick)}</text>`,
+          `<text x="${formatCoordinate(x(first + tick))}" y="${HEIGHT - MARGIN_BOTTOM + 18}" text-anchor="middle">${formatTickLabel(first + tick)}</text>`,
       ),
-    `<text x="${width - RIGHT}" y="${HEIGHT - 6}" text-anchor="end">${escaped(xLabel)}</text>`,
+    `<text x="${width - MARGIN_RIGHT}" y="${HEIGHT - 6}" text-anchor="end">${escapeXml(xLabel)}</text>`,
   ]
   /** The x position at which the last label of each row ends. */
   const ends: number[] = []
   for (const mark of marks) {
-    const length = mark.text.length * LETTER
+    const length = mark.text.length * CHARACTER_WIDTH
     const flipped = x(mark.x) + length > width
     const begin = x(mark.x) - (flipped ? length : 0)
     const free = ends.findIndex((end) => end < begin)
     const row = free < 0 ? ends.length : free
     ends[row] = begin + length + 6
-    const at = fixed(x(mark.x))
-    const height = TOP + 10 + row * ROW
+    const at = formatCoordinate(x(mark.x))
+    const height = MARGIN_TOP + 10 + row * TEXT_ROW_HEIGHT
     parts.push(
-      `<path d="M${at} ${TOP}V${HEIGHT - BOTTOM}" stroke="currentColor" stroke-opacity=".5" stroke-dasharray="2 2"/>`,
-      `<text x="${at}" dx="${flipped ? -3 : 3}" y="${height}" font-size="10"${flipped ? ' text-anchor="end"' : ''}>${escaped(mark.text)}</text>`,
+      `<path d="M${at} ${MARGIN_TOP}V${HEIGHT - MARGIN_BOTTOM}" stroke="currentColor" stroke-opacity=".5" stroke-dasharray="2 2"/>`,
+      `<text x="${at}" dx="${flipped ? -3 : 3}" y="${height}" font-size="10"${flipped ? ' text-anchor="end"' : ''}>${escapeXml(mark.text)}</text>`,
     )
   }
-  let legend = LEFT
+  let legend = MARGIN_LEFT
   for (const [i, { name, points }] of series.entries()) {
-    const style = `stroke="${COLORS[i % COLORS.length]}" stroke-width="2" stroke-dasharray="${DASHES[i % DASHES.length]}"`
+    const style = `stroke="${COLORS[i % COLORS.length]}" stroke-width="2" stroke-dasharray="${DASH_PATTERNS[i % DASH_PATTERNS.length]}"`
     parts.push(
-      `<polyline fill="none" ${style} points="${points.map(([at, value]) => `${fixed(x(at))},${fixed(y(value))}`).join(' ')}"/>`,
-      `<path d="M${legend} 32h20" ${style}/><text x="${legend + 26}" y="36">${escaped(name)}</text>`,
+      `<polyline fill="none" ${style} points="${points.map(([at, value]) => `${formatCoordinate(x(at))},${formatCoordinate(y(value))}`).join(' ')}"/>`,
+      `<path d="M${legend} 32h20" ${style}/><text x="${legend + 26}" y="36">${escapeXml(name)}</text>`,
     )
     legend += 46 + 7.5 * name.length
   }
   return (
-    `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${HEIGHT}" role="img" aria-label="${escaped(title)}" ` +
+    `<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 ${width} ${HEIGHT}" role="img" aria-label="${escapeXml(title)}" ` +
     `font-family="system-ui,sans-serif" font-size="12" fill="currentColor">${parts.join('')}</svg>`
   )
 }
 
-export const escaped = (text: string): string => text.replace(/[&<>"]/g, (sign) => `&#${sign.charCodeAt(0)};`)
+export const escapeXml = (text: string): string =>
+  text.replace(/[&<>"]/g, (sign) => `&#${sign.charCodeAt(0)};`)
 
-const fixed = (value: number): string => value.toFixed(1)
+const formatCoordinate = (value: number): string => value.toFixed(1)
 
 /** Returns evenly spaced, round tick values from 0 to at least `high`. */
-function steps(high: number): number[] {
+function linearTicks(high: number): number[] {
   const rough = high / 5
   const ten = 10 ** Math.floor(Math.log10(rough || 1))
   const step = [1, 2, 5, 10].map((one) => one * ten).find((one) => one >= rough) ?? 1
   return Array.from({ length: Math.ceil(high / step) + 1 }, (_, i) => i * step)
 }
 
-function decades(low: number, high: number): number[] {
+function logarithmicTicks(low: number, high: number): number[] {
   const from = Math.floor(Math.log10(low))
   const to = Math.max(from + 1, Math.ceil(Math.log10(high)))
   return Array.from({ length: to - from + 1 }, (_, i) => 10 ** (from + i))
 }
 
-const short = (value: number): string =>
+const formatTickLabel = (value: number): string =>
   value >= 1e6
     ? `${+(value / 1e6).toFixed(2)}M`
     : value >= 1e4

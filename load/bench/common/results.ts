@@ -7,7 +7,7 @@ import { cpus, release, totalmem } from 'node:os'
 import { join } from 'node:path'
 
 const ROOT = join(import.meta.dirname, '../../..')
-const FOLDER = join(ROOT, 'load/results')
+const RESULTS_FOLDER = join(ROOT, 'load/results')
 
 export type Result = {
   readonly title: string
@@ -20,18 +20,18 @@ export type Result = {
   readonly images?: Readonly<Record<string, string>>
 }
 
-export const machine = (): string =>
+export const describeMachine = (): string =>
   `${cpus()[0]?.model.trim() ?? 'unknown CPU'}, ${cpus().length} cores, ${Math.round(totalmem() / 2 ** 30)} GiB, Linux ${release()}, Node ${process.version}`
 
 /** Flags that a benchmark uses only to re-execute itself. */
-const INTERNAL = ['--pinned', '--inside']
+const INTERNAL_FLAGS = ['--pinned', '--inside']
 
 /**
  * Returns the command line of this npm script run. Other checkouts are named by commit instead of by path.
  */
-export function invocationOf(suite: string, args = process.argv.slice(2)): string {
+export function formatCommandLine(suite: string, args = process.argv.slice(2)): string {
   const shownArgs = args.map((arg, i) => (args[i - 1] === '--beside' ? `../skep-${commitOf(arg)}` : arg))
-  return [`npm run bench -- ${suite}`, ...shownArgs.filter((arg) => !INTERNAL.includes(arg))].join(' ')
+  return [`npm run bench -- ${suite}`, ...shownArgs.filter((arg) => !INTERNAL_FLAGS.includes(arg))].join(' ')
 }
 
 const commitOf = (tree: string): string =>
@@ -42,20 +42,20 @@ const commitOf = (tree: string): string =>
 export function saveResult(name: string, result: Result, at = new Date()): string {
   const date = at.toISOString().slice(0, 10)
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as { version: string }
-  mkdirSync(FOLDER, { recursive: true })
+  mkdirSync(RESULTS_FOLDER, { recursive: true })
   const pictures = Object.entries(result.images ?? {}).map(([file, svg]) => {
-    writeFileSync(join(FOLDER, `${date}-${file}`), svg)
+    writeFileSync(join(RESULTS_FOLDER, `${date}-${file}`), svg)
     return `![${file.replace(/\..*$/, '')}](${date}-${file})\n`
   })
   const page = [
     `# ${result.title}\n`,
-    `${date}, Skep ${version} (${commitOf(ROOT)}), ${machine()}\n`,
+    `${date}, Skep ${version} (${commitOf(ROOT)}), ${describeMachine()}\n`,
     `\`\`\`\n${result.command}\n\`\`\`\n`,
     ...pictures,
     `\`\`\`\n${result.text.trim()}\n\`\`\`\n`,
     `<details><summary>Raw figures</summary>\n\n\`\`\`json\n${JSON.stringify(result.raw)}\n\`\`\`\n\n</details>\n`,
   ]
-  const path = join(FOLDER, `${date}-${name}.md`)
+  const path = join(RESULTS_FOLDER, `${date}-${name}.md`)
   writeFileSync(path, page.join('\n'))
   return path
 }

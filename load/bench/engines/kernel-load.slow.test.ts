@@ -13,7 +13,7 @@ import { buildModel } from '../../generator/model.ts'
 import { KernelLoad } from './kernel-load.ts'
 import { PORT, runInClientNamespace, type VethPair, vethPairOf } from './veth.ts'
 
-const SELF = [process.execPath, import.meta.filename]
+const SELF_COMMAND = [process.execPath, import.meta.filename]
 /** The test tracker's responses for a swarm that has one leecher. */
 const RESPONSES = {
   right: { action: ANNOUNCE, leechers: 1 },
@@ -21,14 +21,14 @@ const RESPONSES = {
   error: { action: ERROR, leechers: 1 },
 }
 const MAX_ROUNDS = 200
-const cablesOf = (owner: string) =>
+const vethPairsWithResponses = (owner: string) =>
   Object.entries(RESPONSES).map(([name, response], i) => ({
     name,
     response,
     veth: vethPairOf(Number(owner), i),
   }))
 
-async function serve(
+async function serveFixedResponse(
   { client, server }: VethPair,
   { action, leechers }: typeof RESPONSES.right,
 ): Promise<void> {
@@ -43,8 +43,15 @@ async function serve(
 }
 
 async function runClient(owner: string): Promise<void> {
-  const cables = cablesOf(owner)
-  const server = spawn('ip', ['netns', 'exec', cables[0]!.veth.server.namespace, ...SELF, 'server', owner])
+  const cables = vethPairsWithResponses(owner)
+  const server = spawn('ip', [
+    'netns',
+    'exec',
+    cables[0]!.veth.server.namespace,
+    ...SELF_COMMAND,
+    'server',
+    owner,
+  ])
   process.on('exit', () => server.kill())
   await once(server.stdout, 'data')
   const model = buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 })
@@ -52,7 +59,7 @@ async function runClient(owner: string): Promise<void> {
     const load = await KernelLoad.open(veth, model)
     let [verified, faults] = [0, 0]
     for (let n = 0; n < MAX_ROUNDS && verified + faults === 0; n++)
-      ({ verified, faults } = await load.saturate(1, 20, []))
+      ({ verified, faults } = await load.measureSaturated(1, 20, []))
     assert.deepEqual([verified > 0, faults > 0], [name !== 'error', name !== 'right'], name)
   }
   process.exit(0)
@@ -61,7 +68,7 @@ async function runClient(owner: string): Promise<void> {
 const [role, owner = ''] = process.argv.slice(2)
 if (role === 'client') await runClient(owner)
 else if (role === 'server') {
-  for (const { veth, response } of cablesOf(owner)) await serve(veth, response)
+  for (const { veth, response } of vethPairsWithResponses(owner)) await serveFixedResponse(veth, response)
   process.stdout.write('ready')
 } else {
   const skip =
@@ -71,7 +78,7 @@ else if (role === 'server') {
     skip,
   }, () => {
     assert.equal(
-      runInClientNamespace(Object.keys(RESPONSES).length, [...SELF, 'client', String(process.pid)]),
+      runInClientNamespace(Object.keys(RESPONSES).length, [...SELF_COMMAND, 'client', String(process.pid)]),
       0,
     )
   })

@@ -7,23 +7,23 @@ import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { parseIPv4 } from '@skep/wire/net/ip.ts'
 import { CONNECT } from '@skep/wire/tracker/udp-tracker.ts'
-import { type Model, sizeOf } from '../../generator/model.ts'
-import { type Random, seeded } from '../../generator/random.ts'
+import { type Model, swarmSizeOf } from '../../generator/model.ts'
+import { type Random, seededRandom } from '../../generator/random.ts'
 import { writeAnnounce, writeConnect } from '../../generator/requests.ts'
-import { faultsOf, newTally, Swarms, Verifier } from '../../generator/verify.ts'
+import { countFaults, ExpectedSwarms, newTally, Verifier } from '../../generator/verify.ts'
 import { cpuByThread } from '../../stats/process-cost.ts'
-import { FrameGenerator, type Pace } from './packet-generator.ts'
+import { FrameGenerator, type SendPacing } from './packet-generator.ts'
 import { FRAME_BYTES } from './programs.ts'
 import { PORT, type VethPair } from './veth.ts'
 
 export const NUMWANT = 30
 /** Spoofed datagrams per legitimate one during a flood. */
-export const FLOOD_TIMES = 10
+export const FLOOD_FACTOR = 10
 const SOURCE_LAYOUT = { addresses: 1, sockets: 1 }
 /** Byte offsets of the IP header, the UDP header and the payload in a frame. */
-const [IP, UDP, BODY] = [14, 34, 42]
+const [IP_OFFSET, UDP_OFFSET, PAYLOAD_OFFSET] = [14, 34, 42]
 /** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
-const ID_RENEW_MS = 45_000
+const CONNECTION_ID_RENEW_MS = 45_000
 const [CONNECT_RETRY_MS, MAX_CONNECTS] = [100, 100]
 /** Minimum size of the frame table, so that spoofed frames do not repeat sooner. */
 const MIN_FRAMES = 65_536
@@ -46,13 +46,13 @@ export class KernelLoad {
   private readonly socket: Socket
   private readonly frameGenerator: FrameGenerator
   private readonly verifier: Verifier
-  private readonly random = seeded(1)
-  private readonly frames: number
+  private readonly random = seededRandom(1)
+  private readonly frameCount: number
   /** The peer for each position in the frame table. It repeats if the table is larger than the population. */
-  private readonly order: Uint32Array
-  private filled = { atMs: Number.NEGATIVE_INFINITY, every: 0 }
-  private verified = 0
-  private connects = 0
+  private readonly peerByFrame: Uint32Array
+  private lastFrameFill = { atMs: Number.NEGATIVE_INFINITY, every: 0 }
+  private verifiedCount = 0
+  private connectCount = 0
 
   /** Opens a load. The tracker must already know the model's peers, all at the client end's address. */
   static async open(veth: VethPair, model: Model): Promise<KernelLoad> {
@@ -66,25 +66,28 @@ export class KernelLoad {
     this.veth = veth
     this.model = model
     this.socket = socket
-    this.frames = Math.ceil(Math.max(model.shape.peers, MIN_FRAMES) / (FLOOD_TIMES + 1)) * (FLOOD_TIMES + 1)
-    this.order = shuffled(model.shape.peers, this.random)
-    this.frameGenerator = new FrameGenerator(veth, socket.address().port, this.frames)
-    this.verifier = new Verifier(new Swarms(model, true), SOURCE_LAYOUT, 4, [parseIPv4(veth.client.address)!])
+    this.frameCount =
+      Math.ceil(Math.max(model.shape.peers, MIN_FRAMES) / (FLOOD_FACTOR + 1)) * (FLOOD_FACTOR + 1)
+    this.peerByFrame = shuffledIndexes(model.shape.peers, this.random)
+    this.frameGenerator = new FrameGenerator(veth, socket.address().port, this.frameCount)
+    this.verifier = new Verifier(new ExpectedSwarms(model, true), SOURCE_LAYOUT, 4, [
+      parseIPv4(veth.client.address)!,
+    ])
     socket.on('message', (response) => {
-      if (response.length < 16 || response.readInt32BE(0) !== CONNECT) this.verify(response)
-      else if (response.readInt32BE(4) === this.connects) socket.emit('id', response.subarray(8))
+      if (response.length < 16 || response.readInt32BE(0) !== CONNECT) this.verifyResponse(response)
+      else if (response.readInt32BE(4) === this.connectCount) socket.emit('id', response.subarray(8))
     })
   }
 
   /** Sends as fast as responses arrive. `pids` are the processes whose CPU time counts as the server's. */
-  saturate(window: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
-    return this.round({ window, perSecond: Number.POSITIVE_INFINITY }, 1, ms, pids)
+  measureSaturated(window: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
+    return this.runRound({ window, perSecond: Number.POSITIVE_INFINITY }, 1, ms, pids)
   }
 
   /** Sends a flood at a fixed rate, regardless of responses. */
-  flood(honestPerSecond: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
-    const every = FLOOD_TIMES + 1
-    return this.round(
+  measureUnderFlood(honestPerSecond: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
+    const every = FLOOD_FACTOR + 1
+    return this.runRound(
       { window: Number.MAX_SAFE_INTEGER, perSecond: honestPerSecond * every },
       every,
       ms,
@@ -93,40 +96,48 @@ export class KernelLoad {
   }
 
   /** Runs one round in which one of every `every` frames is legitimate. */
-  private async round(pace: Pace, every: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
-    if (every !== this.filled.every || performance.now() - this.filled.atMs > ID_RENEW_MS) {
+  private async runRound(
+    pace: SendPacing,
+    every: number,
+    ms: number,
+    pids: readonly number[],
+  ): Promise<KernelRound> {
+    if (
+      every !== this.lastFrameFill.every ||
+      performance.now() - this.lastFrameFill.atMs > CONNECTION_ID_RENEW_MS
+    ) {
       const id = await this.connect()
-      this.frameGenerator.fill((frames) => this.write(frames, id, every))
-      this.filled = { atMs: performance.now(), every }
+      this.frameGenerator.fillFrameTable((frames) => this.writeFrames(frames, id, every))
+      this.lastFrameFill = { atMs: performance.now(), every }
     }
     const tally = Object.assign(this.verifier.tally, newTally())
-    this.verified = 0
+    this.verifiedCount = 0
     const before = cpuByThread(pids)
-    this.frameGenerator.send(pace, Math.floor(this.random.unit() * this.frames), ms)
+    this.frameGenerator.send(pace, Math.floor(this.random.unit() * this.frameCount), ms)
     const after = cpuByThread(pids)
-    const { sent, answers: responses, others } = this.frameGenerator.counted()
+    const { sent, answers: responses, others } = this.frameGenerator.readCounters()
     // This connect is a barrier. Its response arrives after the samples and after the tracker's backlog.
     await this.connect()
     // In a flood, ignore responses that come from a backlog afterwards. A longer flood would have lost them.
-    const received = every === 1 ? this.frameGenerator.counted().answers : responses
+    const received = every === 1 ? this.frameGenerator.readCounters().answers : responses
     const spent = [...after].map(([name, us]) => [name, (us - (before.get(name) ?? 0)) / responses] as const)
     const [legitimateSent, seconds] = [sent / every, ms / 1000]
-    const unseen = responses > 0 && this.verified === 0 ? 1 : 0
+    const unseen = responses > 0 && this.verifiedCount === 0 ? 1 : 0
     return {
       requestsPerSecond: legitimateSent / seconds,
       responsesPerSecond: responses / seconds,
       loss: Math.max(0, 1 - received / legitimateSent),
       cpuUs: spent.reduce((sum, [, us]) => sum + us, 0),
       threads: Object.fromEntries(spent.filter(([, us]) => us >= 0.01)),
-      verified: this.verified,
-      faults: faultsOf(tally) + tally.fewerThanAvailable + others + unseen,
+      verified: this.verifiedCount,
+      faults: countFaults(tally) + tally.fewerThanAvailable + others + unseen,
     }
   }
 
   /** Returns a new 8-byte connection ID. */
   private async connect(): Promise<Buffer> {
     const request = new Uint8Array(16)
-    writeConnect(request, 0, ++this.connects)
+    writeConnect(request, 0, ++this.connectCount)
     this.socket.send(request)
     const retry = setInterval(() => this.socket.send(request), CONNECT_RETRY_MS)
     const signal = AbortSignal.timeout(CONNECT_RETRY_MS * MAX_CONNECTS)
@@ -134,20 +145,20 @@ export class KernelLoad {
     return id as Buffer
   }
 
-  private write(frames: Uint8Array, id: Buffer, every: number): void {
+  private writeFrames(frames: Uint8Array, id: Buffer, every: number): void {
     const { model, random } = this
     const view = new DataView(frames.buffer, frames.byteOffset)
-    const head = headOf(this.veth, this.socket.address().port)
-    for (let i = 0, at = 0; i < this.frames; i++, at += FRAME_BYTES) {
-      const peer = this.order[i % this.order.length]!
+    const head = buildFrameHeaders(this.veth, this.socket.address().port)
+    for (let i = 0, at = 0; i < this.frameCount; i++, at += FRAME_BYTES) {
+      const peer = this.peerByFrame[i % this.peerByFrame.length]!
       const torrent = model.torrentOf[peer]!
       const rank = peer - model.start[torrent]!
       const [idHigh, idLow] = [id.readInt32BE(0), id.readInt32BE(4)]
       frames.set(head, at)
       // Spoof the source address. The connection ID is invalid there, and the tracker must compute it to find
       // out.
-      if (i % every !== 0) view.setUint16(at + IP + 14, 0x4000 + (random.next() & 0x7fff))
-      writeAnnounce(frames, at + BODY, model, SOURCE_LAYOUT, {
+      if (i % every !== 0) view.setUint16(at + IP_OFFSET + 14, 0x4000 + (random.next() & 0x7fff))
+      writeAnnounce(frames, at + PAYLOAD_OFFSET, model, SOURCE_LAYOUT, {
         transaction: i,
         torrent,
         rank,
@@ -156,27 +167,27 @@ export class KernelLoad {
         idHigh,
         idLow,
       })
-      view.setUint16(at + IP + 10, checksum(view, at + IP, at + UDP, 0))
-      const sum = checksum(view, at + IP + 12, at + FRAME_BYTES, 17 + FRAME_BYTES - UDP)
-      view.setUint16(at + UDP + 6, sum === 0 ? 0xffff : sum)
+      view.setUint16(at + IP_OFFSET + 10, internetChecksum(view, at + IP_OFFSET, at + UDP_OFFSET, 0))
+      const sum = internetChecksum(view, at + IP_OFFSET + 12, at + FRAME_BYTES, 17 + FRAME_BYTES - UDP_OFFSET)
+      view.setUint16(at + UDP_OFFSET + 6, sum === 0 ? 0xffff : sum)
     }
   }
 
-  private verify(response: Buffer): void {
+  private verifyResponse(response: Buffer): void {
     const { model, verifier } = this
-    this.verified++
-    const position = response.length < 8 ? this.frames : response.readUInt32BE(4)
-    const peer = position < this.frames ? this.order[position % this.order.length]! : -1
+    this.verifiedCount++
+    const position = response.length < 8 ? this.frameCount : response.readUInt32BE(4)
+    const peer = position < this.frameCount ? this.peerByFrame[position % this.peerByFrame.length]! : -1
     const torrent = model.torrentOf[peer]
     if (torrent === undefined) verifier.tally.unknownTransaction++
     else {
-      const [rank, size] = [peer - model.start[torrent]!, sizeOf(model, torrent)]
+      const [rank, size] = [peer - model.start[torrent]!, swarmSizeOf(model, torrent)]
       verifier.announce(response, 0, response.length, torrent, rank, NUMWANT, size, model.seeders[torrent]!)
     }
   }
 }
 
-function shuffled(count: number, random: Random): Uint32Array {
+function shuffledIndexes(count: number, random: Random): Uint32Array {
   const order = new Uint32Array(count)
   for (let i = 0; i < count; i++) {
     const j = Math.floor(random.unit() * (i + 1))
@@ -187,17 +198,17 @@ function shuffled(count: number, random: Random): Uint32Array {
 }
 
 /** Returns the Ethernet, IPv4 and UDP headers, without checksums. */
-function headOf({ client, server }: VethPair, port: number): Uint8Array {
+function buildFrameHeaders({ client, server }: VethPair, port: number): Uint8Array {
   return Uint8Array.from([
     ...Buffer.from(`${server.mac}${client.mac}`.replaceAll(':', ''), 'hex'),
-    ...[8, 0, 0x45, 0, 0, FRAME_BYTES - IP, 0, 0, 0x40, 0, 64, 17, 0, 0],
+    ...[8, 0, 0x45, 0, 0, FRAME_BYTES - IP_OFFSET, 0, 0, 0x40, 0, 64, 17, 0, 0],
     ...[...parseIPv4(client.address)!, ...parseIPv4(server.address)!],
-    ...[port >>> 8, port & 0xff, PORT >>> 8, PORT & 0xff, 0, FRAME_BYTES - UDP, 0, 0],
+    ...[port >>> 8, port & 0xff, PORT >>> 8, PORT & 0xff, 0, FRAME_BYTES - UDP_OFFSET, 0, 0],
   ])
 }
 
 /** Computes the Internet checksum (RFC 1071). */
-function checksum(view: DataView, from: number, to: number, more: number): number {
+function internetChecksum(view: DataView, from: number, to: number, more: number): number {
   let sum = more
   for (let at = from; at < to; at += 2) sum += view.getUint16(at)
   while (sum > 0xffff) sum = (sum & 0xffff) + (sum >>> 16)

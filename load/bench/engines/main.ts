@@ -10,30 +10,30 @@ import { InvalidArgumentError, integerArgumentParser, newCommand } from '@skep/c
 import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { nameListParser } from '@skep/testing/harness/suite.ts'
-import { measure } from '../../generator/measure.ts'
+import { measureWorkload } from '../../generator/measure.ts'
 import { buildModel } from '../../generator/model.ts'
-import { short } from '../../stats/table.ts'
-import { machine, saveResult } from '../common/results.ts'
-import { baseWork } from '../rivals/setup.ts'
-import { FLOOD_TIMES, NUMWANT } from './kernel-load.ts'
+import { formatWithSuffix } from '../../stats/table.ts'
+import { describeMachine, saveResult } from '../common/results.ts'
+import { baseWorkload } from '../rivals/setup.ts'
+import { FLOOD_FACTOR, NUMWANT } from './kernel-load.ts'
 import { costTable, floodTable, type Series } from './report.ts'
-import { buildsOf, isTree, type MeasuredServer, startMeasuredServer } from './trackers.ts'
+import { isSkepCheckout, listBuilds, type MeasuredServer, startMeasuredServer } from './trackers.ts'
 import { runInClientNamespace, vethPairOf } from './veth.ts'
 
-const ROWS = ['card', 'clients', 'flood']
+const MEASUREMENT_NAMES = ['card', 'clients', 'flood']
 /** JIT warm-up before the first round, warm-up before each round, and the length of a round. */
-const [COMPILE_MS, WARM_MS, ROUND_MS] = [1500, 100, 400]
+const [COMPILE_MS, WARMUP_MS, ROUND_MS] = [1500, 100, 400]
 /**
  * The kernel-side generator starts no burst while this many announces are unanswered. It is enough to keep a
  * worker busy.
  */
-const WINDOW = 512
+const MAX_IN_FLIGHT = 512
 const HONEST_PER_SECOND = [20_000, 50_000]
 /** A flood round lasts much longer than any buffer can absorb. */
 const [FLOOD_MS, MAX_FLOOD_ROUNDS] = [1000, 3]
 
-function addTree(tree: string, trees: readonly string[] = []): string[] {
-  if (isTree(tree)) return [...trees, tree]
+function appendCheckout(tree: string, trees: readonly string[] = []): string[] {
+  if (isSkepCheckout(tree)) return [...trees, tree]
   throw new InvalidArgumentError('It must be a Skep checkout with installed packages; run npm ci there')
 }
 
@@ -47,8 +47,13 @@ const command = newCommand(
   'Compare the CPU time per response of sockets and AF_XDP.',
 )
   .option('--rounds <n>', 'Number of interleaved rounds.', integerArgumentParser(1), 15)
-  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, nameListParser(ROWS), ROWS)
-  .option('--beside <tree>', 'Also measure another Skep checkout with sockets. Repeatable.', addTree)
+  .option(
+    '--rows <names>',
+    `Measure only these rows: ${MEASUREMENT_NAMES.join(',')}.`,
+    nameListParser(MEASUREMENT_NAMES),
+    MEASUREMENT_NAMES,
+  )
+  .option('--beside <tree>', 'Also measure another Skep checkout with sockets. Repeatable.', appendCheckout)
   .option('--torrents <n>', 'Number of peers in the swarm table.', integerArgumentParser(1), 10_000)
   .option('--peers <n>', 'Number of peers in the swarm table.', integerArgumentParser(1), 100_000)
   .option('--save', 'Save the tables and raw data in load/results.')
@@ -76,17 +81,17 @@ type Row = { readonly title: string; readonly table: string; readonly series: Se
 
 const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
-async function compare(options: Options, commandLine: string): Promise<number> {
+async function compareEngines(options: Options, commandLine: string): Promise<number> {
   const { torrents, peers } = options
   const model = buildModel({ torrents, peers, skew: 1, seeders: 0.5, seed: 1 })
   const folder = mkdtempSync(join(tmpdir(), 'skep-engines-'))
   const all: MeasuredServer[] = []
   try {
-    for (const [i, build] of buildsOf(options.beside ?? []).entries()) {
+    for (const [i, build] of listBuilds(options.beside ?? []).entries()) {
       all.push(await startMeasuredServer(build, vethPairOf(options.inside!, i), model, folder))
       log(`${build.name}: ready`)
     }
-    process.stdout.write(`\n${machine()}\n`)
+    process.stdout.write(`\n${describeMachine()}\n`)
     const rows: Row[] = []
     for await (const row of measureRows(all, options)) {
       process.stdout.write(`\n${row.title}\n${row.table}\n`)
@@ -107,25 +112,25 @@ async function compare(options: Options, commandLine: string): Promise<number> {
 }
 
 async function* measureRows(all: readonly MeasuredServer[], { rows, rounds }: Options): AsyncGenerator<Row> {
-  for (const { kernel } of all) await kernel.saturate(WINDOW, COMPILE_MS, [])
+  for (const { kernel } of all) await kernel.measureSaturated(MAX_IN_FLIGHT, COMPILE_MS, [])
   if (rows.includes('card')) {
-    const series = await interleave(all, rounds, async ({ kernel, pids }) => {
-      await kernel.saturate(WINDOW, WARM_MS, [])
-      return await kernel.saturate(WINDOW, ROUND_MS, pids)
+    const series = await runInterleavedRounds(all, rounds, async ({ kernel, pids }) => {
+      await kernel.measureSaturated(MAX_IN_FLIGHT, WARMUP_MS, [])
+      return await kernel.measureSaturated(MAX_IN_FLIGHT, ROUND_MS, pids)
     })
     yield { title: `Raw frames, as from a network card, ${rounds} rounds`, table: costTable(series), series }
   }
   if (rows.includes('clients')) {
-    const work = baseWork(NUMWANT)
+    const work = baseWorkload(NUMWANT)
     // Warm up again, because scrapes and connects trigger recompilation.
     for (const { generator } of all) {
       await generator.connect(work.timeoutMs)
       await generator.run(work, COMPILE_MS)
       await generator.drain(work, 200)
     }
-    const series = await interleave(all, rounds, async ({ generator, pids }) => {
+    const series = await runInterleavedRounds(all, rounds, async ({ generator, pids }) => {
       await generator.connect(work.timeoutMs)
-      const round = await measure(generator, work, { warmMs: WARM_MS, ms: ROUND_MS, pids })
+      const round = await measureWorkload(generator, work, { warmMs: WARMUP_MS, ms: ROUND_MS, pids })
       await generator.drain(work, 200)
       return { ...round, verified: round.responses }
     })
@@ -133,8 +138,10 @@ async function* measureRows(all: readonly MeasuredServer[], { rows, rounds }: Op
   }
   for (const honest of rows.includes('flood') ? HONEST_PER_SECOND : []) {
     const count = Math.min(rounds, MAX_FLOOD_ROUNDS)
-    const series = await interleave(all, count, ({ kernel, pids }) => kernel.flood(honest, FLOOD_MS, pids))
-    const title = `${short(honest)} honest announces per second among ${short(honest * FLOOD_TIMES)} forged ones`
+    const series = await runInterleavedRounds(all, count, ({ kernel, pids }) =>
+      kernel.measureUnderFlood(honest, FLOOD_MS, pids),
+    )
+    const title = `${formatWithSuffix(honest)} honest announces per second among ${formatWithSuffix(honest * FLOOD_FACTOR)} forged ones`
     yield { title: `${title}, ${count} rounds`, table: floodTable(series), series }
   }
 }
@@ -142,7 +149,7 @@ async function* measureRows(all: readonly MeasuredServer[], { rows, rounds }: Op
 /**
  * Runs `count` rounds, reversing the order each time so that drift in the machine's speed favors no build.
  */
-async function interleave<R>(
+async function runInterleavedRounds<R>(
   all: readonly MeasuredServer[],
   count: number,
   round: (server: MeasuredServer) => Promise<R>,
@@ -159,13 +166,13 @@ async function main(args: string[]): Promise<number> {
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
   if (options.inside !== undefined)
-    return await compare(options, ['npm run bench -- engines', ...args.slice(2)].join(' '))
+    return await compareEngines(options, ['npm run bench -- engines', ...args.slice(2)].join(' '))
   if (process.getuid?.() !== 0 || !hasProgram('ip') || !hasProgram('ethtool')) {
     log('this benchmark needs Linux, root, ip (iproute2) and ethtool')
     return 77
   }
   const again = [process.execPath, fileURLToPath(import.meta.url), '--inside', String(process.pid), ...args]
-  return runInClientNamespace(buildsOf(options.beside ?? []).length, again)
+  return runInClientNamespace(listBuilds(options.beside ?? []).length, again)
 }
 
 process.exit(await main(process.argv.slice(2)))

@@ -1,7 +1,7 @@
 // Formats the result tables of `npm run bench -- engines`. Ratios are computed between interleaved rounds.
 
 import { median, medianInterval } from '../../stats/statistics.ts'
-import { fixed, short, table } from '../../stats/table.ts'
+import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
 import type { KernelRound } from './kernel-load.ts'
 
 type Round = Pick<KernelRound, 'responsesPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verified' | 'faults'>
@@ -16,15 +16,15 @@ export function costTable(series: Series): string {
     const [low, high] = medianInterval(ratios)
     return [
       name,
-      ...[cpuUs, threadUs(rounds, 'napi/'), threadUs(rounds, 'skep-udp')].map((us) => fixed(us)),
-      ...[1e6 / cpuUs, median(rounds.map((round) => round.responsesPerSecond))].map(short),
-      fixed(median(rounds.map(({ loss }) => 100 * loss)), 1),
-      wrongOf(rounds),
-      rounds === xdp ? '' : `${fixed(median(ratios))} (${fixed(low)} to ${fixed(high)})`,
+      ...[cpuUs, threadUs(rounds, 'napi/'), threadUs(rounds, 'skep-udp')].map((us) => formatFixed(us)),
+      ...[1e6 / cpuUs, median(rounds.map((round) => round.responsesPerSecond))].map(formatWithSuffix),
+      formatFixed(median(rounds.map(({ loss }) => 100 * loss)), 1),
+      formatFaultCount(rounds),
+      rounds === xdp ? '' : `${formatFixed(median(ratios))} (${formatFixed(low)} to ${formatFixed(high)})`,
     ]
   })
   const costs = ['CPU us/response', 'receiving', 'worker', 'responses/s per core']
-  return table(['engine', ...costs, 'seen/s', '% lost', 'wrong', 'AF_XDP / this (95 %)'], rows)
+  return formatTable(['engine', ...costs, 'seen/s', '% lost', 'wrong', 'AF_XDP / this (95 %)'], rows)
 }
 
 export function floodTable(series: Series<KernelRound>): string {
@@ -32,13 +32,13 @@ export function floodTable(series: Series<KernelRound>): string {
     const shares = rounds.map(({ loss }) => 100 * (1 - loss))
     return [
       name,
-      short(median(rounds.map((round) => round.requestsPerSecond))),
-      ...[median(shares), Math.min(...shares), Math.max(...shares)].map((share) => fixed(share, 1)),
-      fixed(median(rounds.map((round) => (round.cpuUs * round.responsesPerSecond) / 1e6))),
-      wrongOf(rounds),
+      formatWithSuffix(median(rounds.map((round) => round.requestsPerSecond))),
+      ...[median(shares), Math.min(...shares), Math.max(...shares)].map((share) => formatFixed(share, 1)),
+      formatFixed(median(rounds.map((round) => (round.cpuUs * round.responsesPerSecond) / 1e6))),
+      formatFaultCount(rounds),
     ]
   })
-  return table(['engine', 'honest/s sent', '% answered', 'least', 'most', 'cores', 'wrong'], rows)
+  return formatTable(['engine', 'honest/s sent', '% answered', 'least', 'most', 'cores', 'wrong'], rows)
 }
 
 const sum = (values: readonly number[]): number => values.reduce((all, value) => all + value, 0)
@@ -50,5 +50,5 @@ const threadUs = (rounds: readonly Round[], prefix: string): number =>
     ),
   )
 
-const wrongOf = (rounds: readonly Round[]): string =>
-  `${sum(rounds.map(({ faults }) => faults))} of ${short(sum(rounds.map(({ verified }) => verified)))}`
+const formatFaultCount = (rounds: readonly Round[]): string =>
+  `${sum(rounds.map(({ faults }) => faults))} of ${formatWithSuffix(sum(rounds.map(({ verified }) => verified)))}`

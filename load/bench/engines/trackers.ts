@@ -11,16 +11,16 @@ import type { Model } from '../../generator/model.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
 import { readConfigurationReference } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
-import { baseWork } from '../rivals/setup.ts'
+import { baseWorkload } from '../rivals/setup.ts'
 import { KernelLoad, NUMWANT } from './kernel-load.ts'
 import { CLIENT_CORE, PORT, pinReceiver, SERVER_CORE, type VethPair } from './veth.ts'
 
 const ROOT = fileURLToPath(new URL('../../..', import.meta.url))
-const SOURCES = 8
-const READY_MS = 60_000
-const PRELOAD_MS = 120_000
+const SOURCE_SOCKET_COUNT = 8
+const READY_TIMEOUT_MS = 60_000
+const PRELOAD_TIMEOUT_MS = 120_000
 /** Each flag is passed only if the checkout's configuration reference lists it. */
-const FLAGS = {
+const TRACKER_FLAGS = {
   '--udp-port': String(PORT),
   '--http-port': '0',
   '--control-port': '0',
@@ -44,20 +44,21 @@ export type MeasuredServer = {
   readonly pids: readonly number[]
 }
 
-const nodeOf = (tree: string): string => resolve(tree, 'node_modules/.bin/node')
-export const isTree = (tree: string): boolean => existsSync(nodeOf(tree)) && existsSync(join(tree, 'skep.ts'))
+const nodeBinaryPath = (tree: string): string => resolve(tree, 'node_modules/.bin/node')
+export const isSkepCheckout = (tree: string): boolean =>
+  existsSync(nodeBinaryPath(tree)) && existsSync(join(tree, 'skep.ts'))
 
 /**
  * Returns the builds to compare, AF_XDP first. Other checkouts are named after their folders and use their
  * own Node.js.
  */
-export const buildsOf = (trees: readonly string[]): Build[] => [
+export const listBuilds = (trees: readonly string[]): Build[] => [
   { name: 'AF_XDP', root: ROOT, node: process.execPath, xdp: true },
   { name: 'sockets', root: ROOT, node: process.execPath, xdp: false },
   ...trees.map((root) => ({
     name: `sockets of ${basename(resolve(root))}`,
     root,
-    node: nodeOf(root),
+    node: nodeBinaryPath(root),
     xdp: false,
   })),
 ]
@@ -70,32 +71,32 @@ export async function startMeasuredServer(
 ): Promise<MeasuredServer> {
   const { name } = build
   const log = join(folder, `${veth.server.device}.log`)
-  const server = startServer(commandOf(build, veth, folder), { cores: SERVER_CORE, log })
+  const server = startServer(trackerCommand(build, veth, folder), { cores: SERVER_CORE, log })
   const target = { address: veth.server.address, port: PORT, family: 4 as const }
-  const sources = await defaultSources(target, SOURCES)
+  const sources = await defaultSources(target, SOURCE_SOCKET_COUNT)
   const { io, sourceLayout, raw } = await openSources(target, sources, {
     engine: 'auto',
     maxResponseBytes: 2048,
   })
   const generator = new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: 1 })
-  const missing = await Promise.race([generator.connect(READY_MS), server.exited])
+  const missing = await Promise.race([generator.connect(READY_TIMEOUT_MS), server.exited])
   if (missing !== 0)
     throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no response to connect requests'}`)
   pinReceiver(veth.client, CLIENT_CORE)
   const pids = [server.pid, pinReceiver(veth.server, SERVER_CORE)]
-  const left = await generator.preload({ ...baseWork(NUMWANT), window: 32 }, () => {}, PRELOAD_MS)
+  const left = await generator.preload({ ...baseWorkload(NUMWANT), window: 32 }, () => {}, PRELOAD_TIMEOUT_MS)
   if (left > 0) throw new Error(`${name}: ${left} peers were never acknowledged`)
   const logText = readFileSync(log, 'utf8')
   if (/xdp is not (active|in force)/.test(logText)) throw new Error(logText.trim())
   return { name, server, generator, kernel: await KernelLoad.open(veth, model), pids }
 }
 
-function commandOf({ root, node, xdp }: Build, { server }: VethPair, folder: string): string[] {
+function trackerCommand({ root, node, xdp }: Build, { server }: VethPair, folder: string): string[] {
   const reference = readConfigurationReference(root)
   return [
     ...['ip', 'netns', 'exec', server.namespace, node, join(root, 'skep.ts'), 'tracker'],
     ...['--host', server.address, '--data-dir', join(folder, server.device)],
-    ...Object.entries(FLAGS).flatMap((flag) => (reference.includes(flag[0]) ? flag : [])),
+    ...Object.entries(TRACKER_FLAGS).flatMap((flag) => (reference.includes(flag[0]) ? flag : [])),
     ...(xdp ? ['--udp-engine', 'xdp', '--udp-interface', server.device] : []),
   ]
 }

@@ -53,8 +53,8 @@ export function runInClientNamespace(vethPairCount: number, command: readonly st
   const { client, server } = vethPairOf(process.pid, 0)
   try {
     for (const { namespace } of [client, server]) {
-      run(`ip netns add ${namespace}`)
-      run(`ip -n ${namespace} link set lo up`)
+      runCommandLine(`ip netns add ${namespace}`)
+      runCommandLine(`ip -n ${namespace} link set lo up`)
     }
     for (let i = 0; i < vethPairCount; i++) createVethPair(vethPairOf(process.pid, i))
     const all = ['netns', 'exec', client.namespace, 'taskset', '-c', CLIENT_CORE, ...command]
@@ -65,26 +65,26 @@ export function runInClientNamespace(vethPairCount: number, command: readonly st
 }
 
 function createVethPair({ client, server, feeder }: VethPair): void {
-  run(`ip -n ${client.namespace} link add ${feeder[0]} type veth peer name ${feeder[1]}`)
-  for (const device of feeder) run(`ip -n ${client.namespace} link set ${device} up`)
+  runCommandLine(`ip -n ${client.namespace} link add ${feeder[0]} type veth peer name ${feeder[1]}`)
+  for (const device of feeder) runCommandLine(`ip -n ${client.namespace} link set ${device} up`)
   const peer = `peer name ${server.device} netns ${server.namespace}`
-  run(`ip -n ${client.namespace} link add ${client.device} type veth ${peer}`)
+  runCommandLine(`ip -n ${client.namespace} link add ${client.device} type veth ${peer}`)
   for (const end of [client, server]) {
     const { namespace, device, address, mac } = end
-    run(`ip -n ${namespace} addr add ${address}/16 dev ${device}`)
-    run(`ip -n ${namespace} link set ${device} address ${mac} up`)
+    runCommandLine(`ip -n ${namespace} addr add ${address}/16 dev ${device}`)
+    runCommandLine(`ip -n ${namespace} link set ${device} address ${mac} up`)
     // A veth device uses NAPI, like a real NIC, only if GRO is on and its peer has segmentation offload off.
-    run(`ip netns exec ${namespace} ethtool -K ${device} gro on tso off gso off tx off`)
-    set(end, 'threaded', 1)
+    runCommandLine(`ip netns exec ${namespace} ethtool -K ${device} gro on tso off gso off tx off`)
+    setDeviceAttribute(end, 'threaded', 1)
   }
   // Poll at the client end. Otherwise the server would pay for waking the client's core, which a real NIC
   // does not require.
-  set(client, 'gro_flush_timeout', POLL_NANOSECONDS)
-  set(client, 'napi_defer_hard_irqs', EMPTY_POLLS)
+  setDeviceAttribute(client, 'gro_flush_timeout', POLL_NANOSECONDS)
+  setDeviceAttribute(client, 'napi_defer_hard_irqs', EMPTY_POLLS)
 }
 
-const set = ({ namespace, device }: VethEnd, name: string, value: number): void =>
-  run(`ip netns exec ${namespace} tee /sys/class/net/${device}/${name}`, String(value))
+const setDeviceAttribute = ({ namespace, device }: VethEnd, name: string, value: number): void =>
+  runCommandLine(`ip netns exec ${namespace} tee /sys/class/net/${device}/${name}`, String(value))
 
 /** Pins the NAPI thread of this end to a core, and returns its PID. */
 export function pinReceiver({ device }: VethEnd, core: string): number {
@@ -94,15 +94,15 @@ export function pinReceiver({ device }: VethEnd, core: string): number {
       name = readFileSync(`/proc/${pid}/comm`, 'utf8')
     } catch {}
     if (!name.startsWith(`napi/${device}-`)) continue
-    run(`taskset -c -p ${core} ${pid}`)
+    runCommandLine(`taskset -c -p ${core} ${pid}`)
     // Give it real-time priority, so that it preempts processes as a NIC interrupt does.
-    run(`chrt -f -p 1 ${pid}`)
+    runCommandLine(`chrt -f -p 1 ${pid}`)
     return Number(pid)
   }
   throw new Error(`the kernel has no thread for ${device}`)
 }
 
-function run(line: string, input = ''): void {
+function runCommandLine(line: string, input = ''): void {
   const [program, ...args] = line.split(' ') as [string, ...string[]]
   const { status, stderr, error } = spawnSync(program, args, { encoding: 'utf8', input })
   if (status !== 0) throw new Error(`${line}: ${error?.message ?? stderr.trim()}`)

@@ -11,12 +11,12 @@ import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { canCreateNamespaces, runInNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { nameListParser } from '@skep/testing/harness/suite.ts'
-import { machine, saveResult } from '../common/results.ts'
-import { plotTimeline, printFailures } from './report.ts'
+import { describeMachine, saveResult } from '../common/results.ts'
+import { formatFailureResults, plotTimeline } from './report.ts'
 import { type BenchmarkResult, runBenchmark } from './run.ts'
 import { SCENARIOS } from './scenarios.ts'
 
-const CLIENTS = 24
+const CLIENT_COUNT = 24
 
 type Options = {
   replicas: readonly number[]
@@ -28,7 +28,7 @@ type Options = {
   inside?: string
 }
 
-const readSizes = (text: string): number[] =>
+const parseClusterSizes = (text: string): number[] =>
   text.split(',').map((one) => {
     if (!['3', '5'].includes(one)) throw new InvalidArgumentError('The cluster size must be 3 or 5')
     return Number(one)
@@ -38,7 +38,7 @@ const command = newCommand(
   'npm run bench -- failure',
   'Measure client latency during cluster faults. See docs/performance/benchmarks.md.',
 )
-  .option('--replicas <sizes>', 'Cluster sizes to measure.', readSizes, [3, 5])
+  .option('--replicas <sizes>', 'Cluster sizes to measure.', parseClusterSizes, [3, 5])
   .option('--rate <n>', 'Requests per second, over all clients.', integerArgumentParser(50, 5000), 1000)
   .option(
     '--scenarios <names>',
@@ -64,7 +64,7 @@ const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
 async function run(options: Options, commandLine: string): Promise<number> {
   const maxReplicas = Math.max(...options.replicas)
-  const { hosts, sources } = await setUpTestNetwork(true, maxReplicas, CLIENTS)
+  const { hosts, sources } = await setUpTestNetwork(true, maxReplicas, CLIENT_COUNT)
   const results: BenchmarkResult[] = []
   for (const count of options.replicas) {
     log(`== ${count} replicas, ${options.rate} requests per second`)
@@ -84,8 +84,8 @@ async function run(options: Options, commandLine: string): Promise<number> {
       }),
     )
   }
-  const text = printFailures(results)
-  process.stdout.write(`\n${machine()}\n${text}`)
+  const text = formatFailureResults(results)
+  process.stdout.write(`\n${describeMachine()}\n${text}`)
   if (options.save === true) {
     const images = Object.fromEntries(
       results.map((one) => [`failure-${one.replicas}.svg`, plotTimeline(one)]),

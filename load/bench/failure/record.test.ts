@@ -6,7 +6,7 @@ import type { RequestOutcome } from '@skep/testing/harness/cluster/client.ts'
 import { clientStats } from './record.ts'
 
 /** Returns one request per client every 100 ms. The `silent` clients get no responses between 1 s and 2 s. */
-const asked = (silent: readonly string[]): RequestOutcome[] =>
+const simulateOutcomes = (silent: readonly string[]): RequestOutcome[] =>
   ['a', 'b', 'c'].flatMap((source) =>
     Array.from({ length: 30 }, (_, i) => {
       const sentMs = 10_000 + i * 100
@@ -16,7 +16,12 @@ const asked = (silent: readonly string[]): RequestOutcome[] =>
   )
 
 test('counts unanswered requests in the second in which they were sent', () => {
-  const { requested: all, unanswered, seconds, maxMs } = clientStats(asked(['a', 'b']), 10_000, 13_000)
+  const {
+    requested: all,
+    unanswered,
+    seconds,
+    maxMs,
+  } = clientStats(simulateOutcomes(['a', 'b']), 10_000, 13_000)
   assert.deepEqual([all, unanswered, maxMs], [90, 20, 5])
   assert.deepEqual(
     seconds.map(({ answered, unanswered }) => [answered, unanswered]),
@@ -29,6 +34,6 @@ test('counts unanswered requests in the second in which they were sent', () => {
 })
 
 test('measures response gaps per client, not over all clients', () => {
-  assert.deepEqual(clientStats(asked(['a']), 10_000, 13_000).outageMs, [100, 1100])
-  assert.deepEqual(clientStats(asked(['a', 'b']), 10_000, 13_000).outageMs, [1100, 1100])
+  assert.deepEqual(clientStats(simulateOutcomes(['a']), 10_000, 13_000).outageMs, [100, 1100])
+  assert.deepEqual(clientStats(simulateOutcomes(['a', 'b']), 10_000, 13_000).outageMs, [1100, 1100])
 })

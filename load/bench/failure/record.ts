@@ -3,10 +3,10 @@
 
 import type { RequestOutcome } from '@skep/testing/harness/cluster/client.ts'
 import { quantile } from '../../stats/statistics.ts'
-import { longestGap } from '../cluster/outage.ts'
+import { longestGapMs } from '../cluster/outage.ts'
 
 /** Statistics of the requests sent during one second. `maxMs` is the maximum latency. */
-export type Second = {
+export type PerSecondStats = {
   readonly second: number
   readonly answered: number
   readonly unanswered: number
@@ -23,27 +23,27 @@ export type ClientStats = {
   readonly maxMs: number
   /** The median and the maximum, over all clients, of each client's longest gap between responses. */
   readonly outageMs: readonly [median: number, worst: number]
-  readonly seconds: readonly Second[]
+  readonly seconds: readonly PerSecondStats[]
 }
 
-const latencies = (of: readonly RequestOutcome[]): number[] =>
+const responseLatenciesMs = (of: readonly RequestOutcome[]): number[] =>
   of.flatMap(({ sentMs, respondedMs }) => (respondedMs === undefined ? [] : [respondedMs - sentMs]))
 
 /** Returns statistics for the requests sent from `fromMs` up to `toMs`. */
 export function clientStats(all: readonly RequestOutcome[], fromMs: number, toMs: number): ClientStats {
   const sent = all.filter(({ sentMs }) => sentMs >= fromMs && sentMs < toMs)
-  const took = latencies(sent)
+  const took = responseLatenciesMs(sent)
   const clients = [...Map.groupBy(all, ({ source }) => source).values()].map((theirs) =>
-    longestGap(
+    longestGapMs(
       theirs.flatMap(({ respondedMs }) => respondedMs ?? []),
       fromMs,
       toMs,
     ),
   )
   const bySecond = Map.groupBy(sent, ({ sentMs }) => Math.floor((sentMs - fromMs) / 1000))
-  const seconds = Array.from({ length: Math.ceil((toMs - fromMs) / 1000) }, (_, second): Second => {
+  const seconds = Array.from({ length: Math.ceil((toMs - fromMs) / 1000) }, (_, second): PerSecondStats => {
     const mine = bySecond.get(second) ?? []
-    const ms = latencies(mine)
+    const ms = responseLatenciesMs(mine)
     return {
       second,
       answered: ms.length,

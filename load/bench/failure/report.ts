@@ -1,18 +1,18 @@
 // Formats the results of the failure benchmark as a table with one row per scenario, and as a plot.
 
 import { median } from '../../stats/statistics.ts'
-import { table } from '../../stats/table.ts'
+import { formatTable } from '../../stats/table.ts'
 import { linePlot } from '../common/plot.ts'
 import type { BenchmarkResult, ScenarioRun } from './run.ts'
 import { SCENARIOS } from './scenarios.ts'
 
-const HEAD = [
+const TABLE_HEADER = [
   ...['while', 'asked', 'unanswered', 'p50 ms', 'p99 ms', 'longest ms'],
   ...['outage ms', 'worst', 'detected after', 'recovery'],
 ]
-const whole = (value: number): string => (Number.isFinite(value) ? value.toFixed(0) : '')
+const formatWholeNumber = (value: number): string => (Number.isFinite(value) ? value.toFixed(0) : '')
 
-function row(fixture: string, runs: readonly ScenarioRun[]): string[] {
+function formatScenarioRow(fixture: string, runs: readonly ScenarioRun[]): string[] {
   const sum = (pick: (act: ScenarioRun) => number): number => runs.reduce((all, act) => all + pick(act), 0)
   const middle = (pick: (act: ScenarioRun) => number): number => median(runs.map(pick))
   const asked = sum((act) => act.clientStats.requested)
@@ -22,24 +22,24 @@ function row(fixture: string, runs: readonly ScenarioRun[]): string[] {
     String(asked),
     `${unanswered} (${((100 * unanswered) / asked).toFixed(2)} %)`,
     middle((act) => act.clientStats.p50Ms).toFixed(1),
-    whole(middle((act) => act.clientStats.p99Ms)),
-    whole(Math.max(...runs.map((act) => act.clientStats.maxMs))),
-    whole(middle((act) => act.clientStats.outageMs[0])),
-    whole(Math.max(...runs.map((act) => act.clientStats.outageMs[1]))),
-    whole(middle((act) => act.detectionMs)),
-    whole(middle((act) => act.recoveryMs)),
+    formatWholeNumber(middle((act) => act.clientStats.p99Ms)),
+    formatWholeNumber(Math.max(...runs.map((act) => act.clientStats.maxMs))),
+    formatWholeNumber(middle((act) => act.clientStats.outageMs[0])),
+    formatWholeNumber(Math.max(...runs.map((act) => act.clientStats.outageMs[1]))),
+    formatWholeNumber(middle((act) => act.detectionMs)),
+    formatWholeNumber(middle((act) => act.recoveryMs)),
   ]
 }
 
-export function printFailures(courses: readonly BenchmarkResult[]): string {
+export function formatFailureResults(courses: readonly BenchmarkResult[]): string {
   return courses
     .map(({ replicas, clients, rate, keepaliveMs, runs, checked, violations }) => {
       const rows = [...Map.groupBy(runs, ({ scenario: fixture }) => fixture)].map(([fixture, list]) =>
-        row(fixture, list),
+        formatScenarioRow(fixture, list),
       )
       return [
         `\n${replicas} replicas, ${rate} requests per second from ${clients} clients, keepalive ${keepaliveMs} ms`,
-        table(HEAD, rows),
+        formatTable(TABLE_HEADER, rows),
         `${checked} responses checked, ${violations.length} wrong`,
         ...violations,
         '',

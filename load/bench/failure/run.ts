@@ -25,18 +25,18 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { type ClientStats, clientStats } from './record.ts'
 import { SCENARIOS } from './scenarios.ts'
 
-const TORRENTS = 400
+const TORRENT_COUNT = 400
 /** Fault-free time before each scenario, which gives the plot a baseline. */
 const BASELINE_MS = 3000
 /** Time to keep measuring after recovery. */
-const AFTER_MS = 2000
-const HEAL_MS = 120_000
+const MEASURE_AFTER_RECOVERY_MS = 2000
+const RECOVERY_TIMEOUT_MS = 120_000
 /**
  * Readiness probe interval. As with a load balancer, a replica that fails or times out gets no more requests.
  */
-const PROBE_MS = 200
-const PROBE_WAIT_MS = 300
-const ENTRY = join(import.meta.dirname, '../../../skep.ts')
+const PROBE_INTERVAL_MS = 200
+const PROBE_TIMEOUT_MS = 300
+const SKEP_SCRIPT = join(import.meta.dirname, '../../../skep.ts')
 
 export type BenchmarkOptions = {
   readonly folder: string
@@ -50,7 +50,7 @@ export type BenchmarkOptions = {
   readonly print: (line: string) => void
 }
 
-export type Mark = { readonly atMs: number; readonly text: string }
+export type TimelineMark = { readonly atMs: number; readonly text: string }
 export type ScenarioRun = {
   readonly scenario: string
   readonly clientStats: ClientStats
@@ -61,7 +61,7 @@ export type ScenarioRun = {
   readonly detectionMs: number
   readonly recoveryMs: number
   /** Events, with times relative to the start of this scenario run. */
-  readonly marks: readonly Mark[]
+  readonly marks: readonly TimelineMark[]
 }
 export type BenchmarkResult = {
   readonly replicas: number
@@ -77,7 +77,7 @@ export type BenchmarkResult = {
 export async function runBenchmark(options: BenchmarkOptions): Promise<BenchmarkResult> {
   const { hosts, rate, keepaliveMs, print } = options
   const leaseMs = leaseDurationMs(keepaliveMs)
-  const history = new History(TORRENTS, leaseMs)
+  const history = new History(TORRENT_COUNT, leaseMs)
   const client = new ClusterClient(history, 1)
   const replicas = new Replicas(options.folder, hosts, false, ['--keepalive', `${keepaliveMs}ms`])
   const outcomes: RequestOutcome[] = []
@@ -89,7 +89,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     // If no replica is ready, clients try all of them.
     return answering.length > 0 ? answering : all
   }
-  const probing = setInterval(() => probe(replicas, ready), PROBE_MS)
+  const probing = setInterval(() => probeReadiness(replicas, ready), PROBE_INTERVAL_MS)
   const load = new Load(client, new Random(1), {
     boundMs: leaseMs + 100,
     perSecond: () => rate,
@@ -100,7 +100,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     replicas.bootstrap(hosts.length)
     await client.open(options.sources)
     const waitUntilRecovered = async (): Promise<void> => {
-      await until('all replicas respond', HEAL_MS, async () => {
+      await until('all replicas respond', RECOVERY_TIMEOUT_MS, async () => {
         assertNoneExited(replicas)
         return (await areAllServing(replicas)) && ready.size === hosts.length
       })
@@ -111,7 +111,7 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     for (const name of options.scenarios)
       for (let time = 0; time < options.times; time++) {
         outcomes.length = 0
-        const act = await one(name, { replicas, client, waitUntilRecovered, outcomes })
+        const act = await runScenario(name, { replicas, client, waitUntilRecovered, outcomes })
         runs.push(act)
         print(
           `${SCENARIOS[name]!.text}: ${act.clientStats.unanswered} of ${act.clientStats.requested} requests got no response`,
@@ -142,19 +142,19 @@ type RunContext = {
   waitUntilRecovered(): Promise<void>
 }
 
-async function one(name: string, context: RunContext): Promise<ScenarioRun> {
+async function runScenario(name: string, context: RunContext): Promise<ScenarioRun> {
   const { replicas, client, waitUntilRecovered, outcomes } = context
   const fixture = SCENARIOS[name]!
   const fromMs = performance.now()
   await sleep(BASELINE_MS)
-  const leader = await until('a leader', HEAL_MS, () => replicas.leader())
-  const marks: Mark[] = []
+  const leader = await until('a leader', RECOVERY_TIMEOUT_MS, () => replicas.leader())
+  const marks: TimelineMark[] = []
   const mark = (text: string): void => void marks.push({ atMs: performance.now() - fromMs, text })
   const followers = replicas.all.filter((each) => each !== leader)
   const lostMs = performance.now()
   await fixture.run({ replicas, leader, followers, mark, waitUntilRecovered })
   await waitUntilRecovered()
-  await sleep(AFTER_MS)
+  await sleep(MEASURE_AFTER_RECOVERY_MS)
   const toMs = performance.now()
   await client.waitForOutstanding(replicas.all.map((each) => each.name))
   const detectedAtMs = fixture.losesLeader ? leaderLossDetectedAt(replicas, followers, lostMs) : Number.NaN
@@ -176,7 +176,7 @@ function leaderLossDetectedAt(replicas: Replicas, followers: readonly Replica[],
     const result = spawnSync(
       process.execPath,
       [
-        ...[ENTRY, 'ctl', 'events', '--json', '--control-host', each.slot.address],
+        ...[SKEP_SCRIPT, 'ctl', 'events', '--json', '--control-host', each.slot.address],
         ...['--network-key-file', replicas.keyFile],
       ],
       { encoding: 'utf8' },
@@ -191,9 +191,11 @@ function leaderLossDetectedAt(replicas: Replicas, followers: readonly Replica[],
   return Math.min(...seen.filter((ms) => ms > afterMs))
 }
 
-function probe(replicas: Replicas, ready: Set<string>): void {
+function probeReadiness(replicas: Replicas, ready: Set<string>): void {
   for (const { name, address, httpPort } of replicas.targets())
-    void fetch(`http://${address}:${httpPort}/readyz`, { signal: AbortSignal.timeout(PROBE_WAIT_MS) }).then(
+    void fetch(`http://${address}:${httpPort}/readyz`, {
+      signal: AbortSignal.timeout(PROBE_TIMEOUT_MS),
+    }).then(
       ({ ok }) => (ok ? ready.add(name) : ready.delete(name)),
       () => ready.delete(name),
     )

@@ -5,9 +5,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 
 /** Duration of each fault. */
-const FAULT_MS = 5000
+const FAULT_DURATION_MS = 5000
 /** Added write latency, typical of a contended disk. */
-const SLOW_MS = 200
+const SLOW_DISK_LATENCY_MS = 200
 
 export type ScenarioContext = {
   readonly replicas: Replicas
@@ -19,28 +19,28 @@ export type ScenarioContext = {
   waitUntilRecovered(): Promise<void>
 }
 
-export type Fixture = {
+export type FailureScenario = {
   readonly text: string
   /** True if the scenario removes the leader. Detection time and recovery time are then reported. */
   readonly losesLeader: boolean
   run(context: ScenarioContext): Promise<void>
 }
 
-async function killed({ replicas, mark }: ScenarioContext, which: readonly Replica[]): Promise<void> {
+async function killAndRestart({ replicas, mark }: ScenarioContext, which: readonly Replica[]): Promise<void> {
   const names = which.map(({ name }) => name).join(' and ')
   mark(`kill -9 ${names}`)
   await Promise.all(which.map((each) => replicas.kill(each)))
-  await sleep(FAULT_MS)
+  await sleep(FAULT_DURATION_MS)
   mark(`${names} started`)
   for (const each of which) replicas.restart(each)
 }
 
-export const SCENARIOS: Readonly<Record<string, Fixture>> = {
-  calm: { text: 'nothing', losesLeader: false, run: () => sleep(FAULT_MS) },
+export const SCENARIOS: Readonly<Record<string, FailureScenario>> = {
+  calm: { text: 'nothing', losesLeader: false, run: () => sleep(FAULT_DURATION_MS) },
   kill: {
     text: 'the leader is killed',
     losesLeader: true,
-    run: (context) => killed(context, [context.leader]),
+    run: (context) => killAndRestart(context, [context.leader]),
   },
   pause: {
     text: 'a follower is frozen',
@@ -49,7 +49,7 @@ export const SCENARIOS: Readonly<Record<string, Fixture>> = {
       mark(`${one!.name} paused`)
       one!.fault = 'paused'
       one!.program.kill('SIGSTOP')
-      await sleep(FAULT_MS)
+      await sleep(FAULT_DURATION_MS)
       one!.program.kill('SIGCONT')
       one!.fault = undefined
       mark(`${one!.name} resumed`)
@@ -62,7 +62,7 @@ export const SCENARIOS: Readonly<Record<string, Fixture>> = {
       mark(`${leader.name} partitioned`)
       leader.fault = 'cut'
       await replicas.partition([leader], 'both')
-      await sleep(FAULT_MS)
+      await sleep(FAULT_DURATION_MS)
       await replicas.partition([leader], undefined)
       leader.fault = undefined
       mark('healed')
@@ -72,13 +72,13 @@ export const SCENARIOS: Readonly<Record<string, Fixture>> = {
     text: "the leader's disk is slow",
     losesLeader: false,
     async run({ replicas, leader, mark }) {
-      mark(`writes of ${leader.name} take ${SLOW_MS} ms longer`)
+      mark(`writes of ${leader.name} take ${SLOW_DISK_LATENCY_MS} ms longer`)
       await replicas.callControlApi(leader, 'InjectFault', {
         own: 'OWN_FAULT_SLOW_DISK',
-        delayMs: SLOW_MS,
-        durationMs: FAULT_MS,
+        delayMs: SLOW_DISK_LATENCY_MS,
+        durationMs: FAULT_DURATION_MS,
       })
-      await sleep(FAULT_MS)
+      await sleep(FAULT_DURATION_MS)
       mark('healed')
     },
   },
@@ -97,6 +97,6 @@ export const SCENARIOS: Readonly<Record<string, Fixture>> = {
   majority: {
     text: 'all replicas but one are killed',
     losesLeader: true,
-    run: (context) => killed(context, [context.leader, ...context.followers.slice(1)]),
+    run: (context) => killAndRestart(context, [context.leader, ...context.followers.slice(1)]),
   },
 }

@@ -5,11 +5,18 @@ import { spawn } from 'node:child_process'
 import { performance } from 'node:perf_hooks'
 import { fileURLToPath } from 'node:url'
 import type { Model } from '../../generator/model.ts'
-import { type Random, seeded } from '../../generator/random.ts'
-import { BATCH, MultiSourceSocket } from './multi-source-socket.ts'
-import { hashWords, SourceAddresses, STARTED, writeAnnounce, writeConnect, writeScrape } from './requests.ts'
+import { type Random, seededRandom } from '../../generator/random.ts'
+import { MAX_BATCH_DATAGRAMS, MultiSourceSocket } from './multi-source-socket.ts'
+import {
+  hashWords,
+  SourceAddresses,
+  STARTED_EVENT_WORD,
+  writeAnnounce,
+  writeConnect,
+  writeScrape,
+} from './requests.ts'
 
-export const KINDS = {
+export const ATTACK_KINDS = {
   connects: 'connects',
   swarm: 'joins of new peers in one torrent',
   torrents: 'joins of new peers over all torrents',
@@ -19,11 +26,11 @@ export const KINDS = {
   scrapes: 'scrapes of 20 torrents',
   http: 'scrapes of 60 torrents over HTTP',
 } as const
-export type Kind = keyof typeof KINDS
+export type AttackKind = keyof typeof ATTACK_KINDS
 
-const ADDRESSES = 1000
+const ADDRESS_COUNT = 1000
 /** Number of hosts in a /24. */
-const HOSTS = 254
+const HOSTS_PER_SUBNET = 254
 /** Receive buffer size. Responses are read only while connecting. */
 const UNREAD_BYTES = 64 << 10
 
@@ -47,40 +54,41 @@ export function attackByHttp(port: number, rate: number): { stop(): Promise<numb
 }
 
 export class Attack {
-  private readonly crowd: MultiSourceSocket
+  private readonly socket: MultiSourceSocket
   private readonly random: Random
-  private readonly hashes: Int32Array
-  private readonly fresh = new Int32Array(5)
+  private readonly infoHashWords: Int32Array
+  private readonly randomInfoHash = new Int32Array(5)
   /** Addresses from 127.200.0.0 upward, two or three per /24. */
-  private readonly spread = new SourceAddresses(ADDRESSES, (n) => 200 * 65536 + n * 97 + 1)
-  private readonly oneNetwork = new SourceAddresses(HOSTS, (n) => 220 * 65536 + n + 1)
-  private next = 0
+  private readonly spreadSources = new SourceAddresses(ADDRESS_COUNT, (n) => 200 * 65536 + n * 97 + 1)
+  private readonly oneSubnetSources = new SourceAddresses(HOSTS_PER_SUBNET, (n) => 220 * 65536 + n + 1)
+  private nextSequence = 0
 
   constructor(port: number, model: Model, seed: number) {
-    this.crowd = new MultiSourceSocket(port, UNREAD_BYTES)
-    this.random = seeded(seed)
-    this.hashes = hashWords(model)
+    this.socket = new MultiSourceSocket(port, UNREAD_BYTES)
+    this.random = seededRandom(seed)
+    this.infoHashWords = hashWords(model)
   }
 
   /** Obtains a connection ID for every address. Returns the number of addresses that got none. */
   connect(milliseconds: number): number {
-    const { crowd } = this
+    const { socket } = this
     const until = performance.now() + milliseconds
-    while (crowd.receive() > 0);
+    while (socket.receive() > 0);
     let missing = 0
-    for (const sources of [this.spread, this.oneNetwork]) {
-      sources.known.fill(0)
+    for (const sources of [this.spreadSources, this.oneSubnetSources]) {
+      sources.hasConnectionId.fill(0)
       let left = sources.count
       while (left > 0 && performance.now() < until)
         for (let p = 0; p < sources.count; ) {
           let n = 0
           for (; p < sources.count && n < 16; p++)
-            if (sources.known[p] === 0) writeConnect(crowd, n++, sources.place(p), p)
-          crowd.send(n)
+            if (sources.hasConnectionId[p] === 0) writeConnect(socket, n++, sources.addressOffsetOf(p), p)
+          socket.send(n)
           const deadline = performance.now() + 20
           while (n > 0 && performance.now() < deadline) {
-            const got = Math.max(0, crowd.receive())
-            for (let i = 0; i < got; i++) if (this.storeConnectionId(sources, i * crowd.inWords)) left--
+            const got = Math.max(0, socket.receive())
+            for (let i = 0; i < got; i++)
+              if (this.storeConnectionId(sources, i * socket.wordsPerReceiveSlot)) left--
             n -= got
           }
         }
@@ -90,49 +98,56 @@ export class Attack {
   }
 
   private storeConnectionId(sources: SourceAddresses, w: number): boolean {
-    const words = this.crowd.in
+    const words = this.socket.receiveSlots
     const p = words[w + 1]!
-    if (words[w] !== 0 || sources.known[p] !== 0) return false // also rejects an unknown index
-    sources.low[p] = words[w + 2]!
-    sources.high[p] = words[w + 3]!
-    sources.known[p] = 1
+    if (words[w] !== 0 || sources.hasConnectionId[p] !== 0) return false // also rejects an unknown index
+    sources.connectionIdLow[p] = words[w + 2]!
+    sources.connectionIdHigh[p] = words[w + 3]!
+    sources.hasConnectionId[p] = 1
     return true
   }
 
   /** Sends `count` requests of one kind, rotating through the addresses. */
-  request(kind: Kind, count: number): void {
-    for (let left = count; left > 0; left -= BATCH) {
-      const n = Math.min(left, BATCH)
-      for (let i = 0; i < n; i++) this.write(kind, i)
-      this.crowd.send(n)
+  sendRequests(kind: AttackKind, count: number): void {
+    for (let left = count; left > 0; left -= MAX_BATCH_DATAGRAMS) {
+      const n = Math.min(left, MAX_BATCH_DATAGRAMS)
+      for (let i = 0; i < n; i++) this.writeRequest(kind, i)
+      this.socket.send(n)
     }
   }
 
-  private write(kind: Kind, i: number): void {
-    const { crowd, hashes, random } = this
-    const sources = kind === 'network' ? this.oneNetwork : this.spread
-    const sequence = this.next++
+  private writeRequest(kind: AttackKind, i: number): void {
+    const { socket, infoHashWords, random } = this
+    const sources = kind === 'network' ? this.oneSubnetSources : this.spreadSources
+    const sequence = this.nextSequence++
     const p = sequence % sources.count
-    if (kind === 'connects') writeConnect(crowd, i, sources.place(p), sequence)
-    else if (kind === 'scrapes') writeScrape(crowd, i, sources, p, hashes, random.below(hashes.length / 5))
-    else this.announce(kind, i, sources, p, sequence)
+    if (kind === 'connects') writeConnect(socket, i, sources.addressOffsetOf(p), sequence)
+    else if (kind === 'scrapes')
+      writeScrape(socket, i, sources, p, infoHashWords, random.below(infoHashWords.length / 5))
+    else this.writeAttackAnnounce(kind, i, sources, p, sequence)
   }
 
-  private announce(kind: Kind, i: number, sources: SourceAddresses, p: number, sequence: number): void {
-    const { crowd, hashes, random } = this
-    let [torrent, at] = [hashes, 0]
-    if (kind === 'torrents' || kind === 'network') at = random.below(hashes.length / 5) * 5
+  private writeAttackAnnounce(
+    kind: AttackKind,
+    i: number,
+    sources: SourceAddresses,
+    p: number,
+    sequence: number,
+  ): void {
+    const { socket, infoHashWords, random } = this
+    let [torrent, at] = [infoHashWords, 0]
+    if (kind === 'torrents' || kind === 'network') at = random.below(infoHashWords.length / 5) * 5
     if (kind === 'new') {
-      torrent = this.fresh
+      torrent = this.randomInfoHash
       for (let j = 0; j < 5; j++) torrent[j] = random.next()
     }
     const known = kind === 'refreshes'
     const peer = known ? p | 0x40000000 : sequence | 0x80000000
     const port = known ? 7000 : 1024 + random.below(60_000)
-    writeAnnounce(crowd, i, sources, p, sequence, torrent, at, peer, port, known ? 0 : STARTED)
+    writeAnnounce(socket, i, sources, p, sequence, torrent, at, peer, port, known ? 0 : STARTED_EVENT_WORD)
   }
 
   close(): void {
-    this.crowd.close()
+    this.socket.close()
   }
 }

@@ -6,39 +6,39 @@
 
 import { connect, type Socket } from 'node:net'
 
-const ADDRESSES = 1000
-const SCRAPED = 60
+const ADDRESS_COUNT = 1000
+const HASHES_PER_SCRAPE = 60
 const TICK_MS = 5
 
 const [port, rate] = process.argv.slice(2).map(Number) as [number, number]
-const hashes = Array.from(
-  { length: SCRAPED },
+const infoHashParameters = Array.from(
+  { length: HASHES_PER_SCRAPE },
   (_, i) => `info_hash=${`%${(i + 16).toString(16)}`.repeat(20)}`,
 )
-const request = `GET /scrape?${hashes.join('&')} HTTP/1.1\r\nHost: tracker\r\n\r\n`
-const idle: Socket[] = []
-let answered = 0
+const scrapeRequest = `GET /scrape?${infoHashParameters.join('&')} HTTP/1.1\r\nHost: tracker\r\n\r\n`
+const idleSockets: Socket[] = []
+let responseCount = 0
 
-function open(n: number): void {
+function openConnection(n: number): void {
   const socket = connect({ port, host: '127.0.0.1', localAddress: `127.210.${n >> 8}.${n & 255 || 1}` })
-  socket.on('connect', () => idle.push(socket))
+  socket.on('connect', () => idleSockets.push(socket))
   socket.on('data', () => {
-    answered++
-    idle.push(socket)
+    responseCount++
+    idleSockets.push(socket)
   })
   // Reconnect when the tracker closes the connection.
   socket.on('error', () => {})
-  socket.on('close', () => setTimeout(open, 100, n))
+  socket.on('close', () => setTimeout(openConnection, 100, n))
 }
 
-for (let n = 0; n < ADDRESSES; n++) open(n)
-const begin = performance.now()
-let sent = 0
+for (let n = 0; n < ADDRESS_COUNT; n++) openConnection(n)
+const startedAtMs = performance.now()
+let sentCount = 0
 setInterval(() => {
-  const due = ((performance.now() - begin) / 1000) * rate
-  for (; sent < due && idle.length > 0; sent++) idle.pop()!.write(request)
-  sent = Math.max(sent, due - rate / 10)
+  const due = ((performance.now() - startedAtMs) / 1000) * rate
+  for (; sentCount < due && idleSockets.length > 0; sentCount++) idleSockets.pop()!.write(scrapeRequest)
+  sentCount = Math.max(sentCount, due - rate / 10)
 }, TICK_MS)
 process.on('SIGTERM', () => {
-  process.stdout.write(`${answered}\n`, () => process.exit(0))
+  process.stdout.write(`${responseCount}\n`, () => process.exit(0))
 })

@@ -13,14 +13,21 @@ import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
 import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { nameListParser } from '@skep/testing/harness/suite.ts'
 import { buildModel, type Model } from '../../generator/model.ts'
-import { cpuMicroseconds, stolenMs } from '../../stats/process-cost.ts'
-import { fixed, short, table } from '../../stats/table.ts'
-import { canPin, PINNED, pin } from '../common/pin.ts'
-import { invocationOf, machine, saveResult } from '../common/results.ts'
-import { type BenchClient, ECHO, findClients, type Running, SERVER_NAMES, SKEP } from '../rivals/servers.ts'
-import { Attack, attackByHttp, KINDS, type Kind } from './attack.ts'
+import { cpuMicroseconds, cpuStealMs } from '../../stats/process-cost.ts'
+import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
+import { canPinToCore, PINNED_FLAG, rerunPinnedToCore } from '../common/pin.ts'
+import { describeMachine, formatCommandLine, saveResult } from '../common/results.ts'
+import {
+  type BenchServer,
+  ECHO,
+  findServers,
+  type RunningServer,
+  SERVER_NAMES,
+  SKEP,
+} from '../rivals/servers.ts'
+import { ATTACK_KINDS, Attack, type AttackKind, attackByHttp } from './attack.ts'
 import { LegitimateClients, RESPONSE_TIMEOUT_MS } from './clients.ts'
-import { WANTED } from './requests.ts'
+import { NUMWANT } from './requests.ts'
 
 /** Total load, legitimate plus flood, as a fraction of the measured capacity. */
 const HONEST_LOAD_FRACTION = 0.6
@@ -28,25 +35,25 @@ const HONEST_LOAD_FRACTION = 0.6
 const FLOOD_FACTOR = 10
 /** Maximum flood datagrams between two receive calls. Time spent sending inflates the measured latency. */
 const FLOOD_BATCH = 32
-const QUIET_MS = 3000
-const CAPACITY_MS = 6000
-const WARM_MS = 5000
-const CONNECT_MS = 20_000
+const BASELINE_MS = 3000
+const CAPACITY_MEASURE_MS = 6000
+const WARMUP_MS = 5000
+const CONNECT_TIMEOUT_MS = 20_000
 /**
  * Goal for the unanswered fraction. `P99_TIMES` is the goal for p99 relative to its value without a flood.
  */
-const MAX_UNANSWERED = 0.001
-const P99_TIMES = 3
+const MAX_UNANSWERED_FRACTION = 0.001
+const MAX_P99_INCREASE_FACTOR = 3
 /**
  * Above this fraction of steal time, p99 reflects the hypervisor, so the row is measured up to `TRIES` times.
  */
-const MAX_STOLEN = 0.02
-const TRIES = 2
+const MAX_CPU_STEAL_FRACTION = 0.02
+const MAX_ATTEMPTS = 2
 
 type Options = {
   seconds: number
   announces: number
-  kinds: readonly Kind[]
+  kinds: readonly AttackKind[]
   only?: readonly string[]
   seed: number
   save?: boolean
@@ -68,19 +75,19 @@ const command = newCommand(
   .option(
     '--kinds <names>',
     'Run only these floods.',
-    nameListParser(Object.keys(KINDS)),
-    Object.keys(KINDS) as Kind[],
+    nameListParser(Object.keys(ATTACK_KINDS)),
+    Object.keys(ATTACK_KINDS) as AttackKind[],
   )
   .option('--only <names>', 'Measure only these trackers.', nameListParser(SERVER_NAMES))
   .option('--seed <n>', 'Seed for the requests.', integerArgumentParser(0), 1)
   .option('--save', 'Save the table and raw data in load/results.')
   .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
-  .option(PINNED, 'Internal: the process is already pinned to its core.')
+  .option(PINNED_FLAG, 'Internal: the process is already pinned to its core.')
   .addHelpText('after', '\nExit codes: 0 measured, 1 Skep missed a goal, 64 usage error.')
 
-type Row = {
+type FloodRow = {
   readonly name: string
-  readonly kind: Kind
+  readonly kind: AttackKind
   readonly honest: number
   readonly unanswered: number
   /**
@@ -114,7 +121,7 @@ async function runTraffic(
   let yielded = begin
   for (let now = begin; now < end; now = performance.now()) {
     const due = Math.floor(((now - begin) / 1000) * rate)
-    if (due > sent) honest.request(due - sent, now)
+    if (due > sent) honest.sendRequests(due - sent, now)
     sent = Math.max(sent, due)
     const dueFlood = Math.floor(((now - begin) / 1000) * floodRate)
     const some = Math.min(dueFlood - flooded, FLOOD_BATCH)
@@ -132,16 +139,16 @@ async function runTraffic(
 }
 
 /** Runs the legitimate clients during one kind of flood. */
-async function flood(
-  { name, port, httpPort }: Running,
+async function runUnderFlood(
+  { name, port, httpPort }: RunningServer,
   honest: LegitimateClients,
   attack: Attack,
-  kind: Kind,
+  kind: AttackKind,
   rate: number,
   milliseconds: number,
 ): Promise<{ elapsedMs: number; flooded: number }> {
   if (kind !== 'http')
-    return runTraffic(honest, rate, milliseconds, (n) => attack.request(kind, n), rate * FLOOD_FACTOR)
+    return runTraffic(honest, rate, milliseconds, (n) => attack.sendRequests(kind, n), rate * FLOOD_FACTOR)
   // One HTTP flood request is as large as ten announces, so it is sent at a tenth of the UDP flood rate.
   const http = attackByHttp(name === SKEP ? httpPort : port, rate)
   const { elapsedMs } = await runTraffic(honest, rate, milliseconds, () => {}, 0)
@@ -149,23 +156,23 @@ async function flood(
 }
 
 /** Measures the legitimate clients alone, and then during the flood. */
-async function rowOf(
-  running: Running,
+async function measureFlood(
+  running: RunningServer,
   honest: LegitimateClients,
   attack: Attack,
-  kind: Kind,
+  kind: AttackKind,
   rate: number,
   milliseconds: number,
-): Promise<Omit<Row, 'repeated'>> {
-  await honest.connect(CONNECT_MS)
+): Promise<Omit<FloodRow, 'repeated'>> {
+  await honest.connect(CONNECT_TIMEOUT_MS)
   attack.connect(5000)
   honest.reset()
-  const stolenBefore = stolenMs()
-  await runTraffic(honest, rate, QUIET_MS, () => {}, 0)
+  const stolenBefore = cpuStealMs()
+  await runTraffic(honest, rate, BASELINE_MS, () => {}, 0)
   const quiet = honest.p99()
   honest.reset()
-  const [cpu, stolenBetween] = [cpuMicroseconds([running.server.pid]), stolenMs()]
-  const { elapsedMs, flooded } = await flood(running, honest, attack, kind, rate, milliseconds)
+  const [cpu, stolenBetween] = [cpuMicroseconds([running.server.pid]), cpuStealMs()]
+  const { elapsedMs, flooded } = await runUnderFlood(running, honest, attack, kind, rate, milliseconds)
   const underFlood = honest.p99()
   return {
     name: running.name,
@@ -178,38 +185,43 @@ async function rowOf(
     cores: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
     floodRate: (flooded / elapsedMs) * 1000,
     stealFraction: Math.max(
-      (stolenBetween - stolenBefore) / QUIET_MS,
-      (stolenMs() - stolenBetween) / elapsedMs,
+      (stolenBetween - stolenBefore) / BASELINE_MS,
+      (cpuStealMs() - stolenBetween) / elapsedMs,
     ),
   }
 }
 
-async function measureTracker(running: Running, model: Model, options: Options, log: (line: string) => void) {
+async function measureTracker(
+  running: RunningServer,
+  model: Model,
+  options: Options,
+  log: (line: string) => void,
+) {
   const honest = new LegitimateClients(running.port, model, options.seed)
   const attack = new Attack(running.port, model, options.seed + 1)
-  const rows: Row[] = []
+  const rows: FloodRow[] = []
   const gone = running.server.exited.then((reason) => {
     throw new Error(`${running.name} ${reason}`)
   })
   gone.catch(() => {})
   const speaksHttp = running.name !== 'aquatic' && running.name !== ECHO
-  const work = async (): Promise<Row[]> => {
-    const silent = (await honest.connect(CONNECT_MS)) + (await honest.join(CONNECT_MS))
+  const work = async (): Promise<FloodRow[]> => {
+    const silent = (await honest.connect(CONNECT_TIMEOUT_MS)) + (await honest.joinAll(CONNECT_TIMEOUT_MS))
     if (silent > 0) log(`${running.name}: ${silent} connects and joins got no response`)
     // Warm up first. JIT compilation and leftover work from the joins distort the first seconds.
-    await honest.measureCapacity(WARM_MS)
-    const capacity = await honest.measureCapacity(CAPACITY_MS)
+    await honest.measureCapacity(WARMUP_MS)
+    const capacity = await honest.measureCapacity(CAPACITY_MEASURE_MS)
     const rate = Math.round((capacity * HONEST_LOAD_FRACTION) / (FLOOD_FACTOR + 1))
     log(
-      `${running.name}: capacity ${short(capacity)} responses/s; honest ${short(rate)}/s, flood ${short(rate * FLOOD_FACTOR)}/s`,
+      `${running.name}: capacity ${formatWithSuffix(capacity)} responses/s; honest ${formatWithSuffix(rate)}/s, flood ${formatWithSuffix(rate * FLOOD_FACTOR)}/s`,
     )
     for (const kind of options.kinds) {
       if (kind === 'http' && !speaksHttp) continue
       const ms = 1000 * Math.max(options.seconds, options.announces / rate) + 10
       for (let tries = 1; ; tries++) {
-        const row = await rowOf(running, honest, attack, kind, rate, ms)
-        rows.push({ ...row, repeated: row.stealFraction > MAX_STOLEN && tries < TRIES })
-        log(cells(rows.at(-1)!).join('  '))
+        const row = await measureFlood(running, honest, attack, kind, rate, ms)
+        rows.push({ ...row, repeated: row.stealFraction > MAX_CPU_STEAL_FRACTION && tries < MAX_ATTEMPTS })
+        log(formatRowCells(rows.at(-1)!).join('  '))
         await sleep(1000)
         if (!rows.at(-1)!.repeated) break
       }
@@ -225,24 +237,27 @@ async function measureTracker(running: Running, model: Model, options: Options, 
 }
 
 /** Returns the factor by which the flood increases p99. */
-const times = ({ all }: Row): number => all[1] / all[0]
+const p99IncreaseFactor = ({ all }: FloodRow): number => all[1] / all[0]
 
-const reached = (row: Row): boolean => row.unanswered <= MAX_UNANSWERED && times(row) < P99_TIMES
+const meetsGoal = (row: FloodRow): boolean =>
+  row.unanswered <= MAX_UNANSWERED_FRACTION && p99IncreaseFactor(row) < MAX_P99_INCREASE_FACTOR
 
-const cells = (row: Row): string[] => [
+const formatRowCells = (row: FloodRow): string[] => [
   row.name,
-  KINDS[row.kind],
-  short(row.floodRate),
+  ATTACK_KINDS[row.kind],
+  formatWithSuffix(row.floodRate),
   String(row.honest),
-  `${fixed(row.unanswered * 100, 3)} %`,
-  ...[row.known, row.joins, row.all].map(([quiet, flooded]) => `${fixed(quiet, 1)} -> ${fixed(flooded, 1)}`),
-  fixed(times(row), 1),
-  fixed(row.cores, 2),
-  `${fixed(row.stealFraction * 100, 1)} %`,
-  row.repeated ? 'again' : reached(row) ? 'yes' : 'no',
+  `${formatFixed(row.unanswered * 100, 3)} %`,
+  ...[row.known, row.joins, row.all].map(
+    ([quiet, flooded]) => `${formatFixed(quiet, 1)} -> ${formatFixed(flooded, 1)}`,
+  ),
+  formatFixed(p99IncreaseFactor(row), 1),
+  formatFixed(row.cores, 2),
+  `${formatFixed(row.stealFraction * 100, 1)} %`,
+  row.repeated ? 'again' : meetsGoal(row) ? 'yes' : 'no',
 ]
 
-const HEAD = [
+const TABLE_HEADER = [
   'tracker',
   'flood of',
   'flood/s',
@@ -260,17 +275,17 @@ const HEAD = [
 async function run(options: Options): Promise<number> {
   const log = (line: string): void => void process.stderr.write(`${line}\n`)
   const only = options.only ?? [ECHO, SKEP, 'opentracker', 'aquatic']
-  const { clients, missing } = await findClients({ build: false, only })
+  const { clients, missing } = await findServers({ build: false, only })
   for (const reason of missing) log(`skipped: ${reason}`)
   const model = buildModel({ torrents: 10_000, peers: 10_000, skew: 3, seeders: 0.75, seed: options.seed })
   const folder = mkdtempSync(join(tmpdir(), 'skep-flood-'))
-  const rows: Row[] = []
-  const start = async (client: BenchClient): Promise<void> => {
+  const rows: FloodRow[] = []
+  const start = async (client: BenchServer): Promise<void> => {
     const cores = options.pinned === true ? '0' : undefined
     const running = await client.start(folder, {
       model,
       cores,
-      echoPeers: WANTED,
+      echoPeers: NUMWANT,
       workers: 1,
       peerDetails: false,
       memory: '1GiB',
@@ -288,22 +303,22 @@ async function run(options: Options): Promise<number> {
     rmSync(folder, { recursive: true, force: true })
   }
   const lines = [
-    table(HEAD, rows.map(cells), ['left', 'left']),
+    formatTable(TABLE_HEADER, rows.map(formatRowCells), ['left', 'left']),
     ...missing.map((reason) => `skipped: ${reason}`),
   ]
   const text = lines.join('\n')
-  process.stdout.write(`${machine()}\n${text}\n`)
-  const result = { title: 'Honest clients in a flood', command: invocationOf('flood'), text, raw: rows }
+  process.stdout.write(`${describeMachine()}\n${text}\n`)
+  const result = { title: 'Honest clients in a flood', command: formatCommandLine('flood'), text, raw: rows }
   if (options.save === true) log(`saved in ${saveResult('flood', result)}`)
-  return rows.every((row) => row.name !== SKEP || row.repeated || reached(row)) ? 0 : 1
+  return rows.every((row) => row.name !== SKEP || row.repeated || meetsGoal(row)) ? 0 : 1
 }
 
 async function main(args: string[]): Promise<number> {
   const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
-  if (options.pinned !== true && canPin())
-    return pin(fileURLToPath(import.meta.url), args, options.priority === true)
+  if (options.pinned !== true && canPinToCore())
+    return rerunPinnedToCore(fileURLToPath(import.meta.url), args, options.priority === true)
   return run(options)
 }
 

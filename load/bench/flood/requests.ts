@@ -3,49 +3,49 @@
 // 100,000 requests per second and read the responses in between.
 
 import { type Model, pickTorrent } from '../../generator/model.ts'
-import { mix } from '../../generator/random.ts'
+import { hashWordPair } from '../../generator/random.ts'
 import type { MultiSourceSocket } from './multi-source-socket.ts'
 
-export const ANNOUNCE = 0x01000000
-const SCRAPE = 0x02000000
+export const ANNOUNCE_ACTION_WORD = 0x01000000
+const SCRAPE_ACTION_WORD = 0x02000000
 const MAGIC_LO = 0x17040000
 const MAGIC_HI = 0x80191027 | 0
-export const STARTED = 0x02000000
+export const STARTED_EVENT_WORD = 0x02000000
 /** The `left` word of a leecher. Any nonzero value will do. */
-const LEFT = 0x3200
-export const WANTED = 30
+const LEECHER_LEFT_WORD = 0x3200
+export const NUMWANT = 30
 /** Info hashes per scrape: a large request that still fits in a slot. */
-const SCRAPED = 20
+const HASHES_PER_SCRAPE = 20
 
 /** The connection IDs of `count` source addresses. */
 export class SourceAddresses {
   readonly count: number
-  readonly low: Int32Array
-  readonly high: Int32Array
-  readonly known: Uint8Array
+  readonly connectionIdLow: Int32Array
+  readonly connectionIdHigh: Int32Array
+  readonly hasConnectionId: Uint8Array
   /** Returns the offset of the n-th source address within 127.0.0.0/8. */
-  readonly place: (n: number) => number
+  readonly addressOffsetOf: (n: number) => number
 
   constructor(count: number, place: (n: number) => number) {
     this.count = count
-    this.place = place
-    this.low = new Int32Array(count)
-    this.high = new Int32Array(count)
-    this.known = new Uint8Array(count)
+    this.addressOffsetOf = place
+    this.connectionIdLow = new Int32Array(count)
+    this.connectionIdHigh = new Int32Array(count)
+    this.hasConnectionId = new Uint8Array(count)
   }
 }
 
 export function writeConnect(crowd: MultiSourceSocket, i: number, from: number, transaction: number): void {
-  const w = i * crowd.outWords
-  crowd.out[w] = MAGIC_LO
-  crowd.out[w + 1] = MAGIC_HI
-  crowd.out[w + 2] = 0
-  crowd.out[w + 3] = transaction
-  crowd.set(i, 16, from)
+  const w = i * crowd.wordsPerSendSlot
+  crowd.sendSlots[w] = MAGIC_LO
+  crowd.sendSlots[w + 1] = MAGIC_HI
+  crowd.sendSlots[w + 2] = 0
+  crowd.sendSlots[w + 3] = transaction
+  crowd.prepareDatagram(i, 16, from)
 }
 
 /** Writes the connection ID, action and transaction ID. Returns the word offset of the request. */
-function writeHead(
+function writeRequestHeader(
   crowd: MultiSourceSocket,
   i: number,
   sources: SourceAddresses,
@@ -53,11 +53,11 @@ function writeHead(
   action: number,
   transaction: number,
 ): number {
-  const w = i * crowd.outWords
-  crowd.out[w] = sources.low[source]!
-  crowd.out[w + 1] = sources.high[source]!
-  crowd.out[w + 2] = action
-  crowd.out[w + 3] = transaction
+  const w = i * crowd.wordsPerSendSlot
+  crowd.sendSlots[w] = sources.connectionIdLow[source]!
+  crowd.sendSlots[w + 1] = sources.connectionIdHigh[source]!
+  crowd.sendSlots[w + 2] = action
+  crowd.sendSlots[w + 3] = transaction
   return w
 }
 
@@ -74,20 +74,20 @@ export function writeAnnounce(
   port: number,
   event: number,
 ): void {
-  const { out } = crowd
-  const w = writeHead(crowd, i, sources, source, ANNOUNCE, transaction)
-  for (let j = 0; j < 5; j++) out[w + 4 + j] = torrent[at + j]!
-  out[w + 9] = 0x304b532d // -SK0
-  for (let j = 1; j < 5; j++) out[w + 9 + j] = mix(peer, j)
-  for (let j = 14; j < 20; j++) out[w + j] = 0
+  const { sendSlots } = crowd
+  const w = writeRequestHeader(crowd, i, sources, source, ANNOUNCE_ACTION_WORD, transaction)
+  for (let j = 0; j < 5; j++) sendSlots[w + 4 + j] = torrent[at + j]!
+  sendSlots[w + 9] = 0x304b532d // -SK0
+  for (let j = 1; j < 5; j++) sendSlots[w + 9 + j] = hashWordPair(peer, j)
+  for (let j = 14; j < 20; j++) sendSlots[w + j] = 0
   // Every fourth peer is a leecher.
-  if ((peer & 3) === 0) out[w + 17] = LEFT
-  out[w + 20] = event
-  out[w + 21] = 0
-  out[w + 22] = mix(peer, 77)
-  out[w + 23] = WANTED << 24
-  out[w + 24] = ((port & 0xff) << 8) | (port >>> 8)
-  crowd.set(i, 98, sources.place(source))
+  if ((peer & 3) === 0) sendSlots[w + 17] = LEECHER_LEFT_WORD
+  sendSlots[w + 20] = event
+  sendSlots[w + 21] = 0
+  sendSlots[w + 22] = hashWordPair(peer, 77)
+  sendSlots[w + 23] = NUMWANT << 24
+  sendSlots[w + 24] = ((port & 0xff) << 8) | (port >>> 8)
+  crowd.prepareDatagram(i, 98, sources.addressOffsetOf(source))
 }
 
 export function writeScrape(
@@ -98,11 +98,12 @@ export function writeScrape(
   hashes: Int32Array,
   first: number,
 ): void {
-  const { out } = crowd
-  const w = writeHead(crowd, i, sources, source, SCRAPE, first)
+  const { sendSlots } = crowd
+  const w = writeRequestHeader(crowd, i, sources, source, SCRAPE_ACTION_WORD, first)
   const torrents = hashes.length / 5
-  for (let j = 0; j < SCRAPED * 5; j++) out[w + 4 + j] = hashes[((first + j) % torrents) * 5 + (j % 5)]!
-  crowd.set(i, 16 + 20 * SCRAPED, sources.place(source))
+  for (let j = 0; j < HASHES_PER_SCRAPE * 5; j++)
+    sendSlots[w + 4 + j] = hashes[((first + j) % torrents) * 5 + (j % 5)]!
+  crowd.prepareDatagram(i, 16 + 20 * HASHES_PER_SCRAPE, sources.addressOffsetOf(source))
 }
 
 /** Returns a model's info hashes as raw words, five per hash. */

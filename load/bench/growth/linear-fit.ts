@@ -4,7 +4,7 @@
  * Fits bytes = `fixed` + `each` * peers by least squares of the relative errors, so that small sizes weigh as
  * much as large ones. `bend` is the point that deviates most from the line, with its relative deviation.
  */
-export function fit(sizes: readonly { peers: number; bytes: number }[]): {
+export function fitBytesPerPeer(sizes: readonly { peers: number; bytes: number }[]): {
   fixed: number
   each: number
   largestDeviation: { peers: number; share: number }

@@ -8,35 +8,35 @@ import { join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
 import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
-import { fixed, short, table } from '../../stats/table.ts'
-import { joinRows } from '../cluster/measurements.ts'
-import { canPin, PINNED, pin, unpin } from '../common/pin.ts'
+import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
+import { measureJoins } from '../cluster/measurements.ts'
+import { canPinToCore, PINNED_FLAG, rerunPinnedToCore, unpinFromCore } from '../common/pin.ts'
 import { linePlot } from '../common/plot.ts'
-import { invocationOf, machine, saveResult } from '../common/results.ts'
-import { shapeOf } from '../rivals/measurements.ts'
+import { describeMachine, formatCommandLine, saveResult } from '../common/results.ts'
+import { populationShape } from '../rivals/measurements.ts'
 import { runRounds } from '../rivals/rounds.ts'
-import { type BenchClient, findClients, SKEP } from '../rivals/servers.ts'
-import { baseWork, openServerSet } from '../rivals/setup.ts'
-import { fit } from './linear-fit.ts'
+import { type BenchServer, findServers, SKEP } from '../rivals/servers.ts'
+import { baseWorkload, openServerSet } from '../rivals/setup.ts'
+import { fitBytesPerPeer } from './linear-fit.ts'
 
 const NUMWANT = 30
 const WINDOW_MS = 500
 /** Estimated resident bytes per peer, including a margin for the rest of the replica. */
 const BYTES_PER_PEER = 60
 /** Populations to measure, as [torrents, peers]. */
-const PEERS: readonly (readonly [number, number])[] = [
+const POPULATIONS_BY_PEER_COUNT: readonly (readonly [number, number])[] = [
   [1_000, 10_000],
   [10_000, 100_000],
   [100_000, 1_000_000],
   [1_000_000, 10_000_000],
   [5_000_000, 50_000_000],
 ]
-const TORRENTS: readonly (readonly [number, number])[] = [
+const POPULATIONS_BY_TORRENT_COUNT: readonly (readonly [number, number])[] = [
   [1, 5_000_000],
   [1_000, 1_000_000],
   [1_000_000, 1_000_000],
 ]
-const REPLICAS = [1, 3, 5, 7]
+const REPLICA_COUNTS = [1, 3, 5, 7]
 
 type Options = { maxPeers: number; rounds: number; save?: boolean; folder?: string; pinned?: boolean }
 
@@ -48,11 +48,11 @@ const command = newCommand(
   .option('--rounds <n>', 'Number of rounds per measurement.', integerArgumentParser(1), 3)
   .option('--folder <path>', "Directory for the trackers' data.")
   .option('--save', 'Save the tables, plots and raw data in load/results.')
-  .option(PINNED, 'Internal: the process is already pinned to its core.')
+  .option(PINNED_FLAG, 'Internal: the process is already pinned to its core.')
 
 const print = (line: string): void => void process.stderr.write(`${line}\n`)
 
-type Size = {
+type PopulationResult = {
   readonly torrents: number
   readonly peers: number
   readonly responsesPerSecond: number
@@ -64,20 +64,20 @@ type Size = {
   readonly failed: string | undefined
 }
 
-const bytesIn = (folder: string): number =>
+const folderSizeBytes = (folder: string): number =>
   readdirSync(folder, { recursive: true, withFileTypes: true }).reduce(
     (sum, entry) => sum + (entry.isFile() ? statSync(join(entry.parentPath, entry.name)).size : 0),
     0,
   )
 
-async function sizeOf(
-  ours: BenchClient,
+async function measurePopulation(
+  ours: BenchServer,
   [torrents, peers]: readonly [number, number],
   folder: string,
   { rounds, pinned }: Options,
-): Promise<Size> {
-  print(`== ${short(peers)} peers in ${short(torrents)} torrents`)
-  const servers = await openServerSet([ours], shapeOf(torrents, peers), NUMWANT, {
+): Promise<PopulationResult> {
+  print(`== ${formatWithSuffix(peers)} peers in ${formatWithSuffix(torrents)} torrents`)
+  const servers = await openServerSet([ours], populationShape(torrents, peers), NUMWANT, {
     folder,
     cores: pinned === true ? '0' : undefined,
     workers: 1,
@@ -88,7 +88,7 @@ async function sizeOf(
   })
   try {
     const { running, failed, bytesPerPeer, insertUs: joinUs } = servers.servers[0]!
-    const [result] = await runRounds(servers, baseWork(NUMWANT), {
+    const [result] = await runRounds(servers, baseWorkload(NUMWANT), {
       rounds,
       warmMs: 100,
       ms: WINDOW_MS,
@@ -99,8 +99,8 @@ async function sizeOf(
     await running.server.stop()
     const replicaDir = join(running.dataDir, 'data/replica')
     const disk = {
-      logBytes: bytesIn(join(replicaDir, 'store')),
-      snapshotBytes: bytesIn(join(replicaDir, 'snapshots')),
+      logBytes: folderSizeBytes(join(replicaDir, 'store')),
+      snapshotBytes: folderSizeBytes(join(replicaDir, 'snapshots')),
     }
     const size = {
       torrents,
@@ -112,32 +112,32 @@ async function sizeOf(
       ...disk,
       failed: failed ?? result?.failed,
     }
-    print(rowOf(size).join('  '))
+    print(formatPopulationRow(size).join('  '))
     return size
   } finally {
     await servers.stop()
   }
 }
 
-function rowOf(size: Size): string[] {
-  const shape = [short(size.peers), short(size.torrents)]
+function formatPopulationRow(size: PopulationResult): string[] {
+  const shape = [formatWithSuffix(size.peers), formatWithSuffix(size.torrents)]
   if (size.failed !== undefined) return [...shape, size.failed]
-  const costs = [fixed(size.cpuUs), fixed(size.joinUs, 1), fixed(size.bytesPerPeer, 1)]
-  const disk = [size.logBytes, size.snapshotBytes].map((bytes) => fixed(bytes / 2 ** 20, 0))
-  return [...shape, short(size.responsesPerSecond), ...costs, ...disk]
+  const costs = [formatFixed(size.cpuUs), formatFixed(size.joinUs, 1), formatFixed(size.bytesPerPeer, 1)]
+  const disk = [size.logBytes, size.snapshotBytes].map((bytes) => formatFixed(bytes / 2 ** 20, 0))
+  return [...shape, formatWithSuffix(size.responsesPerSecond), ...costs, ...disk]
 }
 
 /**
  * Returns one row per cluster size: replicas, joins per second, CPU microseconds per join and p99 in
  * milliseconds.
  */
-async function byReplicas(folder: string): Promise<[number, number, number, number][]> {
+async function measureByReplicaCount(folder: string): Promise<[number, number, number, number][]> {
   const joins: [number, number, number, number][] = []
   const settings = { folder, print, seed: 1, rounds: 3, windowMs: 700, kills: 0, moves: 0, full: false }
   // The replicas share all cores.
-  unpin()
-  for (const replicas of REPLICAS) {
-    const [saturated] = await joinRows({ ...settings, replicas }, 1)
+  unpinFromCore()
+  for (const replicas of REPLICA_COUNTS) {
+    const [saturated] = await measureJoins({ ...settings, replicas }, 1)
     joins.push([replicas, saturated!.joinsPerSecond, saturated!.cpuUsPerJoin, saturated!.p99Ms])
   }
   return joins
@@ -145,17 +145,21 @@ async function byReplicas(folder: string): Promise<[number, number, number, numb
 
 async function run(options: Options): Promise<number> {
   const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-growth-'))
-  const { clients } = await findClients({ build: false, only: [SKEP] })
+  const { clients } = await findServers({ build: false, only: [SKEP] })
   const ours = clients[0]!
   const fits = ([, peers]: readonly [number, number]): boolean =>
     peers <= options.maxPeers && peers * 3 * BYTES_PER_PEER < totalmem()
   try {
-    const sizes: Size[] = []
-    for (const size of PEERS.filter(fits)) sizes.push(await sizeOf(ours, size, folder, options))
-    const shapes: Size[] = []
-    for (const size of TORRENTS.filter(fits)) shapes.push(await sizeOf(ours, size, folder, options))
-    const joins = await byReplicas(folder)
-    const line = fit(sizes.map(({ peers, bytesPerPeer }) => ({ peers, bytes: peers * bytesPerPeer })))
+    const sizes: PopulationResult[] = []
+    for (const size of POPULATIONS_BY_PEER_COUNT.filter(fits))
+      sizes.push(await measurePopulation(ours, size, folder, options))
+    const shapes: PopulationResult[] = []
+    for (const size of POPULATIONS_BY_TORRENT_COUNT.filter(fits))
+      shapes.push(await measurePopulation(ours, size, folder, options))
+    const joins = await measureByReplicaCount(folder)
+    const line = fitBytesPerPeer(
+      sizes.map(({ peers, bytesPerPeer }) => ({ peers, bytes: peers * bytesPerPeer })),
+    )
     const head = [
       'peers',
       'torrents',
@@ -167,15 +171,20 @@ async function run(options: Options): Promise<number> {
       'snapshot MiB',
     ]
     const text = [
-      table(head, [...sizes, ...shapes].map(rowOf)),
-      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.largestDeviation.share * 100).toFixed(0)} % at ${short(line.largestDeviation.peers)} peers\n`,
-      table(
+      formatTable(head, [...sizes, ...shapes].map(formatPopulationRow)),
+      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.largestDeviation.share * 100).toFixed(0)} % at ${formatWithSuffix(line.largestDeviation.peers)} peers\n`,
+      formatTable(
         ['replicas', 'first joins/s', 'CPU us, all', 'p99 ms'],
-        joins.map(([n, rate, us, ms]) => [String(n), short(rate), fixed(us, 1), fixed(ms, 1)]),
+        joins.map(([n, rate, us, ms]) => [
+          String(n),
+          formatWithSuffix(rate),
+          formatFixed(us, 1),
+          formatFixed(ms, 1),
+        ]),
       ),
       '',
     ].join('\n')
-    process.stdout.write(`\n${machine()}\n\n${text}`)
+    process.stdout.write(`\n${describeMachine()}\n\n${text}`)
     if (options.save === true) {
       const points = sizes.map(({ peers, cpuUs }) => [Math.log10(peers), cpuUs] as const)
       const picture = linePlot({
@@ -187,7 +196,7 @@ async function run(options: Options): Promise<number> {
       const raw = { sizes, shapes, joins, line }
       const images = { 'growth.svg': picture }
       print(
-        `saved in ${saveResult('growth', { title: 'Resource use by table size', command: invocationOf('growth'), text, raw, images })}`,
+        `saved in ${saveResult('growth', { title: 'Resource use by table size', command: formatCommandLine('growth'), text, raw, images })}`,
       )
     }
     return [...sizes, ...shapes].some(({ failed }) => failed !== undefined) ? 1 : 0
@@ -200,7 +209,8 @@ async function main(args: string[]): Promise<number> {
   const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
-  if (options.pinned !== true && canPin()) return pin(fileURLToPath(import.meta.url), args)
+  if (options.pinned !== true && canPinToCore())
+    return rerunPinnedToCore(fileURLToPath(import.meta.url), args)
   return run(options)
 }
 

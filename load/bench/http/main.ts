@@ -14,19 +14,19 @@ import { numberRangeParser } from '@skep/testing/harness/suite.ts'
 import { announceQuery, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { cpuMicroseconds } from '../../stats/process-cost.ts'
 import { median } from '../../stats/statistics.ts'
-import { table } from '../../stats/table.ts'
+import { formatTable } from '../../stats/table.ts'
 import { pinInPlace } from '../common/pin.ts'
 import {
-  CONNECTIONS,
-  constantServer,
-  drive,
-  randomOf,
-  reachable,
-  scattered,
-  start,
+  CONNECTION_COUNT,
+  constantServerScript,
+  createSeededRandom,
+  iterateScattered,
+  sendRequests,
   startSkep,
+  startTargetServer,
   type Tally,
   type Target,
+  waitUntilReachable,
 } from './servers.ts'
 
 /**
@@ -55,14 +55,14 @@ const command = newCommand('npm run bench -- http', 'Compare HTTP announces with
   .option('--url <url>', 'Measure this local tracker instead of starting one.')
   .option('--pid <n>', 'Process ID of the tracker at --url, for its CPU time.')
 
-type Round = { readonly perSecond: number; readonly microseconds: number }
+type RoundResult = { readonly perSecond: number; readonly microseconds: number }
 
 /**
  * Returns one request per peer, with a skewed distribution over the torrents. One peer in four is a leecher,
  * and the peers differ by port.
  */
-function requestsOf(torrents: number, peers: number): string[] {
-  const random = randomOf(42)
+function buildAnnounceRequests(torrents: number, peers: number): string[] {
+  const random = createSeededRandom(42)
   const hashes = Array.from({ length: torrents }, () => Uint8Array.from({ length: 20 }, () => random() * 256))
   return Array.from({ length: peers }, (_, n) => {
     const query = announceQuery({
@@ -98,12 +98,12 @@ function done(s) io.write(string.format('RESULT %d %d %d\\n', s.requests, s.dura
   s.errors.status + s.errors.read + s.errors.connect + s.errors.timeout)) end
 `
 
-async function round(
+async function measureRound(
   target: Target,
   requests: readonly string[],
   seconds: number,
   script: string | null,
-): Promise<Round> {
+): Promise<RoundResult> {
   const before = cpuMicroseconds([target.pid])
   let count: number
   let elapsed: number
@@ -111,12 +111,19 @@ async function round(
   // comparable.
   if (script === null || target.by !== undefined) {
     const start = performance.now()
-    const tally = await drive(target.port, scattered(requests, seconds), null, target.by)
+    const tally = await sendRequests(target.port, iterateScattered(requests, seconds), null, target.by)
     if (tally.wrong.length > 0) throw new Error(`${target.name}: ${tally.wrong[0]}`)
     count = tally.requests
     elapsed = (performance.now() - start) / 1000
   } else {
-    const args = ['-t1', `-c${CONNECTIONS}`, `-d${seconds}`, '-s', script, `http://127.0.0.1:${target.port}`]
+    const args = [
+      '-t1',
+      `-c${CONNECTION_COUNT}`,
+      `-d${seconds}`,
+      '-s',
+      script,
+      `http://127.0.0.1:${target.port}`,
+    ]
     const ran = spawnSync('wrk', args, { encoding: 'utf8', timeout: (seconds + 30) * 1000 })
     const result = /RESULT (\d+) (\d+) (\d+)/.exec(ran.stdout)
     if (result === null || Number(result[3]) > 0)
@@ -140,14 +147,19 @@ async function main(args: string[]): Promise<number> {
     const secure = ['--tls-cert', join(folder, 'cert'), '--tls-key', join(folder, 'key')]
     const tracker = await startSkep(folder, core, values.url, values.pid, secure)
     targets.push(tracker)
-    const requests = requestsOf(values.torrents, values.peers)
-    const bytes = await preload(tracker, requests)
-    const constant = (port: number) => [process.execPath, '-e', constantServer(bytes), String(port)]
-    targets.push(await start('node:http, constant body', folder, core, constant))
+    const requests = buildAnnounceRequests(values.torrents, values.peers)
+    const bytes = await preloadAndVerify(tracker, requests)
+    const constant = (port: number) => [process.execPath, '-e', constantServerScript(bytes), String(port)]
+    targets.push(await startTargetServer('node:http, constant body', folder, core, constant))
     if (values.url === undefined) {
-      const secured = (port: number) => [process.execPath, '-e', constantServer(bytes, pem), String(port)]
-      const ready = (port: number, server: Program) => reachable(port, server, 'tls')
-      const https = await start('node:https, constant body', folder, core, secured, ready)
+      const secured = (port: number) => [
+        process.execPath,
+        '-e',
+        constantServerScript(bytes, pem),
+        String(port),
+      ]
+      const ready = (port: number, server: Program) => waitUntilReachable(port, server, 'tls')
+      const https = await startTargetServer('node:https, constant body', folder, core, secured, ready)
       for (const by of ['tls', 'tls, fresh'] as const)
         for (const target of [tracker, https]) targets.push({ ...target, by })
     }
@@ -157,12 +169,12 @@ async function main(args: string[]): Promise<number> {
       writeFileSync(script, wrkScript(join(folder, 'paths')))
     }
     const seconds = values.seconds
-    for (const target of targets) await round(target, requests, 1, script)
-    const rounds = new Map<Target, Round[]>(targets.map((target) => [target, []]))
+    for (const target of targets) await measureRound(target, requests, 1, script)
+    const rounds = new Map<Target, RoundResult[]>(targets.map((target) => [target, []]))
     for (let n = 0; n < values.rounds; n++)
       for (const target of n % 2 === 0 ? targets : targets.toReversed())
-        rounds.get(target)!.push(await round(target, requests, seconds, script))
-    report(rounds, script === null ? 'the built-in generator' : 'wrk', values.json)
+        rounds.get(target)!.push(await measureRound(target, requests, seconds, script))
+    printReport(rounds, script === null ? 'the built-in generator' : 'wrk', values.json)
     return 0
   } catch (error) {
     process.stderr.write(`bench http: ${(error as Error).message}\n`)
@@ -177,11 +189,11 @@ async function main(args: string[]): Promise<number> {
  * Registers every peer, then verifies every response of a second pass. Returns the average response size in
  * bytes.
  */
-async function preload(tracker: Target, requests: readonly string[]): Promise<number> {
+async function preloadAndVerify(tracker: Target, requests: readonly string[]): Promise<number> {
   let n = 0
-  const joins = await drive(tracker.port, () => requests[n++] ?? null, null)
+  const joins = await sendRequests(tracker.port, () => requests[n++] ?? null, null)
   n = 0
-  const checked = await drive(tracker.port, () => requests[n++] ?? null, checkResponse)
+  const checked = await sendRequests(tracker.port, () => requests[n++] ?? null, checkResponse)
   const wrong = [...joins.wrong, ...checked.wrong]
   if (wrong.length > 0) throw new Error(`${wrong.length} wrong responses, the first: ${wrong[0]}`)
   const peers = checked.peers / checked.requests
@@ -191,7 +203,11 @@ async function preload(tracker: Target, requests: readonly string[]): Promise<nu
 
 const MODE_LABELS = { tls: 'TLS', 'tls, fresh': 'TLS, one connection per request' } as const
 
-function report(rounds: ReadonlyMap<Target, readonly Round[]>, generator: string, json: boolean): void {
+function printReport(
+  rounds: ReadonlyMap<Target, readonly RoundResult[]>,
+  generator: string,
+  json: boolean,
+): void {
   const rows = [...rounds].map(([{ name, by }, all]) => ({
     name: by === undefined ? name : `${name} (${MODE_LABELS[by]})`,
     perSecond: Math.round(median(all.map((r) => r.perSecond))),
@@ -211,7 +227,7 @@ function report(rounds: ReadonlyMap<Target, readonly Round[]>, generator: string
     (rows[i | 1]!.microseconds / row.microseconds).toFixed(2),
   ])
   process.stdout.write(
-    `${table(['HTTP announce, keep-alive', 'responses/s', 'CPU us', 'speed / constant'], cells)}\n`,
+    `${formatTable(['HTTP announce, keep-alive', 'responses/s', 'CPU us', 'speed / constant'], cells)}\n`,
   )
   process.stdout.write(
     `goal: at most ${GOAL_MICROSECONDS} us of CPU per announce: ${met ? 'met' : 'missed'} (medians; load from ${generator})\n`,

@@ -10,7 +10,7 @@ import { type Program, toFlags } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { startServer } from '../common/pin.ts'
 
-export const CONNECTIONS = 32
+export const CONNECTION_COUNT = 32
 
 export type Target = {
   readonly name: string
@@ -24,7 +24,7 @@ export type Target = {
 export type ConnectionMode = 'tls' | 'tls, fresh'
 
 /** Returns a small seeded random generator (mulberry32), so that every run sends the same requests. */
-export function randomOf(seed: number): () => number {
+export function createSeededRandom(seed: number): () => number {
   let state = seed
   return () => {
     state = (state + 0x6d2b79f5) | 0
@@ -35,10 +35,10 @@ export function randomOf(seed: number): () => number {
 }
 
 export type Tally = { requests: number; peers: number; bytes: number; wrong: string[] }
-export type Check = (head: string, body: Uint8Array, tally: Tally) => void
+export type ResponseCheck = (head: string, body: Uint8Array, tally: Tally) => void
 
 /** Opens a connection. The certificate is not verified, because only the server's cost is measured. */
-const open = (port: number, by: ConnectionMode | undefined, opened: () => void): Socket =>
+const openConnection = (port: number, by: ConnectionMode | undefined, opened: () => void): Socket =>
   by === undefined
     ? connect(port, '127.0.0.1', opened)
     : connectTls({ port, host: '127.0.0.1', rejectUnauthorized: false }, opened)
@@ -47,17 +47,17 @@ const open = (port: number, by: ConnectionMode | undefined, opened: () => void):
  * Sends requests over `CONNECTIONS` connections until `next` returns null. `check`, if given, is called for
  * each response.
  */
-export function drive(
+export function sendRequests(
   port: number,
   next: () => string | null,
-  check: Check | null,
+  check: ResponseCheck | null,
   by?: ConnectionMode,
 ): Promise<Tally> {
   const tally: Tally = { requests: 0, peers: 0, bytes: 0, wrong: [] }
   const fresh = by === 'tls, fresh'
   const client = () =>
     new Promise<boolean>((done) => {
-      const socket = open(port, by, send)
+      const socket = openConnection(port, by, send)
       let more = false
       let got = Buffer.alloc(0)
       function send(): void {
@@ -87,11 +87,11 @@ export function drive(
   const one = async (): Promise<void> => {
     while (await client());
   }
-  return Promise.all(Array.from({ length: CONNECTIONS }, one)).then(() => tally)
+  return Promise.all(Array.from({ length: CONNECTION_COUNT }, one)).then(() => tally)
 }
 
 /** Returns an iterator that yields the requests in a scattered order for `seconds`, and then null. */
-export function scattered<T>(requests: readonly T[], seconds: number): () => T | null {
+export function iterateScattered<T>(requests: readonly T[], seconds: number): () => T | null {
   const until = performance.now() + seconds * 1000
   let n = 0
   return () => (performance.now() > until ? null : requests[(n++ * 7919) % requests.length]!)
@@ -100,18 +100,18 @@ export function scattered<T>(requests: readonly T[], seconds: number): () => T |
 /**
  * Returns the source of the baseline: a node:http or node:https server that sends a fixed body of `bytes`.
  */
-export const constantServer = (bytes: number, pem?: KeyPair): string => `
+export const constantServerScript = (bytes: number, pem?: KeyPair): string => `
 const body = Buffer.alloc(${bytes}, 97)
 require('node:http${pem === undefined ? '' : 's'}').createServer(${JSON.stringify(pem ?? {})}, (request, response) => {
   response.writeHead(200, { 'Content-Length': ${bytes} })
   response.end(body)
 }).listen(Number(process.argv[1]), '127.0.0.1')`
 
-export async function reachable(port: number, server: Program, by?: ConnectionMode): Promise<void> {
+export async function waitUntilReachable(port: number, server: Program, by?: ConnectionMode): Promise<void> {
   const isReady = () =>
     new Promise<boolean>((done) => {
       const probe = 'GET /readyz HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n'
-      const socket = open(port, by, () => socket.write(probe))
+      const socket = openConnection(port, by, () => socket.write(probe))
       let got = ''
       socket.on('data', (chunk: Buffer<ArrayBuffer>) => {
         got += chunk.toString('latin1')
@@ -122,12 +122,12 @@ export async function reachable(port: number, server: Program, by?: ConnectionMo
   await server.until('the server is ready', 30_000, isReady)
 }
 
-export async function start(
+export async function startTargetServer(
   name: string,
   folder: string,
   core: string | undefined,
   command: (port: number) => string[],
-  ready: (port: number, server: Program) => Promise<void> = reachable,
+  ready: (port: number, server: Program) => Promise<void> = waitUntilReachable,
 ): Promise<Target> {
   const port = await freePort()
   const server = startServer(command(port), {
@@ -162,7 +162,7 @@ export async function startSkep(
     // Load from a few addresses would be treated as a flood.
     'flood-threshold': 0,
   })
-  return start('skep', folder, core, (port) =>
+  return startTargetServer('skep', folder, core, (port) =>
     skepCommand(['tracker', '--host=127.0.0.1', `--http-port=${port}`, ...flags, ...more]),
   )
 }

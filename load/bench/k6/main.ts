@@ -19,10 +19,10 @@ import { EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Report } from '../../bridge/statistics.ts'
 import { buildModel } from '../../generator/model.ts'
 import { MANY_ANNOUNCES } from '../../k6/records.ts'
-import { processSeconds, residentBytes } from '../../stats/process-cost.ts'
-import { fixed, short, table } from '../../stats/table.ts'
+import { processCpuSeconds, residentBytes } from '../../stats/process-cost.ts'
+import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
 import { saveResult } from '../common/results.ts'
-import { findClients, SKEP } from '../rivals/servers.ts'
+import { findServers, SKEP } from '../rivals/servers.ts'
 
 type Variant = {
   readonly name: string
@@ -95,7 +95,7 @@ const START_TIMEOUT_MS = 60_000
 /** Must match the number of peers in load/k6/cost.ts. */
 const COST_PEERS = 10_000
 
-type Row = {
+type VariantResult = {
   readonly behavior: string
   /** Announces per CPU second of k6 and the bridge together. */
   readonly perCpuSecond: number
@@ -108,13 +108,13 @@ type Row = {
   readonly bridgeMegabytes: number
 }
 
-async function measure(
+async function measureVariant(
   variant: Variant,
   k6: string,
   target: string,
   folder: string,
   seconds: number,
-): Promise<Row> {
+): Promise<VariantResult> {
   const file = join(folder, 'bridge')
   rmSync(file, { force: true })
   const root = join(import.meta.dirname, '../../..')
@@ -149,8 +149,8 @@ async function measure(
     await sleep(1000)
     const read = async () => ({
       count: (await report()).waits.announce.count,
-      k6: processSeconds(script!.pid!),
-      bridge: processSeconds(bridge.pid!),
+      k6: processCpuSeconds(script!.pid!),
+      bridge: processCpuSeconds(bridge.pid!),
       at: performance.now(),
     })
     const before = await read()
@@ -183,7 +183,7 @@ const waitForFile = (file: string): Promise<string> =>
     () => existsSync(file) && /^.+\n/.exec(readFileSync(file, 'utf8'))?.[0],
   )
 
-const verdict = (row: Row, variant: Variant): string => {
+const formatVerdict = (row: VariantResult, variant: Variant): string => {
   const met =
     row.perCpuSecond >= (variant.goal ?? 0) &&
     row.k6Megabytes <= (variant.maxMemoryMb ?? Number.POSITIVE_INFINITY) &&
@@ -191,16 +191,20 @@ const verdict = (row: Row, variant: Variant): string => {
   return met ? 'yes' : 'NO'
 }
 
-function describe(rows: readonly Row[]): string {
+function formatResultTable(rows: readonly VariantResult[]): string {
   const lines = rows.map((row) => {
     const variant = VARIANTS.find(({ name }) => name === row.behavior)!
     return [
-      ...[row.behavior, short(row.perCpuSecond), variant.goal === undefined ? '' : short(variant.goal)],
-      ...[fixed(row.k6Us, 1), fixed(row.bridgeUs, 1), short(row.perSecond)],
       ...[
-        `${fixed(row.k6Megabytes, 0)}${variant.maxMemoryMb === undefined ? '' : ` of ${variant.maxMemoryMb}`}`,
+        row.behavior,
+        formatWithSuffix(row.perCpuSecond),
+        variant.goal === undefined ? '' : formatWithSuffix(variant.goal),
       ],
-      ...[fixed(row.bridgeMegabytes, 0), verdict(row, variant)],
+      ...[formatFixed(row.k6Us, 1), formatFixed(row.bridgeUs, 1), formatWithSuffix(row.perSecond)],
+      ...[
+        `${formatFixed(row.k6Megabytes, 0)}${variant.maxMemoryMb === undefined ? '' : ` of ${variant.maxMemoryMb}`}`,
+      ],
+      ...[formatFixed(row.bridgeMegabytes, 0), formatVerdict(row, variant)],
     ]
   })
   const head = [
@@ -214,7 +218,7 @@ function describe(rows: readonly Row[]): string {
     'bridge MB',
     'met',
   ]
-  return table(head, lines)
+  return formatTable(head, lines)
 }
 
 async function main(args: string[]): Promise<number> {
@@ -238,7 +242,7 @@ async function main(args: string[]): Promise<number> {
     return UNAVAILABLE
   }
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-k6-'))
-  const { clients } = await findClients({ build: false, only: [SKEP] })
+  const { clients } = await findServers({ build: false, only: [SKEP] })
   const { port, httpPort, server } = await clients[0]!.start(folder, {
     model: buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 }),
     echoPeers: 0,
@@ -247,12 +251,12 @@ async function main(args: string[]): Promise<number> {
     peerDetails: false,
     memory: '64MiB',
   })
-  const rows: Row[] = []
+  const rows: VariantResult[] = []
   try {
     await waitForTrackerReady({ program: server, udpPort: port, httpPort })
     for (const variant of VARIANTS.filter(({ name }) => name.includes(only))) {
       try {
-        rows.push(await measure(variant, k6, `udp://127.0.0.1:${port}/announce`, folder, seconds))
+        rows.push(await measureVariant(variant, k6, `udp://127.0.0.1:${port}/announce`, folder, seconds))
       } catch (error) {
         printErrorLines((error as Error).message)
       }
@@ -262,13 +266,13 @@ async function main(args: string[]): Promise<number> {
     await server.stop()
     rmSync(folder, { recursive: true, force: true })
   }
-  const text = describe(rows)
+  const text = formatResultTable(rows)
   process.stdout.write(`${text}\n`)
   if (only === '') {
     const page = saveResult('k6', {
       title: 'CPU time per announce in k6 and the bridge',
       command: `npm run bench -- k6 --seconds ${seconds}`,
-      text: `${versionOf(k6)}; load of the machine: ${fixed(loadavg()[0]!, 1)}\n\n${text}`,
+      text: `${k6Version(k6)}; load of the machine: ${formatFixed(loadavg()[0]!, 1)}\n\n${text}`,
       raw: rows,
     })
     process.stdout.write(`saved in ${page}\n`)
@@ -276,6 +280,6 @@ async function main(args: string[]): Promise<number> {
   return OK
 }
 
-const versionOf = (k6: string): string => spawnSync(k6, ['version'], { encoding: 'utf8' }).stdout.trim()
+const k6Version = (k6: string): string => spawnSync(k6, ['version'], { encoding: 'utf8' }).stdout.trim()
 
 process.exit(await main(process.argv.slice(2)))

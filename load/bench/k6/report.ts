@@ -2,8 +2,8 @@
 // script's thresholds.
 
 import type { Report } from '../../bridge/statistics.ts'
-import { fixed, short, table } from '../../stats/table.ts'
-import { escaped, linePlot } from '../common/plot.ts'
+import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
+import { escapeXml, linePlot } from '../common/plot.ts'
 
 /** A metric from `k6 run --summary-export`: its values by name, and which thresholds failed. */
 type Metric = Readonly<Record<string, number | Record<string, boolean>>>
@@ -18,52 +18,59 @@ export type Summary = {
   readonly udp?: Report
 }
 
-const HEADINGS = ['threshold', 'found', ''] as const
+const THRESHOLD_HEADINGS = ['threshold', 'found', ''] as const
 const LATENCY_HEADINGS = ['over UDP, ms', 'p50', 'p90', 'p99', 'p99.9', 'longest'] as const
 /** k6's exit code for a test that aborts itself, as these scripts do when the tracker does not respond. */
-const ABORTED = 108
+const ABORTED_EXIT_CODE = 108
 
-export function describe(summary: Summary): string {
+export function formatSummary(summary: Summary): string {
   const { scenario, target, exitCode, udp } = summary
-  const lines = [`${scenario} against ${target}: ${verdict(summary)}`]
+  const lines = [`${scenario} against ${target}: ${formatVerdict(summary)}`]
   // Thresholds are meaningless for a test that never started.
-  if (exitCode !== ABORTED) lines.push('', table(HEADINGS, thresholdRows(summary), ['left', 'right', 'left']))
-  if (udp !== undefined && waits(udp).length > 0)
-    lines.push('', table(LATENCY_HEADINGS, waits(udp), ['left']))
+  if (exitCode !== ABORTED_EXIT_CODE)
+    lines.push('', formatTable(THRESHOLD_HEADINGS, thresholdRows(summary), ['left', 'right', 'left']))
+  if (udp !== undefined && latencyRows(udp).length > 0)
+    lines.push('', formatTable(LATENCY_HEADINGS, latencyRows(udp), ['left']))
   return `${lines.join('\n')}\n`
 }
 
-const VERDICTS: Record<number, string> = {
+const VERDICT_BY_EXIT_CODE: Record<number, string> = {
   0: 'all thresholds passed',
   99: 'thresholds failed',
-  [ABORTED]: 'aborted because the tracker does not respond',
+  [ABORTED_EXIT_CODE]: 'aborted because the tracker does not respond',
 }
-const verdict = ({ exitCode }: Summary): string => VERDICTS[exitCode] ?? `k6 exited with ${exitCode}`
+const formatVerdict = ({ exitCode }: Summary): string =>
+  VERDICT_BY_EXIT_CODE[exitCode] ?? `k6 exited with ${exitCode}`
 
 /** Returns one row per threshold, failed ones first. In k6's export, `true` means failed. */
 function thresholdRows({ metrics }: Summary): string[][] {
   const rows: string[][] = []
   for (const [name, metric] of Object.entries(metrics))
     for (const [threshold, failed] of Object.entries((metric.thresholds as Record<string, boolean>) ?? {}))
-      rows.push([`${name} ${threshold}`, found(metric, threshold), failed ? 'FAILED' : 'holds'])
+      rows.push([
+        `${name} ${threshold}`,
+        metricValueForThreshold(metric, threshold),
+        failed ? 'FAILED' : 'holds',
+      ])
   const order = ([name, , how]: string[]): string => `${how === 'FAILED' ? 0 : 1} ${name}`
   return rows.sort((a, b) => (order(a) < order(b) ? -1 : 1))
 }
 
 /** Returns the metric value that a threshold such as `p(99)<100` or `count==0` refers to. */
-function found(metric: Metric, threshold: string): string {
+function metricValueForThreshold(metric: Metric, threshold: string): string {
   const value = metric[/^[^<>=!]+/.exec(threshold)?.[0].trim() ?? ''] ?? metric.value
-  return typeof value === 'number' ? exact(value) : ''
+  return typeof value === 'number' ? formatMetricValue(value) : ''
 }
 
-const exact = (value: number): string => (Number.isInteger(value) ? String(value) : fixed(value, 3))
+const formatMetricValue = (value: number): string =>
+  Number.isInteger(value) ? String(value) : formatFixed(value, 3)
 
-const waits = ({ waits: all }: Report): string[][] =>
+const latencyRows = ({ waits: all }: Report): string[][] =>
   Object.entries(all)
     .filter(([, { count }]) => count > 0)
     .map(([action, w]) => [
-      `${short(w.count)} ${action}s`,
-      ...[w.p50, w.p90, w.p99, w.p999, w.longest].map((ms) => fixed(ms, 2)),
+      `${formatWithSuffix(w.count)} ${action}s`,
+      ...[w.p50, w.p90, w.p99, w.p999, w.longest].map((ms) => formatFixed(ms, 2)),
     ])
 
 export function renderPage(summary: Summary): string {
@@ -72,12 +79,12 @@ export function renderPage(summary: Summary): string {
   const all = Object.entries(metrics).map(([name, metric]) => [
     name,
     Object.entries(metric)
-      .flatMap(([what, value]) => (typeof value === 'number' ? [`${what} ${exact(value)}`] : []))
+      .flatMap(([what, value]) => (typeof value === 'number' ? [`${what} ${formatMetricValue(value)}`] : []))
       .join(', '),
   ])
   return `<!doctype html>
 <html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width">
-<title>${escaped(scenario)}: ${escaped(verdict(summary))}</title>
+<title>${escapeXml(scenario)}: ${escapeXml(formatVerdict(summary))}</title>
 <style>
 :root { color-scheme: light dark }
 body { font: 16px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem }
@@ -89,21 +96,21 @@ section { overflow-x: auto }
 svg { width: 100%; height: auto }
 .FAILED { color: #d55e00; font-weight: bold }
 </style>
-<h1>${escaped(scenario)}: ${escaped(verdict(summary))}</h1>
-<p>${escaped(target)}, ${at.slice(0, 16).replace('T', ' ')} UTC</p>
-${rows(HEADINGS, thresholdRows(summary))}
+<h1>${escapeXml(scenario)}: ${escapeXml(formatVerdict(summary))}</h1>
+<p>${escapeXml(target)}, ${at.slice(0, 16).replace('T', ' ')} UTC</p>
+${renderHtmlTable(THRESHOLD_HEADINGS, thresholdRows(summary))}
 <div class="plots">${plots.join('\n')}</div>
-${udp === undefined ? '' : rows(LATENCY_HEADINGS, waits(udp))}
-<details><summary>All metrics</summary>${rows(['metric', 'values'], all)}</details>
+${udp === undefined ? '' : renderHtmlTable(LATENCY_HEADINGS, latencyRows(udp))}
+<details><summary>All metrics</summary>${renderHtmlTable(['metric', 'values'], all)}</details>
 </html>
 `
 }
 
-const rows = (heads: readonly string[], lines: readonly (readonly string[])[]): string =>
-  `<section><table><tr>${heads.map((head) => `<th>${escaped(head)}</th>`).join('')}</tr>${lines
+const renderHtmlTable = (heads: readonly string[], lines: readonly (readonly string[])[]): string =>
+  `<section><table><tr>${heads.map((head) => `<th>${escapeXml(head)}</th>`).join('')}</tr>${lines
     .map(
       (line) =>
-        `<tr class="${line.at(-1) === 'FAILED' ? 'FAILED' : ''}">${line.map((cell) => `<td>${escaped(cell)}</td>`).join('')}</tr>`,
+        `<tr class="${line.at(-1) === 'FAILED' ? 'FAILED' : ''}">${line.map((cell) => `<td>${escapeXml(cell)}</td>`).join('')}</tr>`,
     )
     .join('')}</table></section>`
 

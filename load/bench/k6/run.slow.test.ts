@@ -20,9 +20,9 @@ const k6 = findK6()
 const skip = k6 === undefined && `k6: ${HOW_TO_GET_K6}`
 /** k6 is killed after this time, which fails the test. */
 const TIMEOUT_MS = 120_000
-const THRESHOLD_FAILED = 99
+const THRESHOLD_FAILED_EXIT_CODE = 99
 
-function scratch(t: TestContext): string {
+function createTempFolder(t: TestContext): string {
   const folder = mkdtempSync(join(tmpdir(), 'skep-k6-'))
   t.after(() => rmSync(folder, { recursive: true, force: true }))
   return folder
@@ -31,7 +31,7 @@ function scratch(t: TestContext): string {
 test('the steady, life, sessions and http scenarios pass against a real tracker through npm run k6', {
   skip,
 }, async (t) => {
-  const folder = scratch(t)
+  const folder = createTempFolder(t)
   const [udpPort, httpPort] = (await freePorts(2)) as [number, number]
   const tracker = startTracker({
     dataDir: join(folder, 'data'),
@@ -63,7 +63,7 @@ test('the steady, life, sessions and http scenarios pass against a real tracker 
 })
 
 /** Runs a scenario and returns k6's exit code and output. `meanwhile` is called after the first responses. */
-async function run(
+async function runScenario(
   t: TestContext,
   scenario: string,
   rate: number,
@@ -112,28 +112,28 @@ const failedThresholds = (output: string): string =>
   /thresholds on metrics '([^']*)'/.exec(output)?.[1] ?? output
 
 test('the run fails with tracker_loss when the tracker dies', { skip }, async (t) => {
-  const [code, output] = await run(t, 'life', 5, (_, close) => close())
-  assert.equal(code, THRESHOLD_FAILED, output)
+  const [code, output] = await runScenario(t, 'life', 5, (_, close) => close())
+  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
   assert.match(failedThresholds(output), /tracker_loss/)
 })
 
 test('the run fails with tracker_bridge_errors when the bridge dies', { skip }, async (t) => {
-  const [code, output] = await run(t, 'life', 5, (bridge) => bridge.close())
-  assert.equal(code, THRESHOLD_FAILED, output)
+  const [code, output] = await runScenario(t, 'life', 5, (bridge) => bridge.close())
+  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
   assert.match(failedThresholds(output), /tracker_bridge_errors/)
 })
 
 test('WebSocket sessions end and the run fails when the bridge dies', { skip }, async (t) => {
-  const [code, output] = await run(t, 'sessions', 20, (bridge) => bridge.close())
-  assert.equal(code, THRESHOLD_FAILED, output)
+  const [code, output] = await runScenario(t, 'sessions', 20, (bridge) => bridge.close())
+  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
   assert.match(failedThresholds(output), /tracker_bridge_errors/)
 })
 
 test('the run fails with dropped_iterations, not tracker errors, when k6 cannot keep up', {
   skip,
 }, async (t) => {
-  const [code, output] = await run(t, 'life', 50_000, async () => {})
-  assert.equal(code, THRESHOLD_FAILED, output)
+  const [code, output] = await runScenario(t, 'life', 50_000, async () => {})
+  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
   assert.match(failedThresholds(output), /dropped_iterations/)
   assert.doesNotMatch(failedThresholds(output), /tracker_violations|tracker_loss/)
 })

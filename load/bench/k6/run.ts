@@ -11,13 +11,13 @@ import { FAILURE, UNAVAILABLE, USAGE } from '@skep/cli/exit-codes.ts'
 import { buildK6, fetchK6, findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { bridgeAddress, newToken } from '../../bridge/command.ts'
 import { openBridge } from '../../bridge/server.ts'
-import { describe, renderPage, type Summary } from './report.ts'
+import { formatSummary, renderPage, type Summary } from './report.ts'
 
-const SCENARIOS = join(import.meta.dirname, '../../k6/scenarios')
+const SCENARIOS_FOLDER = join(import.meta.dirname, '../../k6/scenarios')
 /** Time allowed beyond the test duration for setup, teardown and pending requests. Then k6 gets SIGINT. */
 const GRACE_MS = 90_000
 /** Delay between SIGINT and SIGKILL. */
-const KILL_MS = 20_000
+const SIGKILL_DELAY_MS = 20_000
 
 type Options = {
   target?: string
@@ -32,8 +32,8 @@ type Options = {
   iOwnThisTracker?: true
 }
 
-const names = (): string[] =>
-  readdirSync(SCENARIOS)
+const listScenarioNames = (): string[] =>
+  readdirSync(SCENARIOS_FOLDER)
     .map((file) => file.replace(/\.ts$/, ''))
     .sort()
 
@@ -48,7 +48,7 @@ function readDuration(text: string): number {
 
 function command(): Command {
   return newCommand('npm run k6 --', 'Load-test a tracker with an unmodified k6, and verify its responses.')
-    .argument('[scenario]', names().join(', '))
+    .argument('[scenario]', listScenarioNames().join(', '))
     .option(
       '--target <url>',
       'The tracker to test. By default, the one that skep start runs on this machine.',
@@ -94,9 +94,9 @@ async function main(args: string[]): Promise<number> {
   const k6 = findK6()
   if (k6 === undefined) return exitWith(HOW_TO_GET_K6, UNAVAILABLE)
   if (scenario === undefined && get) return exitWith(`k6 is installed at ${k6}`, 0)
-  if (scenario === undefined || !names().includes(scenario))
-    return exitWith(`specify a scenario: ${names().join(', ')}`, USAGE)
-  return await run(k6, scenario, options)
+  if (scenario === undefined || !listScenarioNames().includes(scenario))
+    return exitWith(`specify a scenario: ${listScenarioNames().join(', ')}`, USAGE)
+  return await runScenario(k6, scenario, options)
 }
 
 function exitWith(text: string, code: number): number {
@@ -104,7 +104,7 @@ function exitWith(text: string, code: number): number {
   return code
 }
 
-async function run(k6: string, scenario: string, options: Options): Promise<number> {
+async function runScenario(k6: string, scenario: string, options: Options): Promise<number> {
   const { target } = options
   const token = newToken()
   const bridge = await openBridge(0, token, {
@@ -120,7 +120,7 @@ async function run(k6: string, scenario: string, options: Options): Promise<numb
   const folder = mkdtempSync(join(tmpdir(), 'skep-k6-'))
   try {
     const exported = join(folder, 'summary.json')
-    const exitCode = await runK6(k6, [exported, join(SCENARIOS, `${scenario}.ts`)], options.duration, {
+    const exitCode = await runK6(k6, [exported, join(SCENARIOS_FOLDER, `${scenario}.ts`)], options.duration, {
       BRIDGE: bridgeAddress(bridge.port, token),
       ...(target === undefined ? {} : { TARGET: target }),
       SECONDS: String(options.duration),
@@ -139,9 +139,9 @@ async function run(k6: string, scenario: string, options: Options): Promise<numb
     mkdirSync(options.report, { recursive: true })
     const file = join(options.report, scenario)
     writeFileSync(`${file}.json`, `${JSON.stringify(summary, null, 2)}\n`)
-    writeFileSync(`${file}.txt`, describe(summary))
+    writeFileSync(`${file}.txt`, formatSummary(summary))
     writeFileSync(`${file}.html`, renderPage(summary))
-    process.stdout.write(`\n${describe(summary)}\nHTML report: ${file}.html\n`)
+    process.stdout.write(`\n${formatSummary(summary)}\nHTML report: ${file}.html\n`)
     return exitCode
   } finally {
     await bridge.close()
@@ -172,7 +172,10 @@ async function runK6(
   const child = spawn(k6, args, { stdio: 'inherit', env: { ...process.env, ...settings } })
   const kill = (signal: NodeJS.Signals) => (): void => void child.kill(signal)
   const timeoutMs = seconds * 1000 + GRACE_MS
-  const timers = [setTimeout(kill('SIGINT'), timeoutMs), setTimeout(kill('SIGKILL'), timeoutMs + KILL_MS)]
+  const timers = [
+    setTimeout(kill('SIGINT'), timeoutMs),
+    setTimeout(kill('SIGKILL'), timeoutMs + SIGKILL_DELAY_MS),
+  ]
   // Ignore Ctrl-C here. k6 also receives it and ends its test, and the partial results are then saved.
   const wait = (): void => {}
   process.on('SIGINT', wait)

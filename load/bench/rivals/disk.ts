@@ -4,10 +4,10 @@ import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { quantile } from '../../stats/statistics.ts'
 
-export type SyncedWrites = { readonly medianMs: number; readonly p99Ms: number; readonly count: number }
+export type SyncedWriteLatency = { readonly medianMs: number; readonly p99Ms: number; readonly count: number }
 
 /** Times `count` appends of `bytes` to a temporary file in `folder`, each followed by fdatasync. */
-export function syncedWrites(folder: string, bytes: number, count: number): SyncedWrites {
+export function measureSyncedWrites(folder: string, bytes: number, count: number): SyncedWriteLatency {
   const path = join(folder, 'synced-writes.tmp')
   const fd = openSync(path, 'w')
   const block = new Uint8Array(bytes).fill(1)

@@ -1,7 +1,7 @@
 // Performance goals for the tracker, compared with the measured results. A missed goal is reported but does
 // not fail the benchmark.
 
-import type { SyncedWrites } from './disk.ts'
+import type { SyncedWriteLatency } from './disk.ts'
 import type { JoinRow, LatencyRow, MemoryRow, RateRow, ScalingRow, ShapeRow } from './measurements.ts'
 import type { ServerResult } from './rounds.ts'
 import { ECHO, SKEP } from './servers.ts'
@@ -10,7 +10,7 @@ export type Results = {
   shapes: Partial<Record<'hot' | 'cold' | 'large', ShapeRow>>
   rates: RateRow[]
   latency: LatencyRow[]
-  joins?: { rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWrites }
+  joins?: { rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWriteLatency }
   memory: MemoryRow[]
   scaling?: ScalingRow[] | string
 }
@@ -35,8 +35,8 @@ const MAX_PEER_BYTES_10M = 24
 const MAX_PEER_BYTES_WITH_DETAILS = 96
 const MAX_JOIN_SATURATED_US = 6.5
 const MAX_JOIN_30K_US = 12
-const MAX_JOIN_P99_WRITES = 10
-const MIN_SCALING = 0.9
+const MAX_JOIN_P99_IN_SYNCED_WRITES = 10
+const MIN_SCALING_EFFICIENCY = 0.9
 
 export const goalAtMost = (what: string, measured: number, limit: number, unit: string): Goal => ({
   what,
@@ -53,15 +53,17 @@ export const goalAtLeast = (what: string, measured: number, limit: number, unit:
   met: Number.isFinite(measured) ? measured >= limit : undefined,
 })
 
-const find = (results: readonly ServerResult[] | undefined, name: string): ServerResult | undefined =>
-  results?.find((result) => result.name === name && result.failed === undefined)
+const findServerResult = (
+  results: readonly ServerResult[] | undefined,
+  name: string,
+): ServerResult | undefined => results?.find((result) => result.name === name && result.failed === undefined)
 
-export function goals(results: Results): Goal[] {
+export function evaluateGoals(results: Results): Goal[] {
   const list: Goal[] = []
   for (const key of ['hot', 'cold', 'large'] as const) {
     const row = results.shapes[key]
     if (row === undefined) continue
-    const ours = find(row.results, SKEP)
+    const ours = findServerResult(row.results, SKEP)
     if (key !== 'large')
       list.push(
         goalAtMost(
@@ -91,7 +93,7 @@ export function goals(results: Results): Goal[] {
         )
   }
   for (const row of results.rates) {
-    const ours = find(row.results, SKEP)
+    const ours = findServerResult(row.results, SKEP)
     list.push(
       goalAtLeast(
         `${row.name}: speed relative to the echo server`,
@@ -119,7 +121,9 @@ export function goals(results: Results): Goal[] {
   if (results.joins !== undefined) list.push(...peerJoinGoals(results.joins))
   if (Array.isArray(results.scaling))
     for (const { workers, speedup } of results.scaling)
-      list.push(goalAtLeast(`${workers} workers: speed per core`, speedup / workers, MIN_SCALING, 'x'))
+      list.push(
+        goalAtLeast(`${workers} workers: speed per core`, speedup / workers, MIN_SCALING_EFFICIENCY, 'x'),
+      )
   return list
 }
 
@@ -131,7 +135,7 @@ function peerJoinGoals({ rows, disk }: NonNullable<Results['joins']>): Goal[] {
     goalAtMost(
       'first joins at half load: p99 / median synced write',
       (half?.p99Ms ?? Number.NaN) / disk.medianMs,
-      MAX_JOIN_P99_WRITES,
+      MAX_JOIN_P99_IN_SYNCED_WRITES,
       'x',
     ),
   ]

@@ -10,29 +10,39 @@ import { fileURLToPath } from 'node:url'
 import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
 import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { nameListParser } from '@skep/testing/harness/suite.ts'
-import { canPin, PINNED, pin } from '../common/pin.ts'
-import { invocationOf, machine, saveResult } from '../common/results.ts'
-import { goals, type Results } from './goals.ts'
+import { canPinToCore, PINNED_FLAG, rerunPinnedToCore } from '../common/pin.ts'
+import { describeMachine, formatCommandLine, saveResult } from '../common/results.ts'
+import { evaluateGoals, type Results } from './goals.ts'
 import {
   type BenchSettings,
   joinRows,
-  latencyRows,
-  memoryRow,
-  rateRow,
-  scalingRows,
-  shapeRow,
+  measureAtFixedRate,
+  measureLatencies,
+  measureMemory,
+  measureScaling,
+  measureShape,
 } from './measurements.ts'
-import { printGoals, printResults } from './report.ts'
-import { type BenchClient, ECHO, findClients, SERVER_NAMES, SKEP } from './servers.ts'
+import { formatGoals, formatResults } from './report.ts'
+import { type BenchServer, ECHO, findServers, SERVER_NAMES, SKEP } from './servers.ts'
 
-const ROWS = ['hot', 'cold', 'large', 'rates', 'latency', 'joins', 'memory', 'scaling', 'http'] as const
-type RowName = (typeof ROWS)[number]
+const MEASUREMENT_NAMES = [
+  'hot',
+  'cold',
+  'large',
+  'rates',
+  'latency',
+  'joins',
+  'memory',
+  'scaling',
+  'http',
+] as const
+type MeasurementName = (typeof MEASUREMENT_NAMES)[number]
 
 type Options = {
   quick?: boolean
   full?: boolean
   rounds: number
-  rows: readonly RowName[]
+  rows: readonly MeasurementName[]
   only?: readonly string[]
   beside?: readonly string[]
   json?: string
@@ -50,7 +60,12 @@ const command = newCommand(
   .option('--quick', 'Run for about two minutes: a few rounds of the hot, fixed, joins and memory rows.')
   .option('--full', 'Also measure ten million peers.')
   .option('--rounds <n>', 'Number of interleaved rounds.', integerArgumentParser(1), 7)
-  .option('--rows <names>', `Measure only these rows: ${ROWS.join(',')}.`, nameListParser(ROWS), [...ROWS])
+  .option(
+    '--rows <names>',
+    `Measure only these rows: ${MEASUREMENT_NAMES.join(',')}.`,
+    nameListParser(MEASUREMENT_NAMES),
+    [...MEASUREMENT_NAMES],
+  )
   .option('--only <names>', 'Measure only these trackers.', nameListParser(SERVER_NAMES))
   .option(
     '--beside <tree>',
@@ -63,17 +78,17 @@ const command = newCommand(
   .option('--seed <n>', 'Seed for the order of the rounds.', integerArgumentParser(0), 1)
   .option('--folder <path>', "Directory for the trackers' data. Its disk determines the commit latency.")
   .option('--priority', 'Raise the CPU priority of this session on a busy machine. Needs root.')
-  .option(PINNED, 'Internal: the process is already pinned to its core.')
+  .option(PINNED_FLAG, 'Internal: the process is already pinned to its core.')
   .addHelpText('after', '\nExit codes: 0 measured, 1 Skep failed its checks or did not run, 64 usage error.')
 
 async function run(options: Options): Promise<number> {
   const print = (line: string): void => void process.stderr.write(`${line}\n`)
-  const rows = new Set<RowName>(
+  const rows = new Set<MeasurementName>(
     options.quick === true
       ? options.rows.filter((row) => !['cold', 'large', 'scaling', 'http'].includes(row))
       : options.rows,
   )
-  const { clients, missing } = await findClients({
+  const { clients, missing } = await findServers({
     build: options.quick !== true,
     ...(options.only === undefined ? {} : { only: options.only }),
     ...(options.beside === undefined ? {} : { beside: options.beside }),
@@ -94,23 +109,23 @@ async function run(options: Options): Promise<number> {
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
-  const reached = goals(results)
+  const reached = evaluateGoals(results)
   const text = [
-    printResults(results),
-    printGoals(reached),
-    rows.has('http') ? http() : '',
+    formatResults(results),
+    formatGoals(reached),
+    rows.has('http') ? runHttpBenchmark() : '',
     ...missing.map((reason) => `skipped: ${reason}\n`),
   ].join('')
-  process.stdout.write(`\n${machine()}\n${text}`)
+  process.stdout.write(`\n${describeMachine()}\n${text}`)
   const raw = { results, goals: reached, missing }
   if (options.save === true)
     print(
-      `saved in ${saveResult('rivals', { title: 'Skep compared with other trackers', command: invocationOf('rivals'), text, raw })}`,
+      `saved in ${saveResult('rivals', { title: 'Skep compared with other trackers', command: formatCommandLine('rivals'), text, raw })}`,
     )
   if (options.json !== undefined)
     writeFileSync(
       options.json,
-      `${JSON.stringify({ machine: machine(), date: new Date().toISOString(), ...raw }, null, 2)}\n`,
+      `${JSON.stringify({ machine: describeMachine(), date: new Date().toISOString(), ...raw }, null, 2)}\n`,
     )
   const failed = Object.values(results.shapes).flatMap(({ results }) =>
     results.filter(({ name, failed }) => name === SKEP && failed !== undefined),
@@ -120,8 +135,8 @@ async function run(options: Options): Promise<number> {
 }
 
 async function measureAll(
-  rows: ReadonlySet<RowName>,
-  clients: readonly BenchClient[],
+  rows: ReadonlySet<MeasurementName>,
+  clients: readonly BenchServer[],
   settings: BenchSettings,
   results: Results,
   full: boolean,
@@ -129,20 +144,21 @@ async function measureAll(
   const quick = clients.filter(({ slow }) => slow !== true)
   const ours = clients.find(({ name }) => name === SKEP)
   if (rows.has('hot') || rows.has('rates') || rows.has('latency'))
-    results.shapes.hot = await shapeRow('hot', clients, settings, async (field, row) => {
+    results.shapes.hot = await measureShape('hot', clients, settings, async (field, row) => {
       if (rows.has('rates'))
-        for (const rate of [20_000, 40_000]) results.rates.push(await rateRow(field, rate, settings))
-      if (rows.has('latency')) results.latency = await latencyRows(field, row, settings)
+        for (const rate of [20_000, 40_000])
+          results.rates.push(await measureAtFixedRate(field, rate, settings))
+      if (rows.has('latency')) results.latency = await measureLatencies(field, row, settings)
     })
   for (const which of ['cold', 'large'] as const)
-    if (rows.has(which)) results.shapes[which] = await shapeRow(which, quick, settings)
+    if (rows.has(which)) results.shapes[which] = await measureShape(which, quick, settings)
   if (ours === undefined) return
   const trees = clients.filter(({ name }) => name.startsWith(SKEP))
   if (rows.has('joins')) results.joins = await joinRows(trees, settings)
   if (rows.has('memory')) {
     for (const details of [false, true])
-      results.memory.push(await memoryRow(ours, 100_000, 1_000_000, details, settings))
-    if (full) results.memory.push(await memoryRow(ours, 1_000_000, 10_000_000, false, settings))
+      results.memory.push(await measureMemory(ours, 100_000, 1_000_000, details, settings))
+    if (full) results.memory.push(await measureMemory(ours, 1_000_000, 10_000_000, false, settings))
     const others = clients.filter(({ name }) => name !== SKEP && name !== ECHO)
     for (const result of results.shapes.cold?.results ?? [])
       if (others.some(({ name }) => name === result.name))
@@ -152,11 +168,11 @@ async function measureAll(
           bytesPerPeer: result.bytesPerPeer,
         })
   }
-  if (rows.has('scaling')) results.scaling = await scalingRows(ours, settings)
+  if (rows.has('scaling')) results.scaling = await measureScaling(ours, settings)
 }
 
 /** Runs the HTTP benchmark, which is a separate program, and returns its output. */
-function http(): string {
+function runHttpBenchmark(): string {
   const program = fileURLToPath(new URL('../http/main.ts', import.meta.url))
   const { stdout } = spawnSync(process.execPath, [program], {
     stdio: ['ignore', 'pipe', 'inherit'],
@@ -173,8 +189,8 @@ async function main(args: string[]): Promise<number> {
   const exitCode = parseArgsOrExitCode(command, args)
   if (exitCode !== null) return exitCode
   const options = command.opts<Options>()
-  if (options.pinned !== true && canPin())
-    return pin(fileURLToPath(import.meta.url), args, options.priority === true)
+  if (options.pinned !== true && canPinToCore())
+    return rerunPinnedToCore(fileURLToPath(import.meta.url), args, options.priority === true)
   if (options.pinned !== true)
     process.stderr.write(
       'the server and the generator share a core (one core, or no taskset), so only the ratios are meaningful\n',

@@ -2,14 +2,14 @@
 // starts and stops its own servers, or reuses a loaded set. The goals are in goals.ts.
 
 import { cpus } from 'node:os'
-import { type Measured, measure } from '../../generator/measure.ts'
-import type { Shape } from '../../generator/model.ts'
+import { type Measurement, measureWorkload } from '../../generator/measure.ts'
+import type { PopulationShape } from '../../generator/model.ts'
 import type { Workload } from '../../generator/sender.ts'
 import { median } from '../../stats/statistics.ts'
-import { type SyncedWrites, syncedWrites } from './disk.ts'
+import { measureSyncedWrites, type SyncedWriteLatency } from './disk.ts'
 import { runRounds, type ServerResult } from './rounds.ts'
-import { type BenchClient, SKEP } from './servers.ts'
-import { baseWork, openServerSet, type ServerSet } from './setup.ts'
+import { type BenchServer, SKEP } from './servers.ts'
+import { baseWorkload, openServerSet, type ServerSet } from './setup.ts'
 
 export type BenchSettings = {
   readonly folder: string
@@ -23,7 +23,7 @@ export type BenchSettings = {
 
 export type ShapeRow = {
   readonly name: string
-  readonly shape: Shape
+  readonly shape: PopulationShape
   readonly numwant: number
   readonly results: ServerResult[]
 }
@@ -57,21 +57,21 @@ export type ScalingRow = {
   readonly speedup: number
 }
 
-const SHAPES = {
+const POPULATION_SHAPES = {
   hot: { name: '10k torrents, 100k peers, 30 wanted', torrents: 10_000, peers: 100_000, numwant: 30 },
   cold: { name: '100k torrents, 1M peers, 30 wanted', torrents: 100_000, peers: 1_000_000, numwant: 30 },
   large: { name: '10k torrents, 1M peers, 50 wanted', torrents: 10_000, peers: 1_000_000, numwant: 50 },
 } as const
 
 /** Burst size at a fixed rate. The reference figures were measured with this value. */
-const RATE_BURST = 8
-const RATE_WINDOW = 512
-const WARM_MS = 100
-const LATENCY_MS = 3000
+const FIXED_RATE_BURST_SIZE = 8
+const FIXED_RATE_MAX_IN_FLIGHT = 512
+const WARMUP_MS = 100
+const LATENCY_MEASURE_MS = 3000
 /** Limit on join rounds. Joins grow the table, and a much larger table would change what is measured. */
 const MAX_JOIN_ROUNDS = 9
 
-export const shapeOf = (torrents: number, peers: number): Shape => ({
+export const populationShape = (torrents: number, peers: number): PopulationShape => ({
   torrents,
   peers,
   skew: 3,
@@ -79,7 +79,7 @@ export const shapeOf = (torrents: number, peers: number): Shape => ({
   seed: 1,
 })
 
-const start = (
+const startServerSet = (
   settings: BenchSettings,
   more: { workers?: number; details?: boolean; memory?: string } = {},
 ) => ({
@@ -95,20 +95,20 @@ const start = (
  * Measures saturated throughput for one population. `also` runs more measurements before the servers are
  * stopped.
  */
-export async function shapeRow(
-  which: keyof typeof SHAPES,
-  clients: readonly BenchClient[],
+export async function measureShape(
+  which: keyof typeof POPULATION_SHAPES,
+  clients: readonly BenchServer[],
   settings: BenchSettings,
   also: (servers: ServerSet, row: ShapeRow) => Promise<void> = async () => {},
 ): Promise<ShapeRow> {
-  const { name, torrents, peers, numwant } = SHAPES[which]
-  const shape = shapeOf(torrents, peers)
+  const { name, torrents, peers, numwant } = POPULATION_SHAPES[which]
+  const shape = populationShape(torrents, peers)
   settings.print(`== ${name}`)
-  const servers = await openServerSet(clients, shape, numwant, start(settings))
+  const servers = await openServerSet(clients, shape, numwant, startServerSet(settings))
   try {
-    const results = await runRounds(servers, baseWork(numwant), {
+    const results = await runRounds(servers, baseWorkload(numwant), {
       ...settings,
-      warmMs: WARM_MS,
+      warmMs: WARMUP_MS,
       ms: settings.windowMs,
     })
     const row = { name, shape, numwant, results }
@@ -120,15 +120,24 @@ export async function shapeRow(
 }
 
 /** Measures a fixed request rate on servers that are already loaded. */
-export async function rateRow(servers: ServerSet, rate: number, settings: BenchSettings): Promise<RateRow> {
+export async function measureAtFixedRate(
+  servers: ServerSet,
+  rate: number,
+  settings: BenchSettings,
+): Promise<RateRow> {
   settings.print(`== fixed ${rate} requests/s`)
-  const work: Workload = { ...baseWork(30), rate, burst: RATE_BURST, window: RATE_WINDOW }
-  const results = await runRounds(servers, work, { ...settings, warmMs: WARM_MS, ms: settings.windowMs })
+  const work: Workload = {
+    ...baseWorkload(30),
+    rate,
+    burst: FIXED_RATE_BURST_SIZE,
+    window: FIXED_RATE_MAX_IN_FLIGHT,
+  }
+  const results = await runRounds(servers, work, { ...settings, warmMs: WARMUP_MS, ms: settings.windowMs })
   return { name: `fixed ${rate}/s offered`, rate, results }
 }
 
 /** Measures each server's latency at half of its saturated throughput. */
-export async function latencyRows(
+export async function measureLatencies(
   servers: ServerSet,
   row: ShapeRow,
   settings: BenchSettings,
@@ -139,11 +148,20 @@ export async function latencyRows(
     const best = row.results.find((result) => result.name === running.name)?.responsesPerSecond ?? Number.NaN
     if (failed !== undefined || !Number.isFinite(best)) continue
     const rate = Math.round(best / 2)
-    const work: Workload = { ...baseWork(30), rate, window: RATE_WINDOW, verify: running.name === SKEP }
-    const runs: Measured[] = []
+    const work: Workload = {
+      ...baseWorkload(30),
+      rate,
+      window: FIXED_RATE_MAX_IN_FLIGHT,
+      verify: running.name === SKEP,
+    }
+    const runs: Measurement[] = []
     for (let i = 0; i < 3; i++)
       runs.push(
-        await measure(generator, work, { warmMs: 300, ms: LATENCY_MS / 3, pids: [running.server.pid] }),
+        await measureWorkload(generator, work, {
+          warmMs: 300,
+          ms: LATENCY_MEASURE_MS / 3,
+          pids: [running.server.pid],
+        }),
       )
     rows.push({
       name: running.name,
@@ -162,35 +180,35 @@ export async function latencyRows(
  * disk's synced write latency. The first of `trees` is this tree, and the others are interleaved with it.
  */
 export async function joinRows(
-  trees: readonly BenchClient[],
+  trees: readonly BenchServer[],
   settings: BenchSettings,
-): Promise<{ rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWrites }> {
+): Promise<{ rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWriteLatency }> {
   settings.print('== first joins of new peers')
-  const servers = await openServerSet(trees, shapeOf(10_000, 20_000), 30, start(settings))
+  const servers = await openServerSet(trees, populationShape(10_000, 20_000), 30, startServerSet(settings))
   try {
     const [rows, beside]: [JoinRow[], JoinRow[]] = [[], []]
     const rounds = Math.min(settings.rounds, MAX_JOIN_ROUNDS)
     const measureJoins = async (name: string, work: Workload): Promise<JoinRow> => {
       const results = await runRounds(servers, work, { ...settings, rounds, warmMs: 300, ms: 1000 })
-      const [own, ...others] = results.map((result) => joinRowOf(name, work.rate, result))
+      const [own, ...others] = results.map((result) => toJoinRow(name, work.rate, result))
       settings.print(`${name}: ${own!.joinsPerSecond.toFixed(0)} joins/s, ${own!.cpuUs.toFixed(2)} us`)
       rows.push(own!)
       beside.push(...others)
       return own!
     }
-    const joins: Workload = { ...baseWork(30), mix: [1, 0, 0], joinsPermille: 1000, timeoutMs: 5000 }
+    const joins: Workload = { ...baseWorkload(30), mix: [1, 0, 0], joinsPermille: 1000, timeoutMs: 5000 }
     const { joinsPerSecond } = await measureJoins('saturated', { ...joins, window: 128 })
-    const paced = { ...joins, window: RATE_WINDOW, burst: RATE_BURST }
+    const paced = { ...joins, window: FIXED_RATE_MAX_IN_FLIGHT, burst: FIXED_RATE_BURST_SIZE }
     await measureJoins('30,000/s offered', { ...paced, rate: 30_000 })
     await measureJoins('half load', { ...paced, rate: Math.max(1000, Math.round(joinsPerSecond / 2)) })
-    return { rows, beside, disk: syncedWrites(servers.servers[0]!.running.dataDir, 16_384, 300) }
+    return { rows, beside, disk: measureSyncedWrites(servers.servers[0]!.running.dataDir, 16_384, 300) }
   } finally {
     await servers.stop()
   }
 }
 
 /** Converts a server's result to a row. Throws if the server failed verification. */
-function joinRowOf(name: string, rate: number, result: ServerResult): JoinRow {
+function toJoinRow(name: string, rate: number, result: ServerResult): JoinRow {
   const { rounds, failed, cpuUs, cpuRelativeToSkep, p50Ms, p99Ms } = result
   if (failed !== undefined) throw new Error(`${result.name} ${failed}`)
   return {
@@ -207,8 +225,8 @@ function joinRowOf(name: string, rate: number, result: ServerResult): JoinRow {
 }
 
 /** Measures the resident bytes added per peer. */
-export async function memoryRow(
-  ours: BenchClient,
+export async function measureMemory(
+  ours: BenchServer,
   torrents: number,
   peers: number,
   details: boolean,
@@ -217,8 +235,8 @@ export async function memoryRow(
   const name = `${SKEP}, ${peers / 1e6}M peers in ${torrents / 1000}k torrents, details ${details ? 'on' : 'off'}`
   settings.print(`== memory: ${name}`)
   const memory = peers > 2_000_000 ? '4GiB' : '1GiB'
-  const options = { ...start(settings, { details, memory }), measuresMemory: true }
-  const servers = await openServerSet([ours], shapeOf(torrents, peers), 0, options)
+  const options = { ...startServerSet(settings, { details, memory }), measuresMemory: true }
+  const servers = await openServerSet([ours], populationShape(torrents, peers), 0, options)
   await servers.stop()
   return { name, peers, bytesPerPeer: servers.servers[0]!.bytesPerPeer }
 }
@@ -227,27 +245,32 @@ export async function memoryRow(
  * Measures throughput with two or more workers, as far as cores allow. The generator keeps the last core. On
  * a two-core machine, the second worker shares that core.
  */
-export async function scalingRows(
-  ours: BenchClient,
+export async function measureScaling(
+  ours: BenchServer,
   settings: BenchSettings,
 ): Promise<ScalingRow[] | string> {
   if (cpus().length < 2) return 'scaling needs two cores or more'
   const rows: ScalingRow[] = []
   for (let workers = 2; workers <= Math.max(2, cpus().length - 1); workers++) {
     settings.print(`== scaling: ${workers} workers, alternating with one worker`)
-    const many: BenchClient = {
+    const many: BenchServer = {
       name: `${SKEP}-${workers}`,
       start: async (folder, options) => ({
         ...(await ours.start(folder, { ...options, workers, cores: `0-${workers - 1}` })),
         name: many.name,
       }),
     }
-    const servers = await openServerSet([ours, many], shapeOf(10_000, 100_000), 30, start(settings))
+    const servers = await openServerSet(
+      [ours, many],
+      populationShape(10_000, 100_000),
+      30,
+      startServerSet(settings),
+    )
     try {
-      const work = { ...baseWork(30), window: 24 * workers }
+      const work = { ...baseWorkload(30), window: 24 * workers }
       const [one, all] = await runRounds(servers, work, {
         ...settings,
-        warmMs: WARM_MS,
+        warmMs: WARMUP_MS,
         ms: settings.windowMs,
       })
       const { responsesPerSecond, cpuUs, rounds } = all!

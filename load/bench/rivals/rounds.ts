@@ -2,12 +2,12 @@
 // computed within a round, where the background load is similar. A server that gives wrong responses is
 // marked as failed.
 
-import { type Measured, measure } from '../../generator/measure.ts'
-import { seeded } from '../../generator/random.ts'
+import { type Measurement, measureWorkload } from '../../generator/measure.ts'
+import { seededRandom } from '../../generator/random.ts'
 import type { Workload } from '../../generator/sender.ts'
 import { median, medianInterval, quantile } from '../../stats/statistics.ts'
 import { ECHO, SKEP } from './servers.ts'
-import { type MeasuredServer, READY_MS, type ServerSet } from './setup.ts'
+import { type MeasuredServer, READY_TIMEOUT_MS, type ServerSet } from './setup.ts'
 
 /** A server that used less than this fraction of its core was not the bottleneck. */
 const SATURATED_CORES = 0.8
@@ -16,7 +16,7 @@ const MAX_ROUND_LOSS = 0.001
 export type ServerResult = {
   readonly name: string
   readonly failed: string | undefined
-  readonly rounds: Measured[]
+  readonly rounds: Measurement[]
   readonly responsesPerSecond: number
   readonly cpuUs: number
   /**
@@ -46,8 +46,8 @@ export async function runRounds(
   options: { rounds: number; warmMs: number; ms: number; seed: number; print: (line: string) => void },
 ): Promise<ServerResult[]> {
   const verified = servers.servers.filter((server) => server.failed === undefined)
-  const results = new Map<string, Measured[]>(verified.map(({ running }) => [running.name, []]))
-  const random = seeded(options.seed)
+  const results = new Map<string, Measurement[]>(verified.map(({ running }) => [running.name, []]))
+  const random = seededRandom(options.seed)
   for (let round = 0; round < options.rounds; round++) {
     const order = [...verified]
     for (let i = order.length - 1; i > 0; i--) {
@@ -56,9 +56,9 @@ export async function runRounds(
     }
     for (const { running, generator } of order) {
       if (!running.server.alive()) continue
-      await generator.connect(READY_MS)
+      await generator.connect(READY_TIMEOUT_MS)
       const serverWork = { ...work, verify: work.verify && running.name !== ECHO }
-      const measured = await measure(generator, serverWork, {
+      const measured = await measureWorkload(generator, serverWork, {
         warmMs: options.warmMs,
         ms: options.ms,
         pids: [running.server.pid],
@@ -68,12 +68,12 @@ export async function runRounds(
     }
     options.print(`round ${round + 1} of ${options.rounds}`)
   }
-  return servers.servers.map((server) => summarize(server, results, options.rounds, work))
+  return servers.servers.map((server) => summarizeRounds(server, results, options.rounds, work))
 }
 
-function summarize(
+function summarizeRounds(
   server: MeasuredServer,
-  results: ReadonlyMap<string, Measured[]>,
+  results: ReadonlyMap<string, Measurement[]>,
   wanted: number,
   work: Workload,
 ): ServerResult {
@@ -81,9 +81,11 @@ function summarize(
   const rounds = results.get(name) ?? []
   const echo = results.get(ECHO) ?? []
   const ours = results.get(SKEP) ?? []
-  const of = (pick: (measured: Measured) => number): number => median(rounds.map(pick))
-  const paired = (other: readonly Measured[], ratio: (a: Measured, b: Measured) => number): number[] =>
-    rounds.flatMap((measured, i) => (other[i] === undefined ? [] : [ratio(measured, other[i])]))
+  const of = (pick: (measured: Measurement) => number): number => median(rounds.map(pick))
+  const paired = (
+    other: readonly Measurement[],
+    ratio: (a: Measurement, b: Measurement) => number,
+  ): number[] => rounds.flatMap((measured, i) => (other[i] === undefined ? [] : [ratio(measured, other[i])]))
   const relativeToSkep = paired(ours, (a, b) => a.cpuUs / b.cpuUs)
   const over = paired(echo, (a, b) => a.cpuUs - b.cpuUs)
   const faults = rounds.reduce((sum, measured) => sum + measured.faults, 0)
@@ -111,8 +113,8 @@ function summarize(
   }
 }
 
-function validityWarning(rounds: readonly Measured[], work: Workload): string | undefined {
-  const inMostRounds = (test: (measured: Measured) => boolean): boolean =>
+function validityWarning(rounds: readonly Measurement[], work: Workload): string | undefined {
+  const inMostRounds = (test: (measured: Measurement) => boolean): boolean =>
     rounds.filter(test).length > rounds.length / 2
   if (work.rate === 0 && inMostRounds((m) => m.serverCores < SATURATED_CORES))
     return `the server had only ${(median(rounds.map((m) => m.serverCores)) * 100).toFixed(0)} % of its core`

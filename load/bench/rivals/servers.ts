@@ -21,9 +21,9 @@ const AQUATIC_URING = 'aquatic-uring'
 const NPM_TRACKER = 'bittorrent-tracker'
 const AQUATIC_VERSION = '0.9.0'
 /** Timeout for a cargo build. */
-const BUILD_MS = 15 * 60_000
+const BUILD_TIMEOUT_MS = 15 * 60_000
 
-export type Running = {
+export type RunningServer = {
   readonly name: string
   readonly port: number
   readonly httpPort: number
@@ -46,11 +46,11 @@ export type StartOptions = {
   readonly floodProtection?: boolean
 }
 
-export type BenchClient = {
+export type BenchServer = {
   readonly name: string
   /** True if loading a million peers would take minutes. */
   readonly slow?: boolean
-  start(folder: string, options: StartOptions): Promise<Running>
+  start(folder: string, options: StartOptions): Promise<RunningServer>
 }
 
 /** Returns the directory for compiled programs, outside the repository. */
@@ -61,7 +61,7 @@ const startServerProcess = async (
   folder: string,
   options: StartOptions,
   command: (port: number, httpPort: number, dataDir: string) => readonly string[],
-): Promise<Running> => {
+): Promise<RunningServer> => {
   const [port, httpPort] = (await freePorts(2)) as [number, number]
   const dataDir = mkdtempSync(join(folder, `${name}-`))
   chmodSync(dataDir, 0o755)
@@ -74,7 +74,7 @@ const startServerProcess = async (
 }
 
 /** Returns the tracker of the Skep checkout at `root`, run with the given Node.js binary. */
-const skepOf = (name: string, root: string, node: string): BenchClient => ({
+const skepServerAt = (name: string, root: string, node: string): BenchServer => ({
   name,
   start: (folder, options) =>
     startServerProcess(name, folder, options, (port, httpPort, dataDir) => [
@@ -92,19 +92,23 @@ const skepOf = (name: string, root: string, node: string): BenchClient => ({
 const hasFloodProtection = (root: string): boolean =>
   readConfigurationReference(root).includes('flood-threshold')
 
-const ours = skepOf(SKEP, fileURLToPath(new URL('../../..', import.meta.url)), process.execPath)
+const thisCheckoutServer = skepServerAt(
+  SKEP,
+  fileURLToPath(new URL('../../..', import.meta.url)),
+  process.execPath,
+)
 
 /**
  * Returns another Skep checkout, or the reason why it is unusable. It is named after its folder, because
  * versions are not unique.
  */
-function findOtherCheckout(root: string): BenchClient | string {
+function findOtherCheckout(root: string): BenchServer | string {
   const node = join(root, 'node_modules/.bin/node')
   if (!existsSync(node)) return `${root} is not a Skep checkout with installed packages; run npm ci there`
-  return skepOf(`${SKEP}-${basename(root).replace(`${SKEP}-`, '')}`, root, node)
+  return skepServerAt(`${SKEP}-${basename(root).replace(`${SKEP}-`, '')}`, root, node)
 }
 
-function findEcho(): BenchClient | string {
+function findEcho(): BenchServer | string {
   if (!hasProgram('cc')) return 'the echo server, which is the baseline, needs a C compiler (cc)'
   const source = fileURLToPath(new URL('./echo.c', import.meta.url))
   const program = join(cacheFolder(), 'echo')
@@ -120,7 +124,7 @@ function findEcho(): BenchClient | string {
   }
 }
 
-function findOpentracker(): BenchClient | string {
+function findOpentracker(): BenchServer | string {
   if (!hasProgram('opentracker')) return 'opentracker is not installed (Debian: apt-get install opentracker)'
   return {
     name: 'opentracker',
@@ -144,7 +148,7 @@ function findOpentracker(): BenchClient | string {
 }
 
 /** `uring` selects io_uring instead of one system call per datagram. One build supports both. */
-function findAquatic(mayBuild: boolean, uring = false): BenchClient | string {
+function findAquatic(mayBuild: boolean, uring = false): BenchServer | string {
   const name = uring ? AQUATIC_URING : 'aquatic'
   const root = join(cacheFolder(), AQUATIC_URING)
   const program = join(root, 'bin', 'aquatic_udp')
@@ -156,7 +160,7 @@ function findAquatic(mayBuild: boolean, uring = false): BenchClient | string {
     const features = 'mimalloc,io-uring'
     const built = spawnSync('cargo', [...args, '--no-default-features', '--features', features], {
       encoding: 'utf8',
-      timeout: BUILD_MS,
+      timeout: BUILD_TIMEOUT_MS,
     })
     if (built.status !== 0)
       return `${name} does not build: ${built.stderr?.trim().split('\n').at(-1) ?? 'time ran out'}`
@@ -182,7 +186,7 @@ function findAquatic(mayBuild: boolean, uring = false): BenchClient | string {
   }
 }
 
-async function findBittorrentTracker(): Promise<BenchClient | string> {
+async function findBittorrentTracker(): Promise<BenchServer | string> {
   const folder = await webTorrentPackages().catch((error: Error) => error)
   if (folder instanceof Error) return `cannot install bittorrent-tracker from npm: ${folder.message}`
   const program = join(folder, 'node_modules/bittorrent-tracker/bin/cmd.js')
@@ -197,29 +201,31 @@ async function findBittorrentTracker(): Promise<BenchClient | string> {
   }
 }
 
-const FINDERS: [string, (build: boolean) => BenchClient | string | Promise<BenchClient | string>][] = [
+const SERVER_FINDERS: [string, (build: boolean) => BenchServer | string | Promise<BenchServer | string>][] = [
   [ECHO, findEcho],
-  [SKEP, () => ours],
+  [SKEP, () => thisCheckoutServer],
   ['opentracker', findOpentracker],
   ['aquatic', (build) => findAquatic(build)],
   [AQUATIC_URING, (build) => findAquatic(build, true)],
   [NPM_TRACKER, findBittorrentTracker],
 ]
 
-export const SERVER_NAMES = FINDERS.map(([name]) => name)
+export const SERVER_NAMES = SERVER_FINDERS.map(([name]) => name)
 
 /**
  * Returns the available servers, and the reasons why the others are missing. `beside` lists other Skep
  * checkouts.
  */
-export async function findClients(options: {
+export async function findServers(options: {
   build: boolean
   only?: readonly string[]
   beside?: readonly string[]
-}): Promise<{ clients: BenchClient[]; missing: string[] }> {
-  const clients: BenchClient[] = []
+}): Promise<{ clients: BenchServer[]; missing: string[] }> {
+  const clients: BenchServer[] = []
   const missing: string[] = []
-  const selected = FINDERS.filter(([name]) => options.only?.includes(name) ?? true).map(([, find]) => find)
+  const selected = SERVER_FINDERS.filter(([name]) => options.only?.includes(name) ?? true).map(
+    ([, find]) => find,
+  )
   for (const tree of options.beside ?? []) selected.push(() => findOtherCheckout(resolve(tree)))
   for (const find of selected) {
     const found = await find(options.build)

@@ -3,29 +3,29 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Generator } from '../../generator/generator.ts'
-import { type Measured, measure } from '../../generator/measure.ts'
+import { type Measurement, measureWorkload } from '../../generator/measure.ts'
 import {
   buildModel,
   type Model,
+  maxSwarmSize,
+  type PopulationShape,
   peersBySocket,
-  type Shape,
   type SourceLayout,
-  sizeOf,
-  swarmLimit,
+  swarmSizeOf,
 } from '../../generator/model.ts'
 import type { Workload } from '../../generator/sender.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
-import { faultsOf } from '../../generator/verify.ts'
+import { countFaults } from '../../generator/verify.ts'
 import { cpuMicroseconds, residentBytes } from '../../stats/process-cost.ts'
-import { short } from '../../stats/table.ts'
-import { type BenchClient, ECHO, type Running, SKEP, type StartOptions } from './servers.ts'
+import { formatWithSuffix } from '../../stats/table.ts'
+import { type BenchServer, ECHO, type RunningServer, SKEP, type StartOptions } from './servers.ts'
 
 /**
  * Number of generator sockets. With more than `WINDOW` requests in flight on each, the small receive buffers
  * of some servers overflow.
  */
-const SOURCES = 8
-const WINDOW = 24
+const SOURCE_SOCKET_COUNT = 8
+const MAX_IN_FLIGHT_PER_SOCKET = 24
 const PRELOAD_WINDOW = 32
 /**
  * Total preload window for Skep. Its joins wait for a disk write, and its receive buffer can hold this many.
@@ -33,7 +33,7 @@ const PRELOAD_WINDOW = 32
 const SKEP_PRELOAD_WINDOW = 4096
 /** Slowest tolerated preload rate, in peers per millisecond. */
 const MIN_PRELOAD_PER_MS = 10
-const PROGRESS_MS = 20_000
+const PROGRESS_INTERVAL_MS = 20_000
 /**
  * A server is idle after `IDLE_POLLS` consecutive polls at this interval in which it uses less than
  * `IDLE_CPU_SHARE` of a core.
@@ -48,19 +48,19 @@ const MEMORY_RELEASE_MS = 11_000
  * About 110 s after startup, V8 releases 80 MB of heap. If loading may last that long, wait this time before
  * both measurements, or the peers would appear to use 80 MB less.
  */
-const HEAPS_SHRUNK_MS = 140_000
+const HEAP_SHRINK_WAIT_MS = 140_000
 const LONG_LOAD_PEERS = 2_000_000
-export const READY_MS = 30_000
-const RESPONSE_BYTES = 2048
+export const READY_TIMEOUT_MS = 30_000
+const MAX_RESPONSE_BYTES = 2048
 /** Duration of the verification run. */
-const CHECK_MS = 1000
+const VERIFICATION_MS = 1000
 const PEERS_TOLERANCE = 0.1
 const MIN_DIVERSITY = 0.9
 const DIVERSITY_SAMPLES = 400
-const MAX_LOSS = 0.01
+const MAX_LOSS_FRACTION = 0.01
 
 export type MeasuredServer = {
-  readonly running: Running
+  readonly running: RunningServer
   readonly generator: Generator
   readonly bytesPerPeer: number
   readonly insertUs: number
@@ -76,11 +76,11 @@ export type ServerSet = {
   stop(): Promise<void>
 }
 
-export const baseWork = (numwant: number): Workload => ({
+export const baseWorkload = (numwant: number): Workload => ({
   mix: [1000, 10, 1],
   joinsPermille: 0,
   numwant,
-  window: WINDOW,
+  window: MAX_IN_FLIGHT_PER_SOCKET,
   rate: 0,
   burst: 1,
   timeoutMs: 1000,
@@ -91,7 +91,7 @@ export const baseWork = (numwant: number): Workload => ({
 function expectedPeers(model: Model, numwant: number): number {
   let sum = 0
   for (let t = 0; t < model.shape.torrents; t++) {
-    const size = sizeOf(model, t)
+    const size = swarmSizeOf(model, t)
     sum += size * Math.min(numwant, Math.max(0, size - 1))
   }
   return sum / model.shape.peers
@@ -109,15 +109,15 @@ export type ServerSetOptions = Omit<StartOptions, 'model' | 'echoPeers'> & {
 
 /** Starts, loads and verifies the servers one after another. */
 export async function openServerSet(
-  clients: readonly BenchClient[],
-  shape: Shape,
+  clients: readonly BenchServer[],
+  shape: PopulationShape,
   numwant: number,
   options: ServerSetOptions,
 ): Promise<ServerSet> {
   const model = buildModel(shape)
   // Each peer of a swarm needs a distinct address and port.
-  const needed = Math.ceil(sizeOf(model, model.largest) / swarmLimit({ addresses: 1, sockets: 1 }))
-  const sources = Math.max(SOURCES, needed)
+  const needed = Math.ceil(swarmSizeOf(model, model.largest) / maxSwarmSize({ addresses: 1, sockets: 1 }))
+  const sources = Math.max(SOURCE_SOCKET_COUNT, needed)
   const homes: SourceLayout = { addresses: sources, sockets: sources }
   const lists = peersBySocket(model, homes)
   const servers: MeasuredServer[] = []
@@ -148,13 +148,13 @@ async function openGenerator(port: number, model: Model, lists: Uint32Array[]): 
   const sources = await defaultSources(target, lists.length)
   const { io, sourceLayout, raw } = await openSources(target, sources, {
     engine: 'auto',
-    maxResponseBytes: RESPONSE_BYTES,
+    maxResponseBytes: MAX_RESPONSE_BYTES,
   })
   return new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: 1, lists })
 }
 
 async function loadAndVerify(
-  running: Running,
+  running: RunningServer,
   generator: Generator,
   expected: number,
   numwant: number,
@@ -163,33 +163,38 @@ async function loadAndVerify(
   const { server, name } = running
   const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
   const gone = server.exited.then((reason) => ({ reason }))
-  const missing = await Promise.race([generator.connect(READY_MS), gone])
+  const missing = await Promise.race([generator.connect(READY_TIMEOUT_MS), gone])
   if (typeof missing === 'object') return { ...none, failed: missing.reason }
   if (missing > 0) return { ...none, failed: 'the server did not respond to connect requests' }
-  const work = { ...baseWork(numwant), verify: name !== ECHO }
+  const work = { ...baseWorkload(numwant), verify: name !== ECHO }
   if (name === ECHO) {
     generator.swarms.assumeLoaded()
     return { ...none, failed: undefined }
   }
   // Measure the baseline memory before the first peer.
   const peers = generator.model.shape.peers
-  const settleMs = measuresMemory !== true ? 0 : peers > LONG_LOAD_PEERS ? HEAPS_SHRUNK_MS : MEMORY_RELEASE_MS
+  const settleMs =
+    measuresMemory !== true ? 0 : peers > LONG_LOAD_PEERS ? HEAP_SHRINK_WAIT_MS : MEMORY_RELEASE_MS
   await waitUntilIdle(server.pid, settleMs)
   // The connection IDs may have expired during the wait.
-  await generator.connect(READY_MS)
+  await generator.connect(READY_TIMEOUT_MS)
   const before = residentBytes([server.pid])
   const startedAt = performance.now()
   const cpuBefore = cpuMicroseconds([server.pid])
-  const left = await preload(name, generator, work, print)
+  const left = await preloadPopulation(name, generator, work, print)
   const cpu = cpuMicroseconds([server.pid]) - cpuBefore
   print(`${name}: loaded ${peers} peers in ${((performance.now() - startedAt) / 1000).toFixed(1)} s`)
   await waitUntilIdle(server.pid, settleMs)
   const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
   const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
   if (left > 0) return { ...loaded, failed: `${left} peers were never acknowledged` }
-  await generator.connect(READY_MS)
-  const checked = await measure(generator, work, { warmMs: 500, ms: CHECK_MS, pids: [server.pid] })
-  const diversity = numwant > 0 ? await generator.diversity(DIVERSITY_SAMPLES, numwant) : 1
+  await generator.connect(READY_TIMEOUT_MS)
+  const checked = await measureWorkload(generator, work, {
+    warmMs: 500,
+    ms: VERIFICATION_MS,
+    pids: [server.pid],
+  })
+  const diversity = numwant > 0 ? await generator.measurePeerDiversity(DIVERSITY_SAMPLES, numwant) : 1
   const failed = exclusionReason(checked, diversity, expected)
   return { ...loaded, peersPerAnnounce: checked.peersPerAnnounce, failed }
 }
@@ -208,7 +213,7 @@ async function waitUntilIdle(pid: number, settleMs: number): Promise<void> {
 }
 
 /** Announces the whole population. Returns the number of peers that were never acknowledged. */
-function preload(
+function preloadPopulation(
   name: string,
   generator: Generator,
   work: Workload,
@@ -218,9 +223,9 @@ function preload(
   const window = name.startsWith(SKEP) ? Math.ceil(SKEP_PRELOAD_WINDOW / generator.io.count) : PRELOAD_WINDOW
   let lastProgressMs = performance.now()
   const progress = (done: number): void => {
-    if (performance.now() < lastProgressMs + PROGRESS_MS) return
+    if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) return
     lastProgressMs = performance.now()
-    print(`${name}: ${short(done)} of ${short(peers)} peers`)
+    print(`${name}: ${formatWithSuffix(done)} of ${formatWithSuffix(peers)} peers`)
   }
   const loading = { ...work, window, numwant: 0 }
   return generator.preload(loading, progress, Math.max(120_000, peers / MIN_PRELOAD_PER_MS))
@@ -230,12 +235,13 @@ function preload(
  * Returns the reason to exclude a server, or undefined. Wrong or empty responses would make it look unfairly
  * fast.
  */
-function exclusionReason(checked: Measured, diversity: number, expected: number): string | undefined {
+function exclusionReason(checked: Measurement, diversity: number, expected: number): string | undefined {
   const kinds = Object.entries(checked.tally).filter(([, count]) => count > 0)
-  if (faultsOf(checked.tally) > 0)
+  if (countFaults(checked.tally) > 0)
     return `wrong responses: ${kinds.map(([kind, count]) => `${kind} ${count}`).join(', ')}`
   if (checked.responses === 0) return 'the server did not respond'
-  if (checked.loss > MAX_LOSS) return `${(checked.loss * 100).toFixed(2)} % of the responses were lost`
+  if (checked.loss > MAX_LOSS_FRACTION)
+    return `${(checked.loss * 100).toFixed(2)} % of the responses were lost`
   if (expected > 0 && Math.abs(checked.peersPerAnnounce / expected - 1) > PEERS_TOLERANCE)
     return `${checked.peersPerAnnounce.toFixed(1)} peers per announce, expected ${expected.toFixed(1)}`
   if (diversity < MIN_DIVERSITY)

@@ -19,7 +19,7 @@ import { Tracker } from '../tracker.ts'
 const PEERS = 5000
 const MIX = { torrents: 100, seeders: 0.5, numwant: 50 }
 const batchSize = Math.max(1, Math.round(rateOr(5000) / BATCHES_PER_SECOND / 10))
-const bad = { firstTorrent: 1000, latencies: 'none', spreadMilliseconds: SPREAD_MILLISECONDS } as const
+const abuseMix = { firstTorrent: 1000, latencies: 'none', spreadMilliseconds: SPREAD_MILLISECONDS } as const
 
 export const options = {
   scenarios: {
@@ -54,9 +54,9 @@ export async function flood(): Promise<void> {
   const iteration = execution.scenario.iterationInTest
   const firstPeer = iteration * batchSize * 3
   await Promise.all([
-    abusers.many(batchSize * 3, { ...bad, firstPeer, event: 'started', torrents: 100_000 }),
-    abusers.many(batchSize * 3, { ...bad, firstPeer, scrape: 15, torrents: 100_000 }),
-    abusers.many(batchSize * 4, { ...bad, event: 'started', numwant: 1000 }),
+    abusers.many(batchSize * 3, { ...abuseMix, firstPeer, event: 'started', torrents: 100_000 }),
+    abusers.many(batchSize * 3, { ...abuseMix, firstPeer, scrape: 15, torrents: 100_000 }),
+    abusers.many(batchSize * 4, { ...abuseMix, event: 'started', numwant: 1000 }),
   ])
 }
 

@@ -16,10 +16,10 @@ import {
 } from '../settings.ts'
 import { Tracker } from '../tracker.ts'
 
-const CROWD = 100_000
+const CROWD_PEERS = 100_000
 /** Maximum number of distinct peers on one address, because each needs its own port. */
-const PORTS = 64_000
-const batchSize = Math.max(1, Math.round(rateOr(CROWD / SECONDS) / BATCHES_PER_SECOND))
+const MAX_PEERS_PER_ADDRESS = 64_000
+const batchSize = Math.max(1, Math.round(rateOr(CROWD_PEERS / SECONDS) / BATCHES_PER_SECOND))
 
 export const options = {
   scenarios: { 'flash-crowd': arrivals(BATCHES_PER_SECOND) },
@@ -47,7 +47,8 @@ export async function teardown(): Promise<void> {
   const { leechers, seeders } = await tracker.scrape()
   const joined = batchSize * BATCHES_PER_SECOND * SECONDS
   check(leechers + seeders, {
-    'the tracker counts all peers of the flash crowd': (all) => all >= 0.99 * Math.min(joined, PORTS),
+    'the tracker counts all peers of the flash crowd': (all) =>
+      all >= 0.99 * Math.min(joined, MAX_PEERS_PER_ADDRESS),
   })
   tracker.report()
 }

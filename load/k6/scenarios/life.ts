@@ -14,7 +14,7 @@ import { Tracker } from '../tracker.ts'
  */
 const FIRST_TORRENT = 1000
 const TORRENTS = 9000
-const LEFT = 1 << 30
+const LEECHER_LEFT_BYTES = 1 << 30
 
 export const options = {
   scenarios: { life: arrivals(rateOr(20)) },
@@ -34,12 +34,12 @@ export async function run(): Promise<void> {
   const seeder = { torrent, peer: 2 * iteration }
   const leecher = { torrent, peer: 2 * iteration + 1 }
   await tracker.announce({ ...seeder, event: 'started', left: 0 })
-  const joined = await tracker.announce({ ...leecher, event: 'started', left: LEFT })
+  const joined = await tracker.announce({ ...leecher, event: 'started', left: LEECHER_LEFT_BYTES })
   check(joined, {
     'a joining peer gets the seeder': ({ peers, seeders }) => peers > 0 && seeders === 1,
     'the response has an interval': ({ interval }) => interval > 0,
   })
-  await tracker.announce({ ...leecher, left: LEFT / 2 })
+  await tracker.announce({ ...leecher, left: LEECHER_LEFT_BYTES / 2 })
   await tracker.announce({ ...leecher, event: 'completed', left: 0 })
   check(await tracker.scrape(torrent), {
     'a completed peer counts as a seeder': ({ seeders, leechers }) => seeders === 2 && leechers === 0,

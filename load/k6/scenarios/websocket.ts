@@ -12,9 +12,9 @@ const URL = targetOr('ws://127.0.0.1:8168/announce')
 const TORRENTS = 100
 const TIMEOUT_MILLISECONDS = 10_000
 
-const answered = new Counter('webtorrent_answered')
-const failed = new Counter('webtorrent_failed')
-const duration = new Trend('webtorrent_announce_duration', true)
+const answeredCounter = new Counter('webtorrent_answered')
+const failedCounter = new Counter('webtorrent_failed')
+const durationTrend = new Trend('webtorrent_announce_duration', true)
 
 export const options = {
   scenarios: { websocket: arrivals(rateOr(50)) },
@@ -53,7 +53,7 @@ export async function run(): Promise<void> {
       )
     }
     socket.onmessage = (message) => {
-      duration.add(Date.now() - sentAt)
+      durationTrend.add(Date.now() - sentAt)
       const response = JSON.parse(String(message?.data))
       end(response.action === 'announce' && response.interval > 0)
     }
@@ -61,6 +61,6 @@ export async function run(): Promise<void> {
     socket.onclose = () => end(false)
   })
   socket.close()
-  if (good) answered.add(1)
-  else failed.add(1)
+  if (good) answeredCounter.add(1)
+  else failedCounter.add(1)
 }

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Browser, BrowserContext, BrowserContextOptions, LaunchOptions, Page } from '@playwright/test'
-import { chromium } from '@skep/e2e/services/install.ts'
+import { findChromium } from '@skep/e2e/services/install.ts'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import type { Program } from '@skep/testing/harness/processes.ts'
@@ -18,7 +18,10 @@ export type Device = typeof PHONE | typeof DESKTOP
 /** The browser logs these errors regardless of how the application handles them. */
 const NETWORK_ERROR = /WebSocket|ERR_CONNECTION|ERR_INTERNET_DISCONNECTED|status of (400|401|403|503|504)/
 
-export const launchOptions = (): LaunchOptions => ({ executablePath: chromium(), args: ['--disable-gpu'] })
+export const launchOptions = (): LaunchOptions => ({
+  executablePath: findChromium(),
+  args: ['--disable-gpu'],
+})
 
 type RestartableAgent = Agent & { kill(): void; start(): Promise<void> }
 

@@ -159,7 +159,7 @@ export class History {
   }
 
   /**
-   * Checks a response and records its effect. `late` is true if `unanswered` was already called for the
+   * Checks a response and records its effect. `late` is true if `recordTimeout` was already called for the
    * request.
    */
   checkResponse(request: ClientRequest, response: ClientResponse, atMs: number, late: boolean): void {

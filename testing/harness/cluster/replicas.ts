@@ -327,7 +327,7 @@ const mountTmpfs = (folder: string): boolean =>
   spawnSync('mount', ['-t', 'tmpfs', '-o', `size=${DISK_BYTES}`, 'tmpfs', folder]).status === 0
 
 /**
- * Election timeout in heartbeats. `TICKS` is the number of ticks per heartbeat. See
+ * Election timeout in heartbeats. `TICKS_PER_KEEPALIVE` is the number of ticks per heartbeat. See
  * docs/reference/configuration.md.
  */
 export const MISSED_KEEPALIVES = 2

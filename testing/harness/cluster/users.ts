@@ -10,7 +10,7 @@ import { type ClientResponse, type History, MAX_SWARM_SIZE, NUM_WANT_ALL, type P
 import { makeAnnounceRequest } from './load.ts'
 
 export type UsersReport = {
-  /** Longest period without any response since the last `mark`. */
+  /** Longest period without any response since the last `startMeasurement`. */
   longestGapMs: number
   /** Highest latency of a request that got a response, including retries. */
   maxLatencyMs: number

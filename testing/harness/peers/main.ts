@@ -1,5 +1,5 @@
-// Process entry point for simulated peers. Its one argument is a `Peers` object as JSON. It runs until it is
-// killed.
+// Process entry point for simulated peers. Its one argument is a `SimulatedPeersOptions` object as JSON. It
+// runs until it is killed.
 
 import { runSimulatedPeers, type SimulatedPeersOptions } from './group.ts'
 

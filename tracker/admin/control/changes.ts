@@ -11,7 +11,7 @@ import {
   deniedNetworks,
   networksState,
 } from '../../swarm/table/networks.ts'
-import { type Settings, settingsAt, validateSettings } from '../../swarm/table/settings.ts'
+import { type Settings, settingsForClusterVersion, validateSettings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { Credentials, clusterVersionTooLow } from './credentials.ts'
 import { createRestore, type Restore } from './restore.ts'
@@ -85,7 +85,7 @@ export function createChanges(
         const problem = validateSettings({ ...store.settings, ...change })
         if (problem !== null) return { kind: 'invalid', reason: problem }
         if (Object.keys(change).length === 0) return { kind: 'done' }
-        const supported = settingsAt(store.clusterVersion, change)
+        const supported = settingsForClusterVersion(store.clusterVersion, change)
         const unsupported = Object.keys(change).find(
           (key) => supported[key as keyof Settings] !== change[key as keyof Settings],
         )

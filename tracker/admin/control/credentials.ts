@@ -6,10 +6,10 @@ import { randomBytes } from 'node:crypto'
 import { clientKeyLine } from '@skep/wire/crypto/signing.ts'
 import { encodePasskey, keySecret } from '../../frontend/auth/passkey.ts'
 import {
-  addEntry,
+  addCredentialEntry,
   type NewCredential,
-  revokeEntry,
-  rotateEntry,
+  revokeCredentialEntry,
+  rotateKeyEntry,
   validateCredential,
 } from '../../swarm/credentials/credential-entry.ts'
 import {
@@ -18,22 +18,26 @@ import {
   type CredentialKind,
   type CredentialPage,
   credentialKeys,
-  credentialNamed,
-  credentialsFrom,
-  credentialsOf,
   credentialsRevision,
+  findCredentialByName,
+  listCredentials,
+  readCredentialPage,
 } from '../../swarm/credentials/credentials.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { ChangeFailure, ChangeResult } from './changes.ts'
 import { digestOf, includesDigest, ROOT_TOKEN_NAME, type StoredToken } from '../auth/tokens.ts'
+import type { ChangeFailure, ChangeResult } from './changes.ts'
 
 export type CredentialRequest = Pick<NewCredential, 'kind' | 'name' | 'infoHash' | 'role' | 'maxPeers'> & {
   /** 0 means that the credential never expires. */
   readonly lifetimeSeconds: number
 }
 
-export type AddedCredential = { readonly kind: 'done'; readonly credential: Credential; readonly text: string }
+export type AddedCredential = {
+  readonly kind: 'done'
+  readonly credential: Credential
+  readonly text: string
+}
 
 /** The table, and the functions that serialize and commit changes. */
 type CredentialDependencies = {
@@ -65,26 +69,26 @@ export class Credentials {
   }
 
   list(kind: CredentialKind): readonly Credential[] {
-    return credentialsOf(this.dependencies.store, kind)
+    return listCredentials(this.dependencies.store, kind)
   }
 
   /**
    * Returns one page, starting at `slot`. Listing all passkeys or keys at once would block the event loop.
    */
   page(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
-    return credentialsFrom(this.dependencies.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
+    return readCredentialPage(this.dependencies.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))
   }
 
   /** Returns the credential with this name, or null if there is none. */
   findByName(kind: CredentialKind, name: string): Credential | null {
-    return credentialNamed(this.dependencies.store, kind, normalizeName(name))
+    return findCredentialByName(this.dependencies.store, kind, normalizeName(name))
   }
 
   /** Looks up an issued token by its SHA-256 hash. */
   readonly token = (digest: Uint8Array): StoredToken | null => {
     const { store } = this.dependencies
     const revision = credentialsRevision(store)
-    if (revision !== this.tokens.revision) this.tokens = { revision, all: credentialsOf(store, 'token') }
+    if (revision !== this.tokens.revision) this.tokens = { revision, all: listCredentials(store, 'token') }
     return tokenLookup(this.tokens.all)(digest)
   }
 
@@ -112,13 +116,16 @@ export class Credentials {
       const createdSeconds = Math.floor(nowMs() / 1000)
       const expirySeconds = lifetimeSeconds === 0 ? 0 : createdSeconds + lifetimeSeconds
       const candidate = { ...request, expirySeconds, ...(token !== '' && { tokenHash: digestOf(token) }) }
-      const problem = kind === 'token' && name === ROOT_TOKEN_NAME ? ROOT_NAME_RESERVED : validateCredential(candidate)
+      const problem =
+        kind === 'token' && name === ROOT_TOKEN_NAME ? ROOT_NAME_RESERVED : validateCredential(candidate)
       if (problem !== null) return { kind: 'invalid', reason: problem }
       if (this.findByName(kind, name) !== null) return nameTaken(kind, name)
       if (kind === 'token' && this.list(kind).length >= MAX_TOKENS)
         return { kind: 'full', reason: `the limit of ${MAX_TOKENS} tokens is reached; revoke unused tokens` }
       const mark = randomBytes(4).readUInt32LE()
-      const result = await commit(addEntry({ ...candidate, madeSeconds: createdSeconds, mark, spare: randomBytes(64) }))
+      const result = await commit(
+        addCredentialEntry({ ...candidate, madeSeconds: createdSeconds, mark, spare: randomBytes(64) }),
+      )
       if (result.kind !== 'done') return result
       const credential = this.findByName(kind, name)
       if (credential === null)
@@ -137,7 +144,7 @@ export class Credentials {
     return serialize(async () =>
       this.findByName(kind, name) === null
         ? notFound(kind, name)
-        : await commit(revokeEntry({ kind, name: normalizeName(name) })),
+        : await commit(revokeCredentialEntry({ kind, name: normalizeName(name) })),
     )
   }
 
@@ -147,7 +154,9 @@ export class Credentials {
    */
   rotate(): Promise<ChangeResult> {
     const { serialize, commit } = this.dependencies
-    return serialize(async () => this.versionError() ?? (await commit(rotateEntry({ key: randomBytes(32) }))))
+    return serialize(
+      async () => this.versionError() ?? (await commit(rotateKeyEntry({ key: randomBytes(32) }))),
+    )
   }
 
   /** Generation of the current passkey signing key. */
@@ -157,7 +166,9 @@ export class Credentials {
 
   private versionError(): ChangeFailure | null {
     const { clusterVersion } = this.dependencies.store
-    return clusterVersion >= CREDENTIALS_MIN_VERSION ? null : { kind: 'refused', reason: clusterVersionTooLow(clusterVersion) }
+    return clusterVersion >= CREDENTIALS_MIN_VERSION
+      ? null
+      : { kind: 'refused', reason: clusterVersionTooLow(clusterVersion) }
   }
 }
 

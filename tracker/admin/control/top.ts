@@ -3,12 +3,18 @@
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { NamedPeer, NamedPeers } from '../../frontend/rpc/peer-names.ts'
-import { DENIED, networkOf, RATE_LIMITED, type Talker, talkersOf } from '../../ratelimit/top-talkers.ts'
+import {
+  DENIED,
+  formatTalkerNetwork,
+  RATE_LIMITED,
+  readTopTalkers,
+  type Talker,
+} from '../../ratelimit/top-talkers.ts'
 
-export type Top = ReturnType<typeof talkersOf> & { readonly named: NamedPeer[] }
+export type Top = ReturnType<typeof readTopTalkers> & { readonly named: NamedPeer[] }
 
 export const topOf = (talkers: readonly SharedArrayBuffer[], named: NamedPeers, nowMs: number): Top => ({
-  ...talkersOf(talkers, nowMs),
+  ...readTopTalkers(talkers, nowMs),
   named: named.list(nowMs),
 })
 
@@ -25,8 +31,8 @@ export function topMessage({ networks, torrents, named }: Top): MessageInitShape
     action: ACTIONS[talker.action] ?? Action.SERVED,
   })
   return {
-    named: named,
-    networks: networks.map((talker) => entryOf(talker, networkOf(talker))),
+    named,
+    networks: networks.map((talker) => entryOf(talker, formatTalkerNetwork(talker))),
     torrents: torrents.map((talker) => entryOf(talker, Buffer.from(talker.bytes).toString('hex'))),
   }
 }

@@ -26,8 +26,12 @@ import {
   restoreBackup,
   verifyBackupFile,
 } from '../../replica/snapshot/backup-file.ts'
-import { newRestoredIdentity, rehashTable, tableOf } from '../../swarm/machine/backup-conversion.ts'
-import { differenceOf, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
+import {
+  loadTableFromChunks,
+  newRestoredIdentity,
+  rehashTable,
+} from '../../swarm/machine/backup-conversion.ts'
+import { computeRestoreDifference, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -83,13 +87,13 @@ async function replace(
     return USAGE
   }
   // The file lacks the hash key that its table was laid out with, so rehash it to make lookups possible.
-  const next = rehashTable(await tableOf(chunksIn(readFilePieces(file))), {
+  const next = rehashTable(await loadTableFromChunks(chunksIn(readFilePieces(file))), {
     level: 1,
     seed: 1,
     key: [0, 0, 0, 0],
   })
-  const difference = differenceOf(
-    await tableOf(chunksIn(chunksOf(client.saveSnapshot({})))),
+  const difference = computeRestoreDifference(
+    await loadTableFromChunks(chunksIn(chunksOf(client.saveSnapshot({})))),
     next,
     MAX_LISTED_TORRENTS,
   )

@@ -16,7 +16,7 @@ import {
 } from '../../replica/snapshot/backup-file.ts'
 import type { BootstrapRecord } from '../../swarm/entries/entry.ts'
 import { anonymizeSnapshot } from '../../swarm/machine/backup-conversion.ts'
-import { PAGE } from '../../swarm/table/layout.ts'
+import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { toJson } from './common/format.ts'
 import { CONNECTION_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
 import { chunksOf, restore, verifyBackup } from './restore.ts'
@@ -111,7 +111,7 @@ function anonymizeBackup(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
 function describe({ clusterId, index, birth: bootstrap }: BackupHeader, fileBytes: number): string {
   const { limits } = bootstrap as BootstrapRecord
-  const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * PAGE, 'IPv4 peer')}`
+  const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * UNITS_PER_PAGE, 'IPv4 peer')}`
   return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`
 }
 

@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { type Hmac, signedTarget } from '@skep/wire/crypto/signing.ts'
-import { addEntry, revokeEntry } from '../../swarm/credentials/credential-entry.ts'
-import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
+import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
+import { credentialKeys, findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'
 import { Authenticator } from './authenticator.ts'
@@ -27,8 +27,10 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
   const spare = new Uint8Array(64).map((_, i) => i + 1)
   replica.propose(settingsEntry({ passkeys: 'required' }))
   const add = (name: string, expirySeconds = 0): string => {
-    replica.propose(addEntry({ kind: 'passkey', name, madeSeconds: 1, mark: 1, spare, expirySeconds }))
-    const { number } = credentialNamed(store, 'passkey', name)!
+    replica.propose(
+      addCredentialEntry({ kind: 'passkey', name, madeSeconds: 1, mark: 1, spare, expirySeconds }),
+    )
+    const { number } = findCredentialByName(store, 'passkey', name)!
     const { generation, passkeyKey } = credentialKeys(store)
     return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds, infoHash: null })
   }
@@ -39,9 +41,9 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
     revoked: add('revoked'),
     forged: `${add('forged').slice(0, -2)}AA`,
   }
-  replica.propose(revokeEntry({ kind: 'passkey', name: 'revoked' }))
-  replica.propose(addEntry({ kind: 'key', name: 'agent', madeSeconds: 1, mark: 1, spare }))
-  const { number } = credentialNamed(store, 'key', 'agent')!
+  replica.propose(revokeCredentialEntry({ kind: 'passkey', name: 'revoked' }))
+  replica.propose(addCredentialEntry({ kind: 'key', name: 'agent', madeSeconds: 1, mark: 1, spare }))
+  const { number } = findCredentialByName(store, 'key', 'agent')!
   const key = { name: 'agent', number, secret: keySecret(credentialKeys(store).clientSecret!, number) }
 
   const resultsAt = (clock: number) => {

@@ -13,8 +13,12 @@ import {
 } from '@skep/wire/crypto/signing.ts'
 import { percentEncode, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { ANNOUNCE_BYTES, decodeUdpResponse, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
-import { addEntry, revokeEntry } from '../../swarm/credentials/credential-entry.ts'
-import { CredentialLookup, credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
+import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
+import {
+  CredentialLookup,
+  credentialKeys,
+  findCredentialByName,
+} from '../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { get, setUp } from '../http/client.case.ts'
 import { LocalReplica } from '../http/local-replica.case.ts'
@@ -42,8 +46,8 @@ const nonce = (n: number): string => String(n).padStart(16, 'n')
 function addClientKey(replica: LocalReplica, name: string): ClientKey {
   const spare = new Uint8Array(64).map((_, i) => i + 1)
   replica.propose(settingsEntry({ passkeys: 'required' }))
-  replica.propose(addEntry({ kind: 'key', name, madeSeconds: 1, mark: 1, spare }))
-  const { number } = credentialNamed(replica.store, 'key', name)!
+  replica.propose(addCredentialEntry({ kind: 'key', name, madeSeconds: 1, mark: 1, spare }))
+  const { number } = findCredentialByName(replica.store, 'key', name)!
   return { name, number, secret: keySecret(credentialKeys(replica.store).clientSecret!, number) }
 }
 
@@ -61,7 +65,10 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   const signed = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(1) })
   assert.equal(await byQuery(target), AUTH_FAILURE_MESSAGES[MISSING])
   const refused = strictAnnounceReply((await get(port, target, { headers })).body)
-  assert(refused.kind === 'failure' && refused.intervalSeconds === 300, 'a rejection carries a short retry interval')
+  assert(
+    refused.kind === 'failure' && refused.intervalSeconds === 300,
+    'a rejection carries a short retry interval',
+  )
   assert.equal(await byQuery(signed.replace('port=7001', 'port=7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
   assert.equal(await byQuery(signed), '')
   assert.equal(await byQuery(signed), AUTH_FAILURE_MESSAGES[REPLAYED])
@@ -82,7 +89,7 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   assert.equal(await call(sign(3)), '')
   assert.equal(await call(sign(3)), AUTH_FAILURE_MESSAGES[REPLAYED])
   assert.equal(await call(sign(4), body.replace('7001', '7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
-  replica.propose(revokeEntry({ kind: 'key', name: 'agent' }))
+  replica.propose(revokeCredentialEntry({ kind: 'key', name: 'agent' }))
   assert.equal(await call(sign(5)), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
 })
 

@@ -9,12 +9,12 @@ import {
   type CredentialLookup,
   credentialKeys,
   credentialsRevision,
-  KEY as KEY_RECORD,
+  KIND_KEY as KEY_RECORD,
 } from '../../swarm/credentials/credentials.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { keySecret, MAC_BYTES } from './passkey.ts'
-import { ADMITTED, BAD_SIGNATURE, CLOCK_SKEW, INVALID, REPLAYED, TOO_MANY_SIGNED } from './rejections.ts'
 import { type PresentedCredential, SIGNATURE } from './presented-credential.ts'
+import { ADMITTED, BAD_SIGNATURE, CLOCK_SKEW, INVALID, REPLAYED, TOO_MANY_SIGNED } from './rejections.ts'
 
 /** Maximum number of derived key secrets cached per thread. */
 const MAX_CACHED_SECRETS = 4096

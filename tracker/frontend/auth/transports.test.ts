@@ -2,8 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { addEntry, revokeEntry, rotateEntry } from '../../swarm/credentials/credential-entry.ts'
-import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
+import {
+  addCredentialEntry,
+  revokeCredentialEntry,
+  rotateKeyEntry,
+} from '../../swarm/credentials/credential-entry.ts'
+import { credentialKeys, findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { encodePasskey } from './passkey.ts'
 import {
@@ -35,7 +39,7 @@ const CASES: { readonly [passkey: string]: { optional: number; required: number 
 }
 
 const passkeyOf = (store: Store, name: string): string => {
-  const { number, expirySeconds, infoHash } = credentialNamed(store, 'passkey', name)!
+  const { number, expirySeconds, infoHash } = findCredentialByName(store, 'passkey', name)!
   const { generation, passkeyKey } = credentialKeys(store)
   return encodePasskey({ key: passkeyKey!, generation, number, expirySeconds, infoHash })
 }
@@ -45,16 +49,16 @@ function issue({ replica }: TransportFixture): { readonly [name: string]: string
   const { store } = replica
   const add = (name: string, more: object = {}): string => {
     const spare = new Uint8Array(64).map((_, i) => i * 7 + 1)
-    replica.propose(addEntry({ kind: 'passkey', name, madeSeconds: 1, mark: 1, spare, ...more }))
+    replica.propose(addCredentialEntry({ kind: 'passkey', name, madeSeconds: 1, mark: 1, spare, ...more }))
     return passkeyOf(store, name)
   }
   const retired = add('gone')
-  replica.propose(rotateEntry({ key: new Uint8Array(32).fill(5) }))
+  replica.propose(rotateKeyEntry({ key: new Uint8Array(32).fill(5) }))
   const before = add('before')
   const revoked = [add('revoked'), add('replaced')]
-  replica.propose(rotateEntry({ key: new Uint8Array(32).fill(6) }))
-  replica.propose(revokeEntry({ kind: 'passkey', name: 'revoked' }))
-  replica.propose(revokeEntry({ kind: 'passkey', name: 'replaced' }))
+  replica.propose(rotateKeyEntry({ key: new Uint8Array(32).fill(6) }))
+  replica.propose(revokeCredentialEntry({ kind: 'passkey', name: 'revoked' }))
+  replica.propose(revokeCredentialEntry({ kind: 'passkey', name: 'replaced' }))
   const all = add('all')
   return {
     none: null,

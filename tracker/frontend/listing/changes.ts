@@ -4,7 +4,7 @@
 // list; a watcher that falls further behind must start over.
 
 import { SwarmRow } from '../../swarm/queries/row.ts'
-import { C_TORRENT_TOP, RECORD, T_SEQUENCE } from '../../swarm/table/layout.ts'
+import { C_TORRENT_TOP, T_SEQUENCE, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import { publicationWords } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
@@ -48,7 +48,7 @@ export class ChangeScanner {
     for (let number = top; number < this.top; number++) this.recordRemoval(number)
     this.top = top
     const { sequences } = this
-    for (let number = 0, k = T_SEQUENCE; number < top; number++, k += RECORD)
+    for (let number = 0, k = T_SEQUENCE; number < top; number++, k += TORRENT_RECORD_WORDS)
       if (torrents[k] !== sequences[number]) this.rescan(number)
   }
 
@@ -68,7 +68,7 @@ export class ChangeScanner {
 
   private rescan(number: number): void {
     const { row, lastValues } = this
-    const exists = row.read(number * RECORD)
+    const exists = row.read(number * TORRENT_RECORD_WORDS)
     if (row.busy) return
     const same = exists && this.changedInScan[number] !== 0 && this.isSameTorrent(row, number)
     if (!same) this.recordRemoval(number)

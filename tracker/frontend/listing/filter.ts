@@ -1,8 +1,8 @@
 // Swarm filter. Matches a case-insensitive substring of the name or a prefix of the info hash. An empty
 // filter matches all swarms.
 
-import { nameOf } from '../../swarm/table/publications.ts'
 import type { SwarmRow } from '../../swarm/queries/row.ts'
+import { decodeName } from '../../swarm/table/publications.ts'
 
 export class SwarmFilter {
   readonly text: string
@@ -18,7 +18,7 @@ export class SwarmFilter {
     const { text, hashPrefix } = this
     if (text === '') return true
     if (hashPrefix !== '' && hexOf(row.hash).startsWith(hashPrefix)) return true
-    return row.published && nameOf(row.publication).toLowerCase().includes(text)
+    return row.published && decodeName(row.publication).toLowerCase().includes(text)
   }
 }
 

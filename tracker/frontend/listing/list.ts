@@ -9,7 +9,7 @@ import {
   type ListSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { SwarmRow } from '../../swarm/queries/row.ts'
-import { publicationOf } from '../../swarm/table/publications.ts'
+import { decodePublication } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { publicationMessage } from '../rpc/message-codec.ts'
 import { InvalidPageTokenError, type Paginator } from './pages.ts'
@@ -49,5 +49,5 @@ export const listedSwarmOf = (row: SwarmRow, nowMs: number): MessageInitShape<ty
   seeders: row.seeders,
   leechers: row.leechers,
   completed: row.completed,
-  ...(row.published ? { publication: publicationMessage(publicationOf(row.publication), nowMs) } : {}),
+  ...(row.published ? { publication: publicationMessage(decodePublication(row.publication), nowMs) } : {}),
 })

@@ -3,8 +3,8 @@
 // reread when a page is served.
 
 import { SwarmRow } from '../../swarm/queries/row.ts'
-import { C_TORRENT_TOP, RECORD } from '../../swarm/table/layout.ts'
-import { nameOf } from '../../swarm/table/publications.ts'
+import { C_TORRENT_TOP, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
+import { decodeName } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 
@@ -27,7 +27,7 @@ export function keyOf(row: SwarmRow, order: Order): number | string {
     case 'age':
       return row.published ? LAST - 1 - (row.publication[1]! >>> 0) : LAST
     case 'name':
-      return row.published ? nameOf(row.publication).toLowerCase() : LAST_NAME
+      return row.published ? decodeName(row.publication).toLowerCase() : LAST_NAME
   }
 }
 
@@ -55,7 +55,7 @@ function forEachMatch(
   const matcher = new SwarmFilter(filter)
   const top = store.control[C_TORRENT_TOP]!
   for (let number = 0; number < top; number++)
-    if (row.read(number * RECORD) && matcher.matches(row)) visit(row, number)
+    if (row.read(number * TORRENT_RECORD_WORDS) && matcher.matches(row)) visit(row, number)
 }
 
 /** Packs each key and number into 64 bits, so that a typed array can sort them without a comparator. */

@@ -4,7 +4,7 @@
 
 import { createHash } from 'node:crypto'
 import { SwarmRow } from '../../swarm/queries/row.ts'
-import { RECORD } from '../../swarm/table/layout.ts'
+import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 import { keyOf, type ListQuery, sortSwarms } from './order.ts'
@@ -71,7 +71,7 @@ export class Paginator {
     for (; at < total && rows.length < size; at++) {
       const number = numbers[at]!
       // The torrent may have been removed, and its number reused.
-      if (!row.read(number * RECORD) || !filter.matches(row)) continue
+      if (!row.read(number * TORRENT_RECORD_WORDS) || !filter.matches(row)) continue
       rows.push(convertRow(row))
       if (rows.length === size) last = { number, ...truncateKey(String(keyOf(row, query.order))) }
     }
@@ -85,7 +85,7 @@ export class Paginator {
   private expandKey(cursor: Cursor, { order }: ListQuery): Cursor {
     const { row } = this
     if (cursor.isTruncated && order !== 'name') throw new InvalidPageTokenError()
-    if (!cursor.isTruncated || !row.read(cursor.number * RECORD)) return cursor
+    if (!cursor.isTruncated || !row.read(cursor.number * TORRENT_RECORD_WORDS)) return cursor
     const key = String(keyOf(row, order))
     return key.startsWith(cursor.key) ? { ...cursor, key, isTruncated: false } : cursor
   }

@@ -2,15 +2,15 @@
 // applied as real log entries.
 
 import fc from 'fast-check'
-import { EntryApplier } from '../../swarm/machine/apply.ts'
-import { LEAVE, PUT, SEEDER } from '../../swarm/table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../../swarm/entries/entry.ts'
-import { allocate, limitsFor } from '../../swarm/table/layout.ts'
-import { publicationOf, publicationRecord } from '../../swarm/table/publications.ts'
+import { EntryApplier } from '../../swarm/machine/apply.ts'
 import type { SwarmRow } from '../../swarm/queries/row.ts'
+import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
+import { LEAVE, PUT, SEEDER } from '../../swarm/table/change.ts'
+import { allocate, limitsFor } from '../../swarm/table/layout.ts'
+import { decodePublication, publicationRecord } from '../../swarm/table/publications.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { webRecord } from '../../swarm/queries/web-announce.ts'
 
 const LIMITS = limitsFor(1 << 20, false)
 export type Swarm = { seeders: Set<number>; leechers: Set<number>; name: string | null; seconds: number }
@@ -70,7 +70,7 @@ export class SwarmModel {
 
   browser(n: number, peerId: Uint8Array): void {
     const words = new Int32Array(24)
-    webRecord(words, PUT, SEEDER, peerId, hashOf(n))
+    writeWebChangeRecord(words, PUT, SEEDER, peerId, hashOf(n))
     this.batch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
   }
 
@@ -91,7 +91,7 @@ export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString(
 
 /** Formats a row for comparison. */
 export const rowText = (row: SwarmRow): string => {
-  const name = row.published ? publicationOf(row.publication).name : null
+  const name = row.published ? decodePublication(row.publication).name : null
   return `${Buffer.from(row.hash.buffer).toString('hex')} ${row.seeders} ${row.leechers} ${name}`
 }
 

@@ -5,7 +5,7 @@
 
 import { PeersRow, type SwarmPeer } from '../../swarm/queries/peers-row.ts'
 import { SwarmRow } from '../../swarm/queries/row.ts'
-import { RECORD } from '../../swarm/table/layout.ts'
+import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import { publicationWords } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ChangeScanner, Removal } from './changes.ts'
@@ -117,7 +117,8 @@ export class AllSwarmsWatch<T> implements Watch<T> {
     for (; number < top && swarms.length < MAX_SWARMS_PER_MESSAGE; number++) {
       if (changedInScan[number]! <= sentThroughScan) continue
       // If the table changed since the last scan, defer the torrent to the next one.
-      if (!row.read(number * RECORD) || !changes.isSameTorrent(row, number)) changes.markForNextScan(number)
+      if (!row.read(number * TORRENT_RECORD_WORDS) || !changes.isSameTorrent(row, number))
+        changes.markForNextScan(number)
       else if (this.filter.matches(row)) {
         this.sent[number >>> 3]! |= 1 << (number & 7)
         swarms.push(this.convertRow(row))

@@ -11,9 +11,9 @@ import type {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { SwarmRow } from '../../swarm/queries/row.ts'
 import {
+  decodePublication,
   PUBLICATIONS_MIN_VERSION,
   type Publication,
-  publicationOf,
   publicationRecord,
 } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -108,7 +108,7 @@ export class Publisher {
     const { row } = this
     const words = new Int32Array(Uint8Array.from(infoHash).buffer)
     const k = row.find(words, 0)
-    return k >= 0 && row.read(k) && row.published ? publicationOf(row.publication) : null
+    return k >= 0 && row.read(k) && row.published ? decodePublication(row.publication) : null
   }
 
   private buildResponse(announced: AnnounceMessage, publication: Publication, known: boolean): PublishResult {

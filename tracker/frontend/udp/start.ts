@@ -6,17 +6,17 @@ import { createSocket } from 'node:dgram'
 import { writeSync } from 'node:fs'
 import { Worker } from 'node:worker_threads'
 import { PacketLossWarning } from '../../ratelimit/loss-warning.ts'
-import { talkersBuffer, talkersOf } from '../../ratelimit/top-talkers.ts'
+import { readTopTalkers, talkersBuffer } from '../../ratelimit/top-talkers.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import type { ProducerBuffers } from '../../threads/producer.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { counterBuffer, countsOf, sumCounters, type UdpCounter } from './socket/counters.ts'
 import type { ProxiedListener } from './socket/open.ts'
-import type { UdpWorkerConfig, UdpWorkerStartup, WorkerLimits } from './worker-messages.ts'
 import { UdpOpenError } from './socket/socket.ts'
-import type { XdpAttachment } from './xdp/attach.ts'
+import type { UdpWorkerConfig, UdpWorkerStartup, WorkerLimits } from './worker-messages.ts'
 import { assignmentOf } from './xdp/assignment.ts'
+import type { XdpAttachment } from './xdp/attach.ts'
 
 /**
  * Young generation size of a worker's heap, in MiB. Workers allocate very little, and V8 would otherwise let
@@ -114,7 +114,8 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   if (producers.some(({ eventFd }) => eventFd >= 0 !== native))
     throw new RangeError('UDP workers must have an eventfd if and only if they use native sockets')
   const { xdp = null } = options
-  const xdpHandle = xdp === null ? null : (await import('./xdp/map-sync.ts')).startMapSync(xdp, hosts, options.buffers)
+  const xdpHandle =
+    xdp === null ? null : (await import('./xdp/map-sync.ts')).startMapSync(xdp, hosts, options.buffers)
   const port = await freePort(hosts, options.port).catch((error) => {
     xdpHandle?.detach()
     throw error
@@ -151,7 +152,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   const losses = new PacketLossWarning()
   lossTimer = setInterval(() => {
     const now = monotonicMs()
-    losses.update(sumCounters(counts).socketDrops, () => talkersOf(talkers, now).networks, now)
+    losses.update(sumCounters(counts).socketDrops, () => readTopTalkers(talkers, now).networks, now)
   }, LOSS_CHECK_MS)
   return {
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },

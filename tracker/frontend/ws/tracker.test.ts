@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
-import { addEntry, revokeEntry } from '../../swarm/credentials/credential-entry.ts'
-import { credentialKeys, credentialNamed } from '../../swarm/credentials/credentials.ts'
+import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
+import { credentialKeys, findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { accessEntry, BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
-import { webRecord } from '../../swarm/queries/web-announce.ts'
+import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { DENY } from '../../swarm/table/access.ts'
 import { PUT } from '../../swarm/table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -101,7 +101,7 @@ class Fixture {
   /** Adds a peer that is connected to another member. */
   addRemotePeer(peerId: string): void {
     const words = new Int32Array(24)
-    webRecord(words, PUT, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(HASH))
+    writeWebChangeRecord(words, PUT, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(HASH))
     const writer = new BatchWriter(4096)
     writer.begin(OTHER, 1, ++this.batches)
     writer.addChanges(0, { words, at: () => 0 }, 0, 1)
@@ -346,9 +346,11 @@ test('accounts traffic to a passkey, frees its slot when the socket closes, and 
   const w = new Fixture(t, { clusterVersion: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
   const { store } = w.replica
   const spare = new Uint8Array(64).fill(3)
-  w.replica.propose(addEntry({ kind: 'passkey', name: 'ada', maxPeers: 1, madeSeconds: 1, mark: 1, spare }))
+  w.replica.propose(
+    addCredentialEntry({ kind: 'passkey', name: 'ada', maxPeers: 1, madeSeconds: 1, mark: 1, spare }),
+  )
   const { generation, passkeyKey } = credentialKeys(store)
-  const ada = () => credentialNamed(store, 'passkey', 'ada')!
+  const ada = () => findCredentialByName(store, 'passkey', 'ada')!
   const text = encodePasskey({ ...ada(), key: passkeyKey!, generation })
   const client = (): FakeClient => {
     const created = new FakeClient()
@@ -370,7 +372,7 @@ test('accounts traffic to a passkey, frees its slot when the socket closes, and 
   assert.equal(ada().peers, 0)
   assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), ['announce'])
   assert.equal(store.webPeerCount, 1)
-  w.replica.propose(revokeEntry({ kind: 'passkey', name: 'ada' }))
+  w.replica.propose(revokeCredentialEntry({ kind: 'passkey', name: 'ada' }))
   w.advance(17)
   assert.equal(store.webPeerCount, 0)
 })

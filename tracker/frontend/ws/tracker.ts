@@ -12,9 +12,9 @@ import {
   scrapeReply,
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
-import { memberAt, WEBSOCKET_MIN_VERSION } from '../../swarm/peers/socket-owners.ts'
+import { memberOfOwnerBit, WEBSOCKET_MIN_VERSION } from '../../swarm/peers/socket-owners.ts'
 import { BUSY, CHANGE, DENIED } from '../../swarm/queries/announce.ts'
-import { WebAnnouncer, webRecord } from '../../swarm/queries/web-announce.ts'
+import { WebAnnouncer, writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { CLOSE_ALL_SOCKETS, COMPLETED, LEAVE, PUT, SEEDER, STARTED } from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { APPLIED, REFUSED } from '../../threads/outcome.ts'
@@ -256,7 +256,7 @@ export class WebTracker {
   ): void {
     const { keyBytes, record } = this
     keyBytes.write(key, 0, 'latin1')
-    webRecord(record, kind, flags, keyBytes.subarray(20), keyBytes.subarray(0, 20))
+    writeWebChangeRecord(record, kind, flags, keyBytes.subarray(20), keyBytes.subarray(0, 20))
     if (state !== null) this.passkeys.addPasskeyFields(record, keyBytes.subarray(20), state)
   }
 
@@ -340,7 +340,7 @@ export class WebTracker {
   }
 
   private deliverRemotely(owner: number, key: string, from: string, text: string): boolean {
-    const member = memberAt(this.options.store, owner)
+    const member = memberOfOwnerBit(this.options.store, owner)
     if (!this.reachable.has(member)) return false
     const body = new Uint8Array(RELAY_HEAD + Buffer.byteLength(text))
     const bytes = Buffer.from(body.buffer)
@@ -463,7 +463,7 @@ export class WebTracker {
       counts.waitingTimedOut++
       this.fail(client, request, 'tracker has no leader now')
     }
-    this.pending.timedOut(nowMs, requestTimeoutMs, (change) => {
+    this.pending.abandonTimedOut(nowMs, requestTimeoutMs, (change) => {
       const { client, key } = change
       this.waitingOffers.remove(change.offers)
       change.offers = NO_OFFERS

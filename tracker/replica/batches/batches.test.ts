@@ -4,16 +4,16 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { InFlightBatches, ExpectedBatches, epochOf, numberOf, wireNumber } from './batches.ts'
+import { batchNumberOf, ExpectedBatches, epochOf, InFlightBatches, wireNumber } from './batches.ts'
 
 test('batches are numbered, resolved in order, and limited in number', () => {
   const b = new InFlightBatches<string>(3, 2)
   assert.equal(b.add('a', 0), 1)
   assert.equal(b.add('b', 5), 2)
   assert.equal(b.canAdd(), false)
-  assert.deepEqual(b.applied(2, 2), [])
+  assert.deepEqual(b.takeApplied(2, 2), [])
   assert.deepEqual(
-    b.applied(3, 1).map((x) => x.content),
+    b.takeApplied(3, 1).map((x) => x.content),
     ['a'],
   )
   assert.equal(b.oldest?.content, 'b')
@@ -24,12 +24,12 @@ test('rejecting a batch also rejects later ones, and its number is reused', () =
   const b = new InFlightBatches<string>(1, 9)
   for (const c of 'abcd') b.add(c, 0)
   assert.deepEqual(
-    b.rejected(0, 3).map((x) => x.content),
+    b.takeRejected(0, 3).map((x) => x.content),
     ['c', 'd'],
   )
   assert.equal(b.add('e', 1), 3)
-  assert.deepEqual(b.rejected(0, 3), [], 'a repeated rejection belongs to an ended flow and is ignored')
-  assert.deepEqual(b.rejected(1, 9), [])
+  assert.deepEqual(b.takeRejected(0, 3), [], 'a repeated rejection belongs to an ended flow and is ignored')
+  assert.deepEqual(b.takeRejected(1, 9), [])
 })
 
 test('a new leader is sent every batch after the last applied one', () => {
@@ -50,7 +50,7 @@ test('timed-out batches are abandoned once and still resolved', () => {
   )
   assert.deepEqual(b.abandon(5), [])
   assert.equal(b.oldest?.abandoned, true)
-  assert.equal(b.applied(1, 1).length, 1)
+  assert.equal(b.takeApplied(1, 1).length, 1)
 })
 
 test('epoch and number round-trip through one integer', () => {
@@ -60,7 +60,10 @@ test('epoch and number round-trip through one integer', () => {
     [7, -(2 ** 31)],
     [0, 2 ** 31 - 1],
   ] as const)
-    assert.deepEqual([epochOf(wireNumber(epoch, number)), numberOf(wireNumber(epoch, number))], [epoch, number])
+    assert.deepEqual(
+      [epochOf(wireNumber(epoch, number)), batchNumberOf(wireNumber(epoch, number))],
+      [epoch, number],
+    )
 })
 
 test('a resent batch of a rejected epoch is rejected again, across epoch wraparound', () => {
@@ -77,7 +80,7 @@ test('a resent batch of a rejected epoch is rejected again, across epoch wraparo
  * A message in flight: a batch for the leader of a term, or a leader's rejection. It may be delivered any
  * number of times, in any order.
  */
-type Sent =
+type SentMessage =
   | { kind: 'batch'; term: number; number: number; epoch: number; content: number }
   | { kind: 'rejection'; term: number; number: number; epoch: number }
 
@@ -85,28 +88,29 @@ type Sent =
  * Model of a member, successive leaders, the apply rule, and a network that loses, duplicates and reorders
  * messages.
  */
-class Model {
+class BatchProtocolModel {
   member: InFlightBatches<number>
-  applied: number[] = []
-  rejected = new Set<number>()
-  last: { incarnation: number; number: number }
-  sent: Sent[] = []
+  takeApplied: number[] = []
+  takeRejected = new Set<number>()
+  lastBatchOf: { incarnation: number; number: number }
+  sent: SentMessage[] = []
   term = 1
-  expected = new ExpectedBatches(1, () => this.last)
+  expected = new ExpectedBatches(1, () => this.lastBatchOf)
   appended: { number: number; content: number }[] = []
   ready = true
   private content = 0
 
   constructor(first: number) {
     this.member = new InFlightBatches(1, 4, first)
-    this.last = first === 1 ? { incarnation: 0, number: 0 } : { incarnation: 1, number: (first - 1) | 0 }
+    this.lastBatchOf =
+      first === 1 ? { incarnation: 0, number: 0 } : { incarnation: 1, number: (first - 1) | 0 }
   }
 
   add(): void {
     if (this.member.canAdd()) this.send(this.member.add(++this.content, 0), this.content)
   }
   resend(): void {
-    for (const b of this.member.unresolved(this.last)) this.send(b.number, b.content)
+    for (const b of this.member.unresolved(this.lastBatchOf)) this.send(b.number, b.content)
   }
   private send(number: number, content: number): void {
     this.sent.push({ kind: 'batch', term: this.term, number, epoch: this.member.epoch, content })
@@ -115,14 +119,14 @@ class Model {
   elect(): void {
     this.appended = []
     this.term++
-    this.expected = new ExpectedBatches(this.term, () => this.last)
+    this.expected = new ExpectedBatches(this.term, () => this.lastBatchOf)
     this.resend()
   }
   deliver(nth: number): void {
     const x = this.sent[nth % Math.max(1, this.sent.length)]
     if (x === undefined || x.term !== this.term) return
     if (x.kind === 'rejection') {
-      for (const b of this.member.rejected(x.epoch, x.number)) this.rejected.add(b.content)
+      for (const b of this.member.takeRejected(x.epoch, x.number)) this.takeRejected.add(b.content)
       return
     }
     const verdict = this.expected.classify(x.term, 1, 1, x.number, x.epoch)
@@ -136,11 +140,12 @@ class Model {
   }
   commit(n: number): void {
     for (const e of this.appended.splice(0, n)) {
-      const next = this.last.incarnation === 0 ? e.number === 1 : e.number === ((this.last.number + 1) | 0)
+      const next =
+        this.lastBatchOf.incarnation === 0 ? e.number === 1 : e.number === ((this.lastBatchOf.number + 1) | 0)
       if (!next) continue
-      this.last = { incarnation: 1, number: e.number }
-      this.applied.push(e.content)
-      this.member.applied(1, e.number)
+      this.lastBatchOf = { incarnation: 1, number: e.number }
+      this.takeApplied.push(e.content)
+      this.member.takeApplied(1, e.number)
     }
   }
 }
@@ -159,21 +164,22 @@ test('batches are applied once and in order, and rejected ones never, under any 
   const first = fc.constantFrom(1, 2 ** 31 - 3, -3)
   fc.assert(
     fc.property(first, fc.array(step, { maxLength: 100, size: 'max' }), (number, steps) => {
-      const model = new Model(number)
+      const model = new BatchProtocolModel(number)
       for (const s of steps) {
         if (s === 'add') model.add()
         else if (s === 'elect') model.elect()
         else if (s === 'resend') model.resend()
-        else if (s === 'the verdict does not depend on whether the leader is ready') model.ready = !model.ready
+        else if (s === 'the verdict does not depend on whether the leader is ready')
+          model.ready = !model.ready
         else if ('deliver' in s) model.deliver(s.deliver)
         else model.commit(s.commit)
       }
-      const { applied, rejected } = model
+      const { takeApplied, takeRejected } = model
       assert.deepEqual(
-        applied,
-        [...new Set(applied)].sort((a, b) => a - b),
+        takeApplied,
+        [...new Set(takeApplied)].sort((a, b) => a - b),
       )
-      for (const c of applied) assert.ok(!rejected.has(c), `${c} was both rejected and applied`)
+      for (const c of takeApplied) assert.ok(!takeRejected.has(c), `${c} was both rejected and applied`)
       // Liveness: once the network heals, all in-flight batches resolve.
       model.ready = true
       model.sent = []

@@ -14,7 +14,7 @@
  * wrap around after a few hundred days on a busy member.
  */
 export const isAfter = (a: number, b: number): boolean => ((a - b) | 0) > 0
-export const numberAfter = (number: number): number => (number + 1) | 0
+export const nextBatchNumber = (number: number): number => (number + 1) | 0
 
 export type Batch<T> = {
   readonly number: number
@@ -28,15 +28,16 @@ export type Batch<T> = {
 }
 
 /** Modulus of epoch numbers. */
-const EPOCHS = 0x10000
+const EPOCH_MODULUS = 0x10000
 
 /** Returns true if epoch `a` is older than `b`, using serial number arithmetic. */
-const isOlderEpoch = (a: number, b: number): boolean => a !== b && ((b - a) & (EPOCHS - 1)) < EPOCHS / 2
+const isOlderEpoch = (a: number, b: number): boolean =>
+  a !== b && ((b - a) & (EPOCH_MODULUS - 1)) < EPOCH_MODULUS / 2
 
 /** Packs epoch and batch number into the 48-bit integer used on the wire. */
 export const wireNumber = (epoch: number, number: number): number => epoch * 2 ** 32 + (number >>> 0)
 export const epochOf = (wire: number): number => Math.floor(wire / 2 ** 32)
-export const numberOf = (wire: number): number => (wire % 2 ** 32) | 0
+export const batchNumberOf = (wire: number): number => (wire % 2 ** 32) | 0
 
 export class InFlightBatches<T> {
   readonly incarnation: number
@@ -75,13 +76,13 @@ export class InFlightBatches<T> {
   /** Records a new in-flight batch and returns its number. */
   add(content: T, nowMs: number): number {
     const number = this.nextNumber
-    this.nextNumber = numberAfter(number)
+    this.nextNumber = nextBatchNumber(number)
     this.inFlight.push({ number, content, sentMs: nowMs, abandoned: false })
     return number
   }
 
   /** Removes and returns the batches up to `number`, which have been applied. Ignores other incarnations. */
-  applied(incarnation: number, number: number): Batch<T>[] {
+  takeApplied(incarnation: number, number: number): Batch<T>[] {
     if (incarnation !== this.incarnation) return []
     let n = 0
     while (n < this.inFlight.length && !isAfter(this.inFlight[n]!.number, number)) n++
@@ -92,9 +93,9 @@ export class InFlightBatches<T> {
    * Handles a rejection: removes and returns batch `number` and all later ones. A rejection for another epoch
    * is a duplicate and returns nothing.
    */
-  rejected(epoch: number, number: number): Batch<T>[] {
+  takeRejected(epoch: number, number: number): Batch<T>[] {
     if (epoch !== this.epoch) return []
-    this.epoch = (epoch + 1) % EPOCHS
+    this.epoch = (epoch + 1) % EPOCH_MODULUS
     const at = this.inFlight.findIndex((b) => !isAfter(number, b.number))
     if (at < 0) return []
     this.nextNumber = this.inFlight[at]!.number
@@ -124,7 +125,7 @@ type LastBatch = { readonly incarnation: number; readonly number: number; readon
 export class ExpectedBatches {
   private readonly members = new Map<number, LastBatch>()
   private readonly term: number
-  private readonly applied: (member: number) => { incarnation: number; number: number }
+  private readonly takeApplied: (member: number) => { incarnation: number; number: number }
 
   /**
    * `applied` returns a member's last applied batch. It is used until this leader has accepted or rejected a
@@ -132,7 +133,7 @@ export class ExpectedBatches {
    */
   constructor(term: number, applied: (member: number) => { incarnation: number; number: number }) {
     this.term = term
-    this.applied = applied
+    this.takeApplied = applied
   }
 
   /**
@@ -150,12 +151,12 @@ export class ExpectedBatches {
     epoch: number,
   ): 'accept' | 'duplicate' | 'early' | 'refused' {
     if (term !== this.term) return 'duplicate'
-    const last = this.last(member)
+    const last = this.lastBatchOf(member)
     if (incarnation < last.incarnation) return 'duplicate'
     if (incarnation > last.incarnation) return number === 1 ? 'accept' : 'early'
     if (last.epoch !== null && isOlderEpoch(epoch, last.epoch)) return 'refused'
     if (!isAfter(number, last.number)) return 'duplicate'
-    return number === numberAfter(last.number) ? 'accept' : 'early'
+    return number === nextBatchNumber(last.number) ? 'accept' : 'early'
   }
 
   /** Records that the batch was accepted for proposal. */
@@ -165,15 +166,15 @@ export class ExpectedBatches {
 
   /** Records a rejection: neither this batch nor a later one of this epoch will be proposed. */
   reject(member: number, incarnation: number, number: number, epoch: number): void {
-    this.members.set(member, { incarnation, number: (number - 1) | 0, epoch: (epoch + 1) % EPOCHS })
+    this.members.set(member, { incarnation, number: (number - 1) | 0, epoch: (epoch + 1) % EPOCH_MODULUS })
   }
 
   /** Returns the member's first batch number that was not accepted, for a repeated rejection. */
   next(member: number): number {
-    return numberAfter(this.last(member).number)
+    return nextBatchNumber(this.lastBatchOf(member).number)
   }
 
-  private last(member: number): LastBatch {
-    return this.members.get(member) ?? { ...this.applied(member), epoch: null }
+  private lastBatchOf(member: number): LastBatch {
+    return this.members.get(member) ?? { ...this.takeApplied(member), epoch: null }
   }
 }

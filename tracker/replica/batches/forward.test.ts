@@ -16,15 +16,15 @@ test('reports a copied data directory when the log has a batch of this or a late
     resendAfterMs: 1000,
     onForeignBatch: (incarnation, number) => void seen.push(`${incarnation}.${number}`),
   })
-  forward.applied(1, 4, 7) // the previous incarnation
-  forward.applied(2, 9, 1) // another member
+  forward.onBatchApplied(1, 4, 7) // the previous incarnation
+  forward.onBatchApplied(2, 9, 1) // another member
   assert.deepEqual(seen, [])
-  forward.applied(1, 5, 1)
+  forward.onBatchApplied(1, 5, 1)
   assert.deepEqual(seen, ['5.1'])
-  forward.applied(1, 6, 1)
+  forward.onBatchApplied(1, 6, 1)
   assert.deepEqual(seen, ['5.1', '6.1'])
   assert.equal(forward.batches.next, 1)
   forward.batches.add({ section: new Uint8Array(0), content: [] as never }, 0)
-  forward.applied(1, 5, 1)
+  forward.onBatchApplied(1, 5, 1)
   assert.deepEqual(seen, ['5.1', '6.1'], 'this incarnation created the batch')
 })

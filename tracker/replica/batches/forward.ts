@@ -3,7 +3,7 @@
 // An unknown batch is still resent to each new leader until it is resolved, because later batches can only be
 // applied after it.
 
-import { InFlightBatches, isAfter, numberAfter, wireNumber } from './batches.ts'
+import { InFlightBatches, isAfter, nextBatchNumber, wireNumber } from './batches.ts'
 import type { Feed } from './feed.ts'
 import type { Linger } from './linger.ts'
 
@@ -11,12 +11,12 @@ import type { Linger } from './linger.ts'
  * Maximum number of batches in flight to the leader. The first is sent when it is due. Further ones are sent
  * only in the same write as an append acknowledgement, which gives group commit.
  */
-const MAX_FORWARDED = 4
+const MAX_FORWARDED_BATCHES = 4
 /**
  * Maximum number of a leader's own unapplied batches. This also bounds what remains after it loses
  * leadership.
  */
-const MAX_IN_FLIGHT = 64
+const MAX_IN_FLIGHT_BATCHES = 64
 /** Retry delay after the transport did not accept a batch. */
 const SEND_RETRY_MS = 10
 
@@ -44,8 +44,8 @@ export class BatchForwarder<T> {
   private leaderId = 0
   private term = 0
   /** Number of the last batch sent to that leader, or null if none was sent. */
-  private sent: number | null = null
-  private sentMs = Number.NEGATIVE_INFINITY
+  private lastSentBatchNumber: number | null = null
+  private lastSentAtMs = Number.NEGATIVE_INFINITY
   /** Earliest time of the next send, after the connection was full or down. */
   private blockedUntilMs = Number.NEGATIVE_INFINITY
   /** Counts of batches sent for the first time, resent, and rejected by a leader. */
@@ -55,7 +55,7 @@ export class BatchForwarder<T> {
 
   constructor(options: BatchForwarderOptions<T>) {
     this.options = options
-    this.batches = new InFlightBatches(options.incarnation, MAX_IN_FLIGHT)
+    this.batches = new InFlightBatches(options.incarnation, MAX_IN_FLIGHT_BATCHES)
   }
 
   /**
@@ -71,7 +71,7 @@ export class BatchForwarder<T> {
 
   /** Schedules all unresolved batches for resending, because they may have been lost. */
   resendAll(): void {
-    this.sent = null
+    this.lastSentBatchNumber = null
     this.blockedUntilMs = Number.NEGATIVE_INFINITY
   }
 
@@ -86,11 +86,14 @@ export class BatchForwarder<T> {
     if (feedBatch === null) return null
     // Keep a copy, because it may have to be resent to another leader.
     const section = Uint8Array.from(feedBatch.section)
-    return { section, number: batches.add({ section, content: feedBatch.content }, Math.min(feedBatch.sinceMs, nowMs)) }
+    return {
+      section,
+      number: batches.add({ section, content: feedBatch.content }, Math.min(feedBatch.sinceMs, nowMs)),
+    }
   }
 
   /** Returns this member's unapplied batches, in order. */
-  unresolved(): { number: number; section: Uint8Array }[] {
+  unresolvedBatches(): { number: number; section: Uint8Array }[] {
     const last = this.options.feed.lastBatch(this.options.id)
     this.checkOwnership(last.incarnation, last.number)
     return this.batches.unresolved(last).map(({ number, content }) => ({ number, section: content.section }))
@@ -103,14 +106,19 @@ export class BatchForwarder<T> {
   runOnce(nowMs: number, piggyback = false): void {
     if (this.leaderId === 0 || nowMs < this.blockedUntilMs) return
     const { batches } = this
-    if (this.sent !== null && batches.inFlightCount > 0 && nowMs >= this.sentMs + this.options.resendAfterMs) this.resendAll()
+    if (
+      this.lastSentBatchNumber !== null &&
+      batches.inFlightCount > 0 &&
+      nowMs >= this.lastSentAtMs + this.options.resendAfterMs
+    )
+      this.resendAll()
     if (this.hasUnsent && batches.inFlightCount > 0)
-      for (const b of this.unresolved())
-        if (this.sent === null || isAfter(b.number, this.sent)) {
+      for (const b of this.unresolvedBatches())
+        if (this.lastSentBatchNumber === null || isAfter(b.number, this.lastSentBatchNumber)) {
           if (!this.send(b.number, b.section, nowMs)) return
           this.resent++
         }
-    if (piggyback ? batches.inFlightCount >= MAX_FORWARDED : this.isWaitingForRound) return
+    if (piggyback ? batches.inFlightCount >= MAX_FORWARDED_BATCHES : this.isWaitingForRound) return
     // Do not send refreshes early. They would trigger another append, and so on without end.
     if (this.options.feed.nextDueMs(nowMs, piggyback ? 0 : this.options.linger.ms) > nowMs) return
     const batch = this.createBatch(nowMs)
@@ -121,12 +129,14 @@ export class BatchForwarder<T> {
 
   /** True if the next batch must wait for a message from the leader. */
   get isWaitingForRound(): boolean {
-    return this.batches.inFlightCount >= (this.options.feed.relaxed ? MAX_FORWARDED : 1)
+    return this.batches.inFlightCount >= (this.options.feed.relaxed ? MAX_FORWARDED_BATCHES : 1)
   }
 
   /** True if the newest batch has not been sent to the current leader. */
   private get hasUnsent(): boolean {
-    return this.sent === null || numberAfter(this.sent) !== this.batches.next
+    return (
+      this.lastSentBatchNumber === null || nextBatchNumber(this.lastSentBatchNumber) !== this.batches.next
+    )
   }
 
   private send(number: number, section: Uint8Array, nowMs: number): boolean {
@@ -134,8 +144,8 @@ export class BatchForwarder<T> {
       this.blockedUntilMs = nowMs + SEND_RETRY_MS
       return false
     }
-    this.sent = number
-    this.sentMs = nowMs
+    this.lastSentBatchNumber = number
+    this.lastSentAtMs = nowMs
     return true
   }
 
@@ -145,8 +155,11 @@ export class BatchForwarder<T> {
     if (nowMs < this.blockedUntilMs) return this.blockedUntilMs
     const { batches } = this
     if (this.hasUnsent && batches.inFlightCount > 0) return nowMs
-    const again = batches.inFlightCount > 0 ? this.sentMs + this.options.resendAfterMs : Number.POSITIVE_INFINITY
-    return this.isWaitingForRound ? again : Math.min(again, this.options.feed.nextDueMs(nowMs, this.options.linger.ms))
+    const again =
+      batches.inFlightCount > 0 ? this.lastSentAtMs + this.options.resendAfterMs : Number.POSITIVE_INFINITY
+    return this.isWaitingForRound
+      ? again
+      : Math.min(again, this.options.feed.nextDueMs(nowMs, this.options.linger.ms))
   }
 
   /** Handles a rejection by the leader of `term`: no batch from `number` on was or will be appended. */
@@ -157,19 +170,20 @@ export class BatchForwarder<T> {
 
   /** Rejects the batches from `number` on. Called directly when this member is the leader. */
   reject(epoch: number, number: number): void {
-    for (const { content } of this.batches.rejected(epoch, number)) {
+    for (const { content } of this.batches.takeRejected(epoch, number)) {
       this.rejected++
       this.options.feed.reportOutcome(content.content, 'refused')
     }
-    if (this.sent !== null && !isAfter(number, this.sent)) this.sent = (number - 1) | 0
+    if (this.lastSentBatchNumber !== null && !isAfter(number, this.lastSentBatchNumber))
+      this.lastSentBatchNumber = (number - 1) | 0
     this.options.feed.publishOutcomes()
   }
 
   /** Called when the state machine has applied a batch and reported its parts. */
-  applied(member: number, incarnation: number, number: number): void {
+  onBatchApplied(member: number, incarnation: number, number: number): void {
     if (member !== this.options.id) return
     this.checkOwnership(incarnation, number)
-    this.batches.applied(incarnation, number)
+    this.batches.takeApplied(incarnation, number)
   }
 
   /** Calls `onForeignBatch` unless the batch was created by this incarnation or an earlier one. */
@@ -182,7 +196,7 @@ export class BatchForwarder<T> {
   onSnapshotRestored(): void {
     const last = this.options.feed.lastBatch(this.options.id)
     this.checkOwnership(last.incarnation, last.number)
-    for (const b of this.batches.applied(last.incarnation, last.number))
+    for (const b of this.batches.takeApplied(last.incarnation, last.number))
       this.options.feed.reportOutcome(b.content.content, 'applied')
     this.options.feed.publishOutcomes()
   }

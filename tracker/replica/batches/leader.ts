@@ -2,7 +2,7 @@
 // and stamps it with the cluster time. Rejects batches while no majority can write to disk. An accepted batch
 // is proposed or rejected; if leadership is lost first, its member resends it to the next leader.
 
-import { ExpectedBatches, epochOf, numberOf, wireNumber } from './batches.ts'
+import { batchNumberOf, ExpectedBatches, epochOf, wireNumber } from './batches.ts'
 import { ClusterClock } from './cluster-clock.ts'
 import type { Feed } from './feed.ts'
 import type { BatchForwarder } from './forward.ts'
@@ -55,17 +55,17 @@ export type LeaderBatcherOptions<T> = {
 
 export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   private readonly options: LeaderBatcherOptions<T>
-  private expected = new ExpectedBatches(0, () => ({ incarnation: 0, number: 0 }))
+  private expectedBatches = new ExpectedBatches(0, () => ({ incarnation: 0, number: 0 }))
   private clock = new ClusterClock(0, 0)
-  private waiting: Section[] = []
+  private waitingSections: Section[] = []
   private waitingBytes = 0
   private lastOffered: 'first' | number = 0
-  private offeredMs = 0
+  private offeredAtMs = 0
   private bootstrapInFlight = false
   /** Sections that arrived before this leader had applied the entries of earlier terms. */
   private earlySections: { term: number; section: Section }[] = []
-  private active = false
-  private lastMs = Number.NEGATIVE_INFINITY
+  private isLeading = false
+  private lastEntryAtMs = Number.NEGATIVE_INFINITY
   private notBeforeMs = Number.NEGATIVE_INFINITY
   /** True while proposals are paused for a leadership transfer. */
   pausedForTransfer = false
@@ -84,21 +84,21 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   onBecameLeader(nowMs: number): void {
     const { feed, forwarder } = this.options
     this.clock = new ClusterClock(feed.timeMs(), nowMs)
-    this.expected = new ExpectedBatches(this.options.term(), (member) => feed.lastBatch(member))
+    this.expectedBatches = new ExpectedBatches(this.options.term(), (member) => feed.lastBatch(member))
     this.clear()
-    this.active = true
+    this.isLeading = true
     this.pausedForTransfer = false
     this.bootstrapInFlight = false
     this.notBeforeMs = Number.NEGATIVE_INFINITY
     // Requeue this member's unresolved batches from its time as a follower or an earlier leader.
-    for (const { number, section } of forwarder.unresolved()) this.enqueueOwnBatch(number, section)
+    for (const { number, section } of forwarder.unresolvedBatches()) this.enqueueOwnBatch(number, section)
     for (const { term, section } of this.earlySections.splice(0)) this.handleBatch(term, section)
     this.options.onLeading(true, nowMs)
   }
 
   onLostLeadership(): void {
     this.clear()
-    this.active = false
+    this.isLeading = false
     this.earlySections = []
     this.options.onLeading(false, 0)
   }
@@ -106,49 +106,51 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   /** Discards waiting sections from senders that are no longer in `members`. */
   retainOnly(members: ReadonlySet<number>): void {
     this.earlySections = this.earlySections.filter(({ section }) => members.has(section.member))
-    this.waiting = this.waiting.filter(({ member }) => members.has(member))
-    this.waitingBytes = this.waiting.reduce((sum, { bytes }) => sum + bytes.length, 0)
+    this.waitingSections = this.waitingSections.filter(({ member }) => members.has(member))
+    this.waitingBytes = this.waitingSections.reduce((sum, { bytes }) => sum + bytes.length, 0)
   }
 
   private clear(): void {
-    this.waiting = []
+    this.waitingSections = []
     this.waitingBytes = 0
   }
 
   /** Earliest time of the next proposal, unless the previous entry commits sooner. */
   get roundEndsMs(): number {
     return this.options.hasUncommitted() && !this.options.feed.relaxed
-      ? this.lastMs + MAX_ROUND_MS
+      ? this.lastEntryAtMs + MAX_ROUND_MS
       : Number.NEGATIVE_INFINITY
   }
 
   nextDueMs(nowMs: number): number {
-    if (this.pausedForTransfer || this.rejectingChanges || this.options.isPaused()) return Number.POSITIVE_INFINITY
+    if (this.pausedForTransfer || this.rejectingChanges || this.options.isPaused())
+      return Number.POSITIVE_INFINITY
     const notBeforeMs = Math.max(this.notBeforeMs, this.roundEndsMs)
     if (nowMs < notBeforeMs) return notBeforeMs
     const { feed, linger } = this.options
     if (feed.bootstrapEntry() !== null) return this.bootstrapInFlight ? Number.POSITIVE_INFINITY : nowMs
     if (this.waitingBytes >= FLUSH_BYTES) return nowMs
-    const lingerEndMs = this.waiting.length > 0 ? this.lastMs + linger.ms : Number.POSITIVE_INFINITY
-    return Math.min(this.lastMs + IDLE_MS, lingerEndMs, feed.nextDueMs(nowMs, linger.ms))
+    const lingerEndMs =
+      this.waitingSections.length > 0 ? this.lastEntryAtMs + linger.ms : Number.POSITIVE_INFINITY
+    return Math.min(this.lastEntryAtMs + IDLE_MS, lingerEndMs, feed.nextDueMs(nowMs, linger.ms))
   }
 
   next(nowMs: number): Uint8Array {
     const { feed, forwarder } = this.options
     const first = feed.bootstrapEntry()
-    this.offeredMs = nowMs
+    this.offeredAtMs = nowMs
     if (first !== null) {
       this.lastOffered = 'first'
       return first
     }
     // If one of this member's batches is still queued after a dropped proposal, do not add to the backlog.
-    if (!this.waiting.some((s) => s.member === this.options.id)) {
+    if (!this.waitingSections.some((s) => s.member === this.options.id)) {
       const own = forwarder.createBatch(nowMs)
       if (own !== null) this.enqueueOwnBatch(own.number, own.section)
     }
     let bytes = 0
     let count = 0
-    for (const s of this.waiting) {
+    for (const s of this.waitingSections) {
       bytes += s.bytes.length
       if (count > 0 && bytes > MAX_ENTRY_BYTES) break
       count++
@@ -156,19 +158,19 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     this.lastOffered = count
     return feed.encodeEntry(
       this.clock.next(nowMs),
-      this.waiting.slice(0, count).map((s) => s.bytes),
+      this.waitingSections.slice(0, count).map((s) => s.bytes),
     )
   }
 
   onProposed(appended: boolean): void {
-    this.lastMs = this.offeredMs
-    this.notBeforeMs = appended ? Number.NEGATIVE_INFINITY : this.offeredMs + DROPPED_RETRY_MS
+    this.lastEntryAtMs = this.offeredAtMs
+    this.notBeforeMs = appended ? Number.NEGATIVE_INFINITY : this.offeredAtMs + DROPPED_RETRY_MS
     if (this.lastOffered === 'first') {
       this.bootstrapInFlight = appended
       return
     }
     if (!appended) return
-    for (const s of this.waiting.splice(0, this.lastOffered)) {
+    for (const s of this.waitingSections.splice(0, this.lastOffered)) {
       this.waitingBytes -= s.bytes.length
       if (s.member !== this.options.id) this.proposedSections++
     }
@@ -177,7 +179,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   /** Handles a batch that another member sent to the leader of `term`. Copies the section. */
   receive(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
     if (term !== this.options.term()) return
-    const number = numberOf(wire)
+    const number = batchNumberOf(wire)
     const epoch = epochOf(wire)
     if (!this.options.feed.isValidSection(section, member, incarnation, number)) {
       this.malformedSections++
@@ -185,7 +187,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     }
     const bytes = Uint8Array.from(section)
     const received: Section = { member, incarnation, number, epoch, bytes }
-    if (this.active) this.handleBatch(term, received)
+    if (this.isLeading) this.handleBatch(term, received)
     else this.holdEarlySection(term, received)
   }
 
@@ -197,7 +199,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
 
   private handleBatch(term: number, section: Section): void {
     const { member, incarnation, number, epoch } = section
-    const verdict = this.expected.classify(term, member, incarnation, number, epoch)
+    const verdict = this.expectedBatches.classify(term, member, incarnation, number, epoch)
     if (verdict === 'early') this.earlySectionCount++
     if (verdict === 'refused') this.repeatRejection(member, incarnation, epoch)
     if (verdict !== 'accept') return
@@ -211,8 +213,8 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   }
 
   private enqueue(s: Section): void {
-    this.expected.recordAccepted(s.member, s.incarnation, s.number, s.epoch)
-    this.waiting.push(s)
+    this.expectedBatches.recordAccepted(s.member, s.incarnation, s.number, s.epoch)
+    this.waitingSections.push(s)
     this.waitingBytes += s.bytes.length
   }
 
@@ -223,7 +225,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     this.options.feed.rejectWaiting()
     this.options.feed.publishOutcomes()
     const seen = new Set<number>()
-    const queued = this.waiting
+    const queued = this.waitingSections
     this.clear()
     for (const s of queued) {
       // Rejecting a member's oldest batch also rejects its later ones.
@@ -235,12 +237,12 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
 
   private reject(member: number, incarnation: number, number: number, epoch: number): void {
     this.rejected++
-    this.expected.reject(member, incarnation, number, epoch)
+    this.expectedBatches.reject(member, incarnation, number, epoch)
     if (member === this.options.id) this.options.forwarder.reject(epoch, number)
     else this.options.sendRejection(member, incarnation, wireNumber(epoch, number))
   }
 
   private repeatRejection(member: number, incarnation: number, epoch: number): void {
-    this.options.sendRejection(member, incarnation, wireNumber(epoch, this.expected.next(member)))
+    this.options.sendRejection(member, incarnation, wireNumber(epoch, this.expectedBatches.next(member)))
   }
 }

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Linger } from './linger.ts'
 
-const after = (linger: Linger, cycles: number, ms: number): number => {
+const lingerAfterCycles = (linger: Linger, cycles: number, ms: number): number => {
   for (let i = 0; i < cycles; i++) linger.recordCycle(ms)
   return linger.ms
 }
@@ -12,18 +12,18 @@ const after = (linger: Linger, cycles: number, ms: number): number => {
 test('the linger time is three cycles, clamped between the minimum and four times the minimum', () => {
   const linger = new Linger(2)
   assert.equal(linger.ms, 2)
-  assert.equal(after(linger, 100, 0.3), 2)
-  assert.ok(Math.abs(after(linger, 100, 1.5) - 4.5) < 0.01)
-  assert.equal(after(linger, 100, 300), 8)
-  assert.equal(after(linger, 200, 0.3), 2)
+  assert.equal(lingerAfterCycles(linger, 100, 0.3), 2)
+  assert.ok(Math.abs(lingerAfterCycles(linger, 100, 1.5) - 4.5) < 0.01)
+  assert.equal(lingerAfterCycles(linger, 100, 300), 8)
+  assert.equal(lingerAfterCycles(linger, 200, 0.3), 2)
 })
 
 test('a single slow cycle does not increase the linger time', () => {
   const linger = new Linger(2)
-  after(linger, 50, 0.2)
-  assert.equal(after(linger, 1, 3), 2)
+  lingerAfterCycles(linger, 50, 0.2)
+  assert.equal(lingerAfterCycles(linger, 1, 3), 2)
 })
 
 test('a minimum of 0 disables lingering', () => {
-  assert.equal(after(new Linger(0), 50, 10), 0)
+  assert.equal(lingerAfterCycles(new Linger(0), 50, 10), 0)
 })

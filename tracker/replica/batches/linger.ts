@@ -3,11 +3,11 @@
 // little relative latency and saves CPU.
 
 /** The linger time as a multiple of the average cycle duration. */
-const CYCLES = 3
+const LINGER_CYCLES = 3
 /** Weight of the latest cycle in the exponential moving average. */
-const SMOOTHING = 1 / 8
+const SMOOTHING_FACTOR = 1 / 8
 /** Maximum linger time as a multiple of the minimum. */
-const MAX_FACTOR = 4
+const MAX_LINGER_FACTOR = 4
 
 export class Linger {
   private readonly minMs: number
@@ -22,7 +22,7 @@ export class Linger {
 
   /** Records a cycle's duration, from its start to the end of its disk write. */
   recordCycle(ms: number): void {
-    this.cycleMs += (ms - this.cycleMs) * SMOOTHING
-    this.ms = Math.min(Math.max(CYCLES * this.cycleMs, this.minMs), MAX_FACTOR * this.minMs)
+    this.cycleMs += (ms - this.cycleMs) * SMOOTHING_FACTOR
+    this.ms = Math.min(Math.max(LINGER_CYCLES * this.cycleMs, this.minMs), MAX_LINGER_FACTOR * this.minMs)
   }
 }

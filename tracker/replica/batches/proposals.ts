@@ -11,12 +11,16 @@ type PendingProposal = { readonly index: number; readonly term: number; readonly
 
 export class Proposals {
   /** Proposals since the last Ready, in order. `done` is null if the outcome is tracked elsewhere. */
-  private unindexed: { readonly term: number; readonly change: boolean; readonly done: OutcomeCallback | null }[] = []
-  private readonly waiting: PendingProposal[] = []
+  private awaitingIndex: {
+    readonly term: number
+    readonly change: boolean
+    readonly done: OutcomeCallback | null
+  }[] = []
+  private readonly awaitingCommit: PendingProposal[] = []
 
   /** Records a proposal that the core accepted in `term`. `change` is true for a configuration change. */
   recordAccepted(term: number, change: boolean, done: OutcomeCallback | null): void {
-    this.unindexed.push({ term, change, done })
+    this.awaitingIndex.push({ term, change, done })
   }
 
   /**
@@ -24,26 +28,28 @@ export class Proposals {
    * entries, so they appear in proposal order.
    */
   assignIndexes(entries: readonly Entry[]): void {
-    if (this.unindexed.length === 0) return
+    if (this.awaitingIndex.length === 0) return
     const at = new Map<string, number>()
-    for (const { term, change, done } of this.unindexed) {
+    for (const { term, change, done } of this.awaitingIndex) {
       const key = `${term} ${change}`
       const from = at.get(key) ?? 0
-      const found = entries.findIndex((e, i) => i >= from && e.term === term && isOurs(e, change))
+      const found = entries.findIndex(
+        (e, i) => i >= from && e.term === term && matchesProposalKind(e, change),
+      )
       at.set(key, found < 0 ? entries.length : found + 1)
       if (done === null) continue
       // The entry was overwritten before this Ready, but it may already have been sent to followers.
       if (found < 0) done('unknown')
-      else this.waiting.push({ index: entries[found]!.index, term, done })
+      else this.awaitingCommit.push({ index: entries[found]!.index, term, done })
     }
-    this.unindexed = []
-    this.waiting.sort((a, b) => a.index - b.index)
+    this.awaitingIndex = []
+    this.awaitingCommit.sort((a, b) => a.index - b.index)
   }
 
   /** Resolves the proposals up to an applied entry. */
   resolveApplied(index: number, term: number): void {
-    for (let w = this.waiting[0]; w !== undefined && w.index <= index; w = this.waiting[0]) {
-      this.waiting.shift()
+    for (let w = this.awaitingCommit[0]; w !== undefined && w.index <= index; w = this.awaitingCommit[0]) {
+      this.awaitingCommit.shift()
       // Another term's entry is at its index, so the proposal can never commit.
       w.done(w.index === index && w.term === term ? 'committed' : 'refused')
     }
@@ -51,14 +57,14 @@ export class Proposals {
 
   /** Resolves the proposals up to `index` as 'unknown', because a snapshot skipped their entries. */
   skip(index: number): void {
-    while (this.waiting[0] !== undefined && this.waiting[0].index <= index)
-      this.waiting.shift()!.done('unknown')
+    while (this.awaitingCommit[0] !== undefined && this.awaitingCommit[0].index <= index)
+      this.awaitingCommit.shift()!.done('unknown')
   }
 
   /** Resolves all pending proposals as 'unknown'. */
   abandon(): void {
-    for (const w of this.waiting.splice(0)) w.done('unknown')
-    this.unindexed = this.unindexed.map((u) => {
+    for (const w of this.awaitingCommit.splice(0)) w.done('unknown')
+    this.awaitingIndex = this.awaitingIndex.map((u) => {
       u.done?.('unknown')
       return { ...u, done: null }
     })
@@ -69,5 +75,5 @@ export class Proposals {
  * Returns true if the entry can be a proposal of that kind. A new leader's empty entry is not a proposal. An
  * empty configuration change is one: it leaves a joint configuration.
  */
-const isOurs = (entry: Entry, change: boolean): boolean =>
+const matchesProposalKind = (entry: Entry, change: boolean): boolean =>
   change ? entry.type !== ENTRY_NORMAL : entry.type === ENTRY_NORMAL && entry.data.byteLength > 0

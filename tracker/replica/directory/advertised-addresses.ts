@@ -4,7 +4,7 @@
 // incarnation and is trusted once the leader confirms that incarnation (see
 // tracker/replica/directory/incarnations.ts), because it might come from a copy.
 
-import { addressOf, type Directory, MAX_MEMBERS } from './directory.ts'
+import { type Directory, MAX_MEMBERS, parseMemberAddress } from './directory.ts'
 
 export type AdvertisedAddress = {
   readonly id: number
@@ -29,7 +29,7 @@ const MAX_INCARNATIONS = 3
 
 export class AdvertisedAddresses {
   private readonly stateOf: (advertised: AdvertisedAddress) => IncarnationState
-  private readonly advertised = new Map<number, AdvertisedAddress[]>()
+  private readonly addressesByMember = new Map<number, AdvertisedAddress[]>()
 
   constructor(stateOf: (advertised: AdvertisedAddress) => IncarnationState) {
     this.stateOf = stateOf
@@ -38,16 +38,19 @@ export class AdvertisedAddresses {
   /** Records an advertised address. An incarnation's first address is kept; only `seen` can be set later. */
   record(directory: Directory, advertised: AdvertisedAddress): void {
     const member = directory.members.find((m) => m.id === advertised.id)
-    if (member === undefined || addressOf(advertised.address) === null) return
-    const before = this.advertised.get(advertised.id) ?? []
+    if (member === undefined || parseMemberAddress(advertised.address) === null) return
+    const before = this.addressesByMember.get(advertised.id) ?? []
     const same = before.find((w) => w.nonce === advertised.nonce)
     const keepsExisting = same !== undefined && same.incarnation >= advertised.incarnation
     if (keepsExisting && (same.seen === advertised.seen || same.address !== advertised.address)) return
     const record = keepsExisting ? { ...same, seen: true } : advertised
     const others = before.filter((w) => w !== same)
-    this.advertised.set(advertised.id, this.sortByState([record, ...others]).slice(0, MAX_INCARNATIONS))
-    for (const id of this.advertised.keys())
-      if (this.advertised.size > MAX_MEMBERS) this.advertised.delete(id)
+    this.addressesByMember.set(
+      advertised.id,
+      this.sortByState([record, ...others]).slice(0, MAX_INCARNATIONS),
+    )
+    for (const id of this.addressesByMember.keys())
+      if (this.addressesByMember.size > MAX_MEMBERS) this.addressesByMember.delete(id)
   }
 
   /** Sorts by incarnation state, the current one first, then by descending incarnation. */
@@ -62,7 +65,7 @@ export class AdvertisedAddresses {
    * included if there is no leader (`leader` is 0) or they belong to the leader, because members could not
    * find each other otherwise.
    */
-  changed(directory: Directory, leader: number): AdvertisedAddress[] {
+  changedAddresses(directory: Directory, leader: number): AdvertisedAddress[] {
     return this.differingAddresses(directory, leader, false)
   }
 
@@ -70,14 +73,14 @@ export class AdvertisedAddresses {
    * Returns the extra addresses to dial. Unlike `changed`, it includes unconfirmed incarnations that
    * connected directly.
    */
-  toDial(directory: Directory, leader: number): AdvertisedAddress[] {
+  addressesToDial(directory: Directory, leader: number): AdvertisedAddress[] {
     return this.differingAddresses(directory, leader, true)
   }
 
   /** Returns, per member, the address of the current incarnation, then that of a usable unconfirmed one. */
   private differingAddresses(directory: Directory, leader: number, seen: boolean): AdvertisedAddress[] {
     return directory.members.flatMap(({ id, address }) => {
-      const incarnations = this.sortByState(this.advertised.get(id) ?? [])
+      const incarnations = this.sortByState(this.addressesByMember.get(id) ?? [])
       const current = incarnations.find((w) => this.stateOf(w) === 'current')
       const allowUnconfirmed = leader === 0 || leader === id
       const open = incarnations.find(

@@ -37,19 +37,19 @@ export type Directory = {
  * Maximum number of removed members to remember. They are told of their removal if they reconnect; older ones
  * are treated as unknown.
  */
-const MAX_REMOVED = 256
+const MAX_REMOVED_MEMBERS = 256
 /** Maximum number of members, including learners. */
 export const MAX_MEMBERS = 32
 
 export const EMPTY_DIRECTORY: Directory = { members: [], removed: [] }
 
 export const directoryOf = (members: readonly Member[]): Directory => ({
-  members: byId(members),
+  members: sortById(members),
   removed: [],
 })
 
 /** Returns the IDs of all members, including the outgoing ones of a joint configuration. */
-export const idsOf = (c: ConfState): number[] => [
+export const memberIdsOf = (c: ConfState): number[] => [
   ...new Set([...c.voters, ...c.learners, ...c.votersOutgoing, ...c.learnersNext]),
 ]
 
@@ -62,17 +62,18 @@ const decodeContext = (context: Uint8Array): readonly Member[] => {
   if (context.length === 0) return []
   try {
     const value = JSON.parse(new TextDecoder().decode(context)) as { members?: unknown }
-    return Array.isArray(value.members) ? value.members.flatMap(memberOf) : []
+    return Array.isArray(value.members) ? value.members.flatMap(parseMember) : []
   } catch {
     // The entry is committed and every member must apply it the same way, so do not throw.
     return []
   }
 }
 
-const memberOf = (value: unknown): Member[] => {
+const parseMember = (value: unknown): Member[] => {
   const { id, name, address, learner, number } = (value ?? {}) as Record<string, unknown>
   if (!Number.isSafeInteger(id) || typeof name !== 'string' || typeof address !== 'string') return []
-  const numberField = Number.isSafeInteger(number) && (number as number) > 0 ? { number: number as number } : {}
+  const numberField =
+    Number.isSafeInteger(number) && (number as number) > 0 ? { number: number as number } : {}
   return [{ id: id as number, name, address, ...(learner === true ? { learner } : {}), ...numberField }]
 }
 
@@ -80,18 +81,25 @@ const memberOf = (value: unknown): Member[] => {
  * Returns the directory after a configuration change. `entry` is null for a restored snapshot. Members
  * missing from `confState` move to `removed`. The result is deterministic.
  */
-export const applyConfiguration = (before: Directory, confState: ConfState, entry: Entry | null): Directory => {
+export const applyConfiguration = (
+  before: Directory,
+  confState: ConfState,
+  entry: Entry | null,
+): Directory => {
   const change = entry === null ? null : confChangeOf(entry)
   const updated = new Map(decodeContext(change?.context ?? new Uint8Array()).map((m) => [m.id, m]))
   const known = new Map(before.members.map((m) => [m.id, m]))
-  const ids = new Set(idsOf(confState))
+  const ids = new Set(memberIdsOf(confState))
   const members = [...ids].map((id) => updated.get(id) ?? known.get(id) ?? { id, name: '', address: '' })
   const removedMembers = before.members.filter((m) => !ids.has(m.id))
-  const removed = [...before.removed, ...removedMembers.map(({ id, name }) => ({ id, name, index: entry?.index ?? 0 }))]
-  return { members: byId(members), removed: removed.slice(-MAX_REMOVED) }
+  const removed = [
+    ...before.removed,
+    ...removedMembers.map(({ id, name }) => ({ id, name, index: entry?.index ?? 0 })),
+  ]
+  return { members: sortById(members), removed: removed.slice(-MAX_REMOVED_MEMBERS) }
 }
 
-const byId = (members: readonly Member[]): Member[] => [...members].sort((a, b) => a.id - b.id)
+const sortById = (members: readonly Member[]): Member[] => [...members].sort((a, b) => a.id - b.id)
 
 /**
  * Returns a member's display name: `r1`, or `r1 (member 17)` if the name is ambiguous, or `member 17` if it
@@ -105,7 +113,7 @@ export const nameOf = (directory: Directory, id: number): string => {
 }
 
 /** Parses `host:port` or `[v6]:port`. Returns null if the text is neither. */
-export const addressOf = (text: string): Address | null => {
+export const parseMemberAddress = (text: string): Address | null => {
   const found = /^(?:\[([0-9a-fA-F:.]+)\]|([^:[\]\s]+)):(\d{1,5})$/.exec(text)
   const port = Number(found?.[3])
   if (found === null || port < 1 || port > 65535) return null
@@ -115,7 +123,7 @@ export const addressOf = (text: string): Address | null => {
 /** Returns all other members that have an address, for `ClusterTransport.setPeers`. */
 export const peersOf = (directory: Directory, self: number): Peer[] =>
   directory.members.flatMap(({ id, name, address }) => {
-    const at = addressOf(address)
+    const at = parseMemberAddress(address)
     return id === self || at === null ? [] : [{ id, name, address: at }]
   })
 
@@ -158,7 +166,7 @@ export const checkAdmission = (
     }
   // It may have joined while this member was down and be the leader now. Rejecting it would keep this member
   // from catching up.
-  if (addressOf(hello.address ?? '') !== null) return null
+  if (parseMemberAddress(hello.address ?? '') !== null) return null
   return {
     code: 'unknown member',
     message: `${label} is not in the cluster configuration as of log entry ${applied}: it has not been added yet, or this member is behind`,

@@ -14,13 +14,18 @@ import {
   parseIncarnations,
 } from './incarnations.ts'
 
-const info = (nonce: string, incarnation: number, began: number, lastIndex = 10): IncarnationInfo => ({
+const incarnationInfoOf = (
+  nonce: string,
+  incarnation: number,
+  began: number,
+  lastIndex = 10,
+): IncarnationInfo => ({
   nonce,
   incarnation,
   began,
   lastIndex,
 })
-const context = (change: Partial<IncarnationContext> = {}): IncarnationContext => ({
+const contextWith = (change: Partial<IncarnationContext> = {}): IncarnationContext => ({
   name: 'r2',
   isLeader: true,
   isLeaderId: false,
@@ -28,51 +33,71 @@ const context = (change: Partial<IncarnationContext> = {}): IncarnationContext =
   rival: null,
   ...change,
 })
-const SELF = 1
+const SELF_ID = 1
 const newRegistry = (stored: Uint8Array | null = null): IncarnationRegistry =>
-  new IncarnationRegistry(SELF, info('self', 1, 0), stored)
+  new IncarnationRegistry(SELF_ID, incarnationInfoOf('self', 1, 0), stored)
 /** Returns a registry that knows incarnation 4 of member 2, with 50 synced batches. */
 const registryWithMember = (): IncarnationRegistry => {
   const incarnations = newRegistry()
-  assert.equal(incarnations.check(2, info('a', 4, 40), context()), null)
+  assert.equal(incarnations.check(2, incarnationInfoOf('a', 4, 40), contextWith()), null)
   incarnations.mergeReport([{ id: 2, nonce: 'a', incarnation: 4, batch: 50 }], null)
   return incarnations
 }
 
 const CASES: readonly (readonly [string, IncarnationInfo | null, Partial<IncarnationContext>, string])[] = [
-  ['the same incarnation reconnects', info('a', 4, 40), {}, 'in'],
+  ['the same incarnation reconnects', incarnationInfoOf('a', 4, 40), {}, 'in'],
   [
     'the same incarnation, which has acknowledged more entries than it started with',
-    info('a', 4, 40),
+    incarnationInfoOf('a', 4, 40),
     { match: 90 },
     'in',
   ],
-  ['the next incarnation, with all synced batches', info('b', 5, 50), {}, 'in'],
-  ['a later incarnation, where the intermediate ones connected to other members', info('b', 9, 77), {}, 'in'],
+  ['the next incarnation, with all synced batches', incarnationInfoOf('b', 5, 50), {}, 'in'],
+  [
+    'a later incarnation, where the intermediate ones connected to other members',
+    incarnationInfoOf('b', 9, 77),
+    {},
+    'in',
+  ],
   ['an older release, which sends no incarnation details', null, { match: 90 }, 'in'],
-  ['a copy that lacks one synced batch', info('b', 5, 49), {}, 'older life, final'],
-  ['an old copy that kept running on its own', info('b', 3, 60), {}, 'older life, final'],
-  ['a second incarnation 4, from a copied directory', info('b', 4, 60), {}, 'older life, final'],
-  ['a log that ends before the acknowledged index', info('b', 5, 50, 10), { match: 11 }, 'older life, final'],
-  ['a log that reaches the acknowledged index', info('b', 5, 50, 11), { match: 11 }, 'in'],
-  ['a copy that connects to a follower', info('b', 5, 49), { isLeader: false }, 'older life'],
+  ['a copy that lacks one synced batch', incarnationInfoOf('b', 5, 49), {}, 'older life, final'],
+  ['an old copy that kept running on its own', incarnationInfoOf('b', 3, 60), {}, 'older life, final'],
+  ['a second incarnation 4, from a copied directory', incarnationInfoOf('b', 4, 60), {}, 'older life, final'],
+  [
+    'a log that ends before the acknowledged index',
+    incarnationInfoOf('b', 5, 50, 10),
+    { match: 11 },
+    'older life, final',
+  ],
+  ['a log that reaches the acknowledged index', incarnationInfoOf('b', 5, 50, 11), { match: 11 }, 'in'],
+  ['a copy that connects to a follower', incarnationInfoOf('b', 5, 49), { isLeader: false }, 'older life'],
   [
     'a copy of the connected leader',
-    info('b', 5, 49),
+    incarnationInfoOf('b', 5, 49),
     { isLeader: false, isLeaderId: true, rival: { alive: false } },
     'older life, final',
   ],
-  ['a duplicate whose original may have exited', info('b', 5, 50), { rival: { alive: false } }, 'held'],
-  ['a duplicate whose original responds', info('b', 5, 50), { rival: { alive: true } }, 'doubled, final'],
+  [
+    'a duplicate whose original may have exited',
+    incarnationInfoOf('b', 5, 50),
+    { rival: { alive: false } },
+    'held',
+  ],
+  [
+    'a duplicate whose original responds',
+    incarnationInfoOf('b', 5, 50),
+    { rival: { alive: true } },
+    'doubled, final',
+  ],
   [
     'a duplicate whose original responds to a follower',
-    info('b', 5, 50),
+    incarnationInfoOf('b', 5, 50),
     { isLeader: false, rival: { alive: true } },
     'doubled',
   ],
   [
     'a duplicate of the leader',
-    info('b', 5, 50),
+    incarnationInfoOf('b', 5, 50),
     { isLeader: false, isLeaderId: true, rival: { alive: true } },
     'doubled, final',
   ],
@@ -80,7 +105,7 @@ const CASES: readonly (readonly [string, IncarnationInfo | null, Partial<Incarna
 
 for (const [what, dials, change, expected] of CASES)
   test(`${what}: ${expected}`, () => {
-    const rejection = registryWithMember().check(2, dials, context(change))
+    const rejection = registryWithMember().check(2, dials, contextWith(change))
     const verdict =
       rejection === null ? 'in' : `${rejection.code}${rejection.final === true ? ', final' : ''}`
     assert.equal(verdict, expected)
@@ -93,34 +118,38 @@ for (const [what, dials, change, expected] of CASES)
 
 test('a follower admits a new incarnation provisionally, and the leader decides which one is current', () => {
   const incarnations = registryWithMember()
-  const follows = context({ isLeader: false })
-  assert.equal(incarnations.check(2, info('b', 5, 50), follows), null)
-  assert.equal(incarnations.of(2)!.nonce, 'a')
+  const follows = contextWith({ isLeader: false })
+  assert.equal(incarnations.check(2, incarnationInfoOf('b', 5, 50), follows), null)
+  assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'a')
   // The recorded incarnation is still admitted if it reconnects.
-  assert.equal(incarnations.check(2, info('a', 4, 40), follows), null)
+  assert.equal(incarnations.check(2, incarnationInfoOf('a', 4, 40), follows), null)
   // Only the leader's report can change the current incarnation.
   const report: KnownIncarnation = { id: 2, nonce: 'b', incarnation: 5, batch: 60 }
   assert.deepEqual(incarnations.mergeReport([report], null), [])
-  assert.equal(incarnations.of(2)!.nonce, 'a')
+  assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'a')
   assert.deepEqual(incarnations.mergeReport([report], { id: 1, term: 3 }), [2])
-  assert.deepEqual(incarnations.of(2), report)
-  assert.equal(incarnations.check(2, info('a', 4, 40), follows)!.code, 'older life')
+  assert.deepEqual(incarnations.knownIncarnationOf(2), report)
+  assert.equal(incarnations.check(2, incarnationInfoOf('a', 4, 40), follows)!.code, 'older life')
 })
 
 test('a new leader adopts the incarnations that it admitted as a follower', () => {
   const incarnations = registryWithMember()
-  incarnations.check(2, info('b', 5, 50), context({ isLeader: false }))
+  incarnations.check(2, incarnationInfoOf('b', 5, 50), contextWith({ isLeader: false }))
   incarnations.onLeadershipChange(true, () => true)
-  assert.deepEqual(incarnations.of(2), { id: 2, nonce: 'b', incarnation: 5, batch: 50 })
+  assert.deepEqual(incarnations.knownIncarnationOf(2), { id: 2, nonce: 'b', incarnation: 5, batch: 50 })
   assert.equal(incarnations.saveUrgency, 'now')
 })
 
 test('a new leader does not adopt a provisionally admitted copy that has disconnected', () => {
   const incarnations = registryWithMember()
-  incarnations.check(2, info('copy', 5, 50), context({ isLeader: false }))
+  incarnations.check(2, incarnationInfoOf('copy', 5, 50), contextWith({ isLeader: false }))
   incarnations.onLeadershipChange(true, (id, nonce) => id === 2 && nonce !== 'copy')
-  assert.equal(incarnations.of(2)!.nonce, 'a')
-  assert.equal(incarnations.check(2, info('a', 4, 40), context()), null, 'the original is still admitted')
+  assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'a')
+  assert.equal(
+    incarnations.check(2, incarnationInfoOf('a', 4, 40), contextWith()),
+    null,
+    'the original is still admitted',
+  )
 })
 
 test('a report from a copy of the leader is ignored within the same term', () => {
@@ -133,21 +162,21 @@ test('a report from a copy of the leader is ignored within the same term', () =>
   })
   incarnations.mergeReport([report('a')], { id: 2, term: 3 })
   assert.deepEqual(incarnations.mergeReport([report('copy')], { id: 2, term: 3 }), [])
-  assert.equal(incarnations.of(2)!.nonce, 'a')
+  assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'a')
   // The member restarted and was elected in a later term.
   incarnations.mergeReport([report('b')], { id: 2, term: 4 })
-  assert.equal(incarnations.of(2)!.nonce, 'b')
+  assert.equal(incarnations.knownIncarnationOf(2)!.nonce, 'b')
 })
 
 test('recorded incarnations survive a restart, and a corrupt record is ignored', () => {
   const stored = registryWithMember().encode()
-  assert.equal(newRegistry(stored).check(2, info('b', 5, 49), context())!.code, 'older life')
+  assert.equal(newRegistry(stored).check(2, incarnationInfoOf('b', 5, 49), contextWith())!.code, 'older life')
   for (let at = 0; at < stored.length; at++) {
     const corrupt = Uint8Array.from(stored)
     corrupt[at]! ^= 1
-    assert.equal(newRegistry(corrupt).of(2), null)
+    assert.equal(newRegistry(corrupt).knownIncarnationOf(2), null)
   }
-  assert.equal(newRegistry(new Uint8Array()).of(2), null)
+  assert.equal(newRegistry(new Uint8Array()).knownIncarnationOf(2), null)
 })
 
 test('a permanently rejected data directory fails at the next start', () => {
@@ -170,7 +199,7 @@ test('a heartbeat with a commit index beyond the log yields an error message ins
 test('hello frames with and without incarnation details decode in both versions', () => {
   const old = { clusterId: 'c', from: 2, to: 1, name: 'r2', channel: 0, level: 1, incarnation: 3, dial: 4 }
   assert.deepEqual(decodeHello(encodeHello(old)), old)
-  const told = { ...old, life: info('ab', 3, 7) }
+  const told = { ...old, life: incarnationInfoOf('ab', 3, 7) }
   assert.deepEqual(decodeHello(encodeHello(told)), told)
   // Version 0.1.0 accepts any object that has the fields it knows.
   assert.deepEqual(JSON.parse(new TextDecoder().decode(encodeHello(told))), told)
@@ -201,7 +230,11 @@ test('a data directory that is never rolled back is never rejected, across resta
           incarnations.onLeadershipChange(isLeader, () => true)
         }
         assert.equal(
-          incarnations.check(2, info(nonce, incarnation, began, batch), context({ isLeader })),
+          incarnations.check(
+            2,
+            incarnationInfoOf(nonce, incarnation, began, batch),
+            contextWith({ isLeader }),
+          ),
           null,
         )
         batch += writes

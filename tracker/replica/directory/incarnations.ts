@@ -45,7 +45,7 @@ export type IncarnationContext = {
  * Maximum number of recorded members. It exceeds the maximum cluster size and keeps connection attempts from
  * filling the disk.
  */
-const MAX_KNOWN = 64
+const MAX_KNOWN_INCARNATIONS = 64
 const CRC_BYTES = 4
 
 /**
@@ -94,7 +94,7 @@ export const foreignBatchMessage = (incarnation: number, number: number): string
   )
 
 export class IncarnationRegistry {
-  private readonly self: number
+  private readonly selfId: number
   readonly ownIncarnation: IncarnationInfo
   private readonly known = new Map<number, KnownIncarnation>()
   /** The incarnation of each member that was admitted last, possibly not yet confirmed by a leader. */
@@ -113,15 +113,15 @@ export class IncarnationRegistry {
    * `stored` is the persisted output of `encode`. Throws if it marks this directory as permanently rejected.
    */
   constructor(self: number, info: IncarnationInfo, stored: Uint8Array | null) {
-    this.self = self
+    this.selfId = self
     this.ownIncarnation = info
-    const { known, rejectionReason } = decode(stored)
+    const { known, rejectionReason } = decodeRegistry(stored)
     if (rejectionReason !== '') throw new IncarnationRejected(rejectionReason)
     for (const k of known) this.known.set(k.id, k)
   }
 
   /** Returns a member's recorded incarnation, or null if there is none. */
-  of(id: number): KnownIncarnation | null {
+  knownIncarnationOf(id: number): KnownIncarnation | null {
     return this.known.get(id) ?? null
   }
 
@@ -131,7 +131,7 @@ export class IncarnationRegistry {
     nonce,
     incarnation,
   }: Pick<AdvertisedAddress, 'id' | 'nonce' | 'incarnation'>): IncarnationState {
-    const current = id === this.self ? this.ownIncarnation : this.known.get(id)
+    const current = id === this.selfId ? this.ownIncarnation : this.known.get(id)
     if (current !== undefined && current.nonce === nonce) return 'current'
     if (current !== undefined && incarnation <= current.incarnation) return 'superseded'
     return nonce === undefined ? 'current' : 'unconfirmed'
@@ -192,13 +192,13 @@ export class IncarnationRegistry {
   private adopt(id: number, info: IncarnationInfo): void {
     const known = this.known.get(id)
     if (known?.nonce === info.nonce) return
-    this.put({ id, nonce: info.nonce, incarnation: info.incarnation, batch: info.began })
+    this.storeKnown({ id, nonce: info.nonce, incarnation: info.incarnation, batch: info.began })
     this.saveUrgency = 'now'
   }
 
-  private put(known: KnownIncarnation): void {
+  private storeKnown(known: KnownIncarnation): void {
     this.known.set(known.id, known)
-    for (const id of this.known.keys()) if (this.known.size > MAX_KNOWN) this.known.delete(id)
+    for (const id of this.known.keys()) if (this.known.size > MAX_KNOWN_INCARNATIONS) this.known.delete(id)
   }
 
   /**
@@ -214,9 +214,9 @@ export class IncarnationRegistry {
    * Returns the incarnations for this member's status report, its own first. `synced` is the number of its
    * durable log batches.
    */
-  toReport(synced: number): KnownIncarnation[] {
+  incarnationsToReport(synced: number): KnownIncarnation[] {
     const { nonce, incarnation } = this.ownIncarnation
-    return [{ id: this.self, nonce, incarnation, batch: synced }, ...this.known.values()]
+    return [{ id: this.selfId, nonce, incarnation, batch: synced }, ...this.known.values()]
   }
 
   /**
@@ -230,14 +230,14 @@ export class IncarnationRegistry {
     const out: number[] = []
     const byLeader = leader !== null && this.isFromLeader(reported, leader)
     for (const k of reported) {
-      if (k.id === this.self) continue
+      if (k.id === this.selfId) continue
       const recorded = this.known.get(k.id)
       if (recorded?.nonce === k.nonce) {
         if (k.batch <= recorded.batch) continue
-        this.put({ ...recorded, batch: k.batch })
+        this.storeKnown({ ...recorded, batch: k.batch })
         this.saveUrgency ||= 'soon'
       } else if (byLeader) {
-        this.put(k)
+        this.storeKnown(k)
         this.saveUrgency = 'now'
         const connected = this.admitted.get(k.id)
         if (connected === undefined || connected.nonce === k.nonce) continue
@@ -317,7 +317,9 @@ export const admitIncarnation = (
   })
 }
 
-const decode = (stored: Uint8Array | null): { known: KnownIncarnation[]; rejectionReason: string } => {
+const decodeRegistry = (
+  stored: Uint8Array | null,
+): { known: KnownIncarnation[]; rejectionReason: string } => {
   const bytes = Buffer.from(stored ?? [])
   const text = bytes.subarray(CRC_BYTES)
   // A lost or corrupt record need not prevent startup, because the other members have theirs.
@@ -331,7 +333,7 @@ const decode = (stored: Uint8Array | null): { known: KnownIncarnation[]; rejecti
 
 /** Parses received or stored incarnation records and drops malformed ones. */
 export const parseIncarnations = (value: unknown): KnownIncarnation[] =>
-  (Array.isArray(value) ? value : []).slice(0, MAX_KNOWN).flatMap((one): KnownIncarnation[] => {
+  (Array.isArray(value) ? value : []).slice(0, MAX_KNOWN_INCARNATIONS).flatMap((one): KnownIncarnation[] => {
     const { id, nonce, incarnation, batch } = (one ?? {}) as Record<string, unknown>
     if (!isCount(id) || !isCount(incarnation) || !isCount(batch) || typeof nonce !== 'string') return []
     return [{ id, nonce: nonce.slice(0, 64), incarnation, batch }]

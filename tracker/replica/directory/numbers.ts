@@ -20,7 +20,7 @@ export const ordinalNumber = (name: string): number => {
 }
 
 /** Compares names in natural order, so that r9 sorts before r10. */
-export const byNaturalName = (a: { readonly name: string }, b: { readonly name: string }): number =>
+export const compareNamesNaturally = (a: { readonly name: string }, b: { readonly name: string }): number =>
   a.name.localeCompare(b.name, 'en', { numeric: true }) || (a.name < b.name ? -1 : a.name > b.name ? 1 : 0)
 
 /**
@@ -28,24 +28,24 @@ export const byNaturalName = (a: { readonly name: string }, b: { readonly name: 
  * lowest free one. A member and its replacement of the same name share a number. A member whose name is not
  * known yet gets 0.
  */
-export const numbersOf = (members: readonly Member[]): ReadonlyMap<number, number> => {
+export const memberNumbersOf = (members: readonly Member[]): ReadonlyMap<number, number> => {
   const numbers = new Map<string, number>([['', 0]])
-  const named = [...members].sort(byNaturalName)
+  const named = [...members].sort(compareNamesNaturally)
   for (const { name, number } of named) if (number !== undefined) numbers.set(name, number)
   const unassigned = named.filter((m) => !numbers.has(m.name))
   for (const { name } of unassigned) {
     const number = ordinalNumber(name)
-    if (number > 0 && !isTaken(numbers, number)) numbers.set(name, number)
+    if (number > 0 && !isNumberTaken(numbers, number)) numbers.set(name, number)
   }
   for (const { name } of unassigned)
-    if (!numbers.has(name)) numbers.set(name, lowestFree([...numbers.values()]))
+    if (!numbers.has(name)) numbers.set(name, lowestFreeNumber([...numbers.values()]))
   return new Map(members.map((m) => [m.id, m.number ?? numbers.get(m.name)!]))
 }
 
-const isTaken = (numbers: ReadonlyMap<string, number>, number: number): boolean =>
+const isNumberTaken = (numbers: ReadonlyMap<string, number>, number: number): boolean =>
   [...numbers.values()].includes(number)
 
-export const lowestFree = (taken: readonly number[]): number => {
+export const lowestFreeNumber = (taken: readonly number[]): number => {
   let number = 1
   while (taken.includes(number)) number++
   return number

@@ -2,7 +2,7 @@
 // with the member's state: the last leader, and the wait after a restart that protects that leader's lease.
 
 import { MSG_TIMEOUT_NOW, MSG_VOTE } from '@skep/raft/message.ts'
-import { Election, type ElectionTimes, rankOf } from './election.ts'
+import { campaignRankOf, Election, type ElectionTimes } from './election.ts'
 
 const MSG_PRE_VOTE = 17
 
@@ -55,10 +55,10 @@ export class Candidacy {
    */
   nextCampaignMs(getVoters: () => readonly number[], nowMs: number): number {
     // Fast path, since this runs on every iteration: skip the ranking while the leader is alive.
-    if (nowMs < this.election.earliestMs) return this.election.earliestMs
+    if (nowMs < this.election.earliestCampaignMs) return this.election.earliestCampaignMs
     const voters = getVoters()
     const { id, preference } = this.options
-    const rank = rankOf({ id, voters, leader: this.lastLeader, preference })
+    const rank = campaignRankOf({ id, voters, leader: this.lastLeader, preference })
     return Math.max(this.election.nextCampaignMs(rank, voters.length), this.silentUntilMs)
   }
 

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { DiskHealth } from './disk-health.ts'
-import { Election, rankOf } from './election.ts'
-import { LeadershipTransfer, successor } from './transfer.ts'
+import { campaignRankOf, Election } from './election.ts'
+import { LeadershipTransfer, pickSuccessor } from './transfer.ts'
 
 test('election timing (testdata/election.txt)', async () => {
   let election = new Election({ tickMs: 100, electionTicks: 20 }, 0)
@@ -16,7 +16,7 @@ test('election timing (testdata/election.txt)', async () => {
       case 'ranks': {
         const leader = integerOption(c, 'leader', 0)
         const preference = (id: number): number => (c.args.includes('all-equal') ? 0 : id)
-        const rank = (id: number): string => `${id}: ${rankOf({ id, voters, leader, preference })}`
+        const rank = (id: number): string => `${id}: ${campaignRankOf({ id, voters, leader, preference })}`
         return integersOption(c, 'of').map(rank).join('\n')
       }
       case 'new':
@@ -72,7 +72,7 @@ test('disk failure reports expire and count in both halves of a joint configurat
   assert.ok(votes.isReady(2, 2016))
 })
 
-const progress = (id: number, match: number, more = {}) => ({
+const progressOf = (id: number, match: number, more = {}) => ({
   id,
   match,
   next: match + 1,
@@ -85,14 +85,14 @@ const progress = (id: number, match: number, more = {}) => ({
 
 test('the successor is the preferred voter among those that are active, healthy and caught up', () => {
   const all = [
-    progress(1, 100),
-    progress(2, 95),
-    progress(3, 50),
-    progress(4, 100, { isLearner: true }),
-    progress(5, 100, { recentActive: false }),
-    progress(6, 100),
+    progressOf(1, 100),
+    progressOf(2, 95),
+    progressOf(3, 50),
+    progressOf(4, 100, { isLearner: true }),
+    progressOf(5, 100, { recentActive: false }),
+    progressOf(6, 100),
   ]
-  const choose = (eligible: (id: number) => boolean) => successor(1, 100, 10, all, eligible, (id) => id)
+  const choose = (eligible: (id: number) => boolean) => pickSuccessor(1, 100, 10, all, eligible, (id) => id)
   assert.equal(
     choose(() => true),
     6,
@@ -110,9 +110,9 @@ test('the successor is the preferred voter among those that are active, healthy 
 test('a leadership transfer waits for proposals to apply, is requested once, and times out', () => {
   const input = { nowMs: 0, isLeader: true, term: 3, applied: 9, lastIndex: 10, transferee: 0 }
   const h = new LeadershipTransfer(2, 3, 2000)
-  const both = [progress(1, 10), progress(2, 10)]
+  const both = [progressOf(1, 10), progressOf(2, 10)]
   assert.equal(h.step({ ...input, progress: both }).kind, 'wait', 'not applied yet')
-  assert.equal(h.step({ ...input, applied: 10, progress: [progress(2, 9)] }).kind, 'wait')
+  assert.equal(h.step({ ...input, applied: 10, progress: [progressOf(2, 9)] }).kind, 'wait')
   assert.deepEqual(h.step({ ...input, applied: 10, progress: both }), { kind: 'move', to: 2 })
   assert.equal(h.step({ ...input, transferee: 2, progress: both }).kind, 'wait')
   assert.equal(h.step({ ...input, isLeader: false, progress: [] }).kind, 'done')
@@ -122,6 +122,6 @@ test('a leadership transfer waits for proposals to apply, is requested once, and
     /leadership transfer to member \d+ timed out/,
   )
   const slow = new LeadershipTransfer(2, 3, 2000)
-  const behind = slow.step({ ...input, nowMs: 2000, applied: 10, progress: [progress(2, 3)] })
+  const behind = slow.step({ ...input, nowMs: 2000, applied: 10, progress: [progressOf(2, 3)] })
   assert.match(JSON.stringify(behind), /7 entries behind/)
 })

@@ -2,7 +2,7 @@
 // That bounds the outage after a leader failure, unlike randomized timeouts. No member campaigns while others
 // may still consider the leader alive.
 
-export type RankInput = {
+export type CampaignRankInput = {
   readonly id: number
   /** All voters, including the outgoing ones of a joint configuration. */
   readonly voters: readonly number[]
@@ -13,7 +13,7 @@ export type RankInput = {
 }
 
 /** Returns this member's position in the campaign order, starting at 0, or -1 if it is not a voter. */
-export const rankOf = (s: RankInput): number => {
+export const campaignRankOf = (s: CampaignRankInput): number => {
   const mine = s.preference(s.id)
   if (!s.voters.includes(s.id)) return -1
   const others = s.voters.filter((v) => v !== s.id && v !== s.leader)
@@ -40,8 +40,8 @@ export type ElectionTimes = { readonly tickMs: number; readonly electionTicks: n
 export class Election {
   private readonly times: ElectionTimes
   private lastContactMs: number
-  private attempts = 0
-  private lastMs = Number.NEGATIVE_INFINITY
+  private campaignAttempts = 0
+  private lastCampaignAtMs = Number.NEGATIVE_INFINITY
   private notBeforeMs = Number.NEGATIVE_INFINITY
 
   /** `lastContactMs` is the last time at which a leader was, or may have been, heard. */
@@ -58,7 +58,7 @@ export class Election {
 
   /** True if at most one campaign has started since a leader was heard. */
   get isFirstAttempt(): boolean {
-    return this.attempts <= 1
+    return this.campaignAttempts <= 1
   }
 
   get timeoutMs(): number {
@@ -70,15 +70,15 @@ export class Election {
   }
 
   /** Earliest time at which any rank may campaign. */
-  get earliestMs(): number {
+  get earliestCampaignMs(): number {
     return this.lastContactMs + this.timeoutMs
   }
 
   /** Resets the election timer: the leader was heard, or this member has voted or is the leader. */
   resetTimer(nowMs: number): void {
     this.lastContactMs = nowMs
-    this.attempts = 0
-    this.lastMs = Number.NEGATIVE_INFINITY
+    this.campaignAttempts = 0
+    this.lastCampaignAtMs = Number.NEGATIVE_INFINITY
   }
 
   /** Postpones campaigning by one round, because another member is campaigning. */
@@ -91,15 +91,15 @@ export class Election {
     if (rank < 0) return Number.POSITIVE_INFINITY
     const { tickMs } = this.times
     const rankDelayMs =
-      this.attempts === 0 ? rank * Math.min(tickMs, MAX_RANK_SPACING_MS) : (voters + rank) * tickMs
-    const first = this.earliestMs + this.marginMs + rankDelayMs
-    const doubled = Math.min(2, Math.floor(this.attempts / ATTEMPTS_PER_BACKOFF))
-    const again = this.lastMs + voters * tickMs * 2 ** doubled
+      this.campaignAttempts === 0 ? rank * Math.min(tickMs, MAX_RANK_SPACING_MS) : (voters + rank) * tickMs
+    const first = this.earliestCampaignMs + this.marginMs + rankDelayMs
+    const doubled = Math.min(2, Math.floor(this.campaignAttempts / ATTEMPTS_PER_BACKOFF))
+    const again = this.lastCampaignAtMs + voters * tickMs * 2 ** doubled
     return Math.max(first, again, this.notBeforeMs + rank * tickMs)
   }
 
   recordCampaign(nowMs: number): void {
-    this.lastMs = nowMs
-    this.attempts++
+    this.lastCampaignAtMs = nowMs
+    this.campaignAttempts++
   }
 }

@@ -13,7 +13,7 @@ import type { ConfState } from '@skep/raft'
 export class JointExit {
   /** Resolves when this member's leave-joint proposal is decided. Null if there is none in progress. */
   inProgress: Promise<void> | null = null
-  private joint = false
+  private isJoint = false
   /** The only members that are sent entries until an entry after `index` commits. Null means all members. */
   private voters: ReadonlySet<number> | null = null
   private index = 0
@@ -23,7 +23,7 @@ export class JointExit {
    * unknown.
    */
   constructor(confState: ConfState, applied: number) {
-    this.joint = confState.votersOutgoing.length > 0
+    this.isJoint = confState.votersOutgoing.length > 0
     this.begin(confState, applied)
   }
 
@@ -32,7 +32,7 @@ export class JointExit {
     this.index = index
   }
 
-  proposed(outcome: Promise<unknown>): void {
+  onExitProposed(outcome: Promise<unknown>): void {
     const decided: Promise<void> = outcome.then(() => {
       if (this.inProgress === decided) this.inProgress = null
     })
@@ -47,8 +47,8 @@ export class JointExit {
   /** Records the configuration that resulted from entry `index`. */
   onConfigurationChange(confState: ConfState, index: number): void {
     const joint = confState.votersOutgoing.length > 0
-    if (this.joint && !joint) this.begin(confState, index)
-    this.joint = joint
+    if (this.isJoint && !joint) this.begin(confState, index)
+    this.isJoint = joint
   }
 
   /** Returns true if `to` may be sent entries at commit index `commit`. */

@@ -11,8 +11,8 @@ const MAX_PENDING_GRANTS = 64
 
 export class LeaseGrants {
   private readonly leaseMs: number
-  private until = Number.NEGATIVE_INFINITY
-  private waiting: { commit: number; untilMs: number }[] = []
+  private leaseUntilMs = Number.NEGATIVE_INFINITY
+  private pendingGrants: { commit: number; untilMs: number }[] = []
 
   constructor(leaseMs: number) {
     this.leaseMs = leaseMs
@@ -20,33 +20,34 @@ export class LeaseGrants {
 
   /** Discards all grants. Called when the term or the leader changes. */
   clear(): void {
-    this.until = Number.NEGATIVE_INFINITY
-    this.waiting = []
+    this.leaseUntilMs = Number.NEGATIVE_INFINITY
+    this.pendingGrants = []
   }
 
   /** Adds the grant from a leader's frame of the current term. */
   add(grant: LeaseGrant, applied: number): void {
     const untilMs = followerLeaseUntil(grant, Number.POSITIVE_INFINITY, this.leaseMs)
-    if (!(untilMs > this.until)) return
+    if (!(untilMs > this.leaseUntilMs)) return
     if (grant.commit <= applied) {
-      this.until = untilMs
+      this.leaseUntilMs = untilMs
       return
     }
-    const last = this.waiting.at(-1)
+    const last = this.pendingGrants.at(-1)
     // Frames may be reordered. Ignore a grant for an older commit index, and keep the later expiry for the
     // same one.
     if (last !== undefined && grant.commit <= last.commit) {
       if (grant.commit === last.commit) last.untilMs = Math.max(last.untilMs, untilMs)
-    } else if (this.waiting.length < MAX_PENDING_GRANTS) this.waiting.push({ commit: grant.commit, untilMs })
-    else this.waiting[MAX_PENDING_GRANTS - 1] = { commit: grant.commit, untilMs }
+    } else if (this.pendingGrants.length < MAX_PENDING_GRANTS)
+      this.pendingGrants.push({ commit: grant.commit, untilMs })
+    else this.pendingGrants[MAX_PENDING_GRANTS - 1] = { commit: grant.commit, untilMs }
   }
 
   /**
    * Returns the time until which reads may be served at index `applied`, or -Infinity if there is no lease.
    */
   untilMs(applied: number): number {
-    while (this.waiting[0] !== undefined && this.waiting[0].commit <= applied)
-      this.until = Math.max(this.until, this.waiting.shift()!.untilMs)
-    return this.until
+    while (this.pendingGrants[0] !== undefined && this.pendingGrants[0].commit <= applied)
+      this.leaseUntilMs = Math.max(this.leaseUntilMs, this.pendingGrants.shift()!.untilMs)
+    return this.leaseUntilMs
   }
 }

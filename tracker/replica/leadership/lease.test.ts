@@ -6,17 +6,17 @@ import fc from 'fast-check'
 import { ClusterClock } from '../batches/cluster-clock.ts'
 import { currentTenure, followerLeaseUntil, leaderLeaseUntil, leaseMs, NO_TENURE } from './lease.ts'
 
-const conf = (voters: number[], votersOutgoing: number[] = []) => ({
+const confStateOf = (voters: number[], votersOutgoing: number[] = []) => ({
   voters,
   votersOutgoing,
   learners: [],
   learnersNext: [],
   autoLeave: false,
 })
-const input = {
+const BASE_LEASE_INPUT = {
   self: 1,
   nowMs: 1000,
-  confState: conf([1, 2, 3]),
+  confState: confStateOf([1, 2, 3]),
   echoed: new Map([
     [2, 900],
     [3, 400],
@@ -27,25 +27,37 @@ const input = {
 }
 
 test("a leader's lease starts at its latest timestamp that a majority has echoed", () => {
-  assert.equal(input.leaseMs, 1710)
-  assert.equal(leaderLeaseUntil(input), 900 + 1710)
-  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1, 2, 3, 4, 5]) }), 400 + 1710)
-  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1, 4, 5]) }), Number.NEGATIVE_INFINITY)
+  assert.equal(BASE_LEASE_INPUT.leaseMs, 1710)
+  assert.equal(leaderLeaseUntil(BASE_LEASE_INPUT), 900 + 1710)
+  assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 2, 3, 4, 5]) }), 400 + 1710)
+  assert.equal(
+    leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 4, 5]) }),
+    Number.NEGATIVE_INFINITY,
+  )
 })
 
 test('a joint configuration needs echoes from a majority of both halves', () => {
-  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1, 2, 4], [1, 3, 5]) }), 400 + 1710)
-  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1], [1, 4, 5]) }), Number.NEGATIVE_INFINITY)
+  assert.equal(
+    leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1, 2, 4], [1, 3, 5]) }),
+    400 + 1710,
+  )
+  assert.equal(
+    leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1], [1, 4, 5]) }),
+    Number.NEGATIVE_INFINITY,
+  )
 })
 
 test("no lease before an entry of the term is applied or after TimeoutNow; a single voter's lease never ends", () => {
-  assert.equal(leaderLeaseUntil({ ...input, ownTermApplied: false }), Number.NEGATIVE_INFINITY)
-  assert.equal(leaderLeaseUntil({ ...input, timeoutNowSent: true }), Number.NEGATIVE_INFINITY)
-  assert.equal(leaderLeaseUntil({ ...input, confState: conf([1]) }), Number.POSITIVE_INFINITY)
+  assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, ownTermApplied: false }), Number.NEGATIVE_INFINITY)
+  assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, timeoutNowSent: true }), Number.NEGATIVE_INFINITY)
+  assert.equal(
+    leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([1]) }),
+    Number.POSITIVE_INFINITY,
+  )
 })
 
 test('a leader that is not a voter does not count itself', () => {
-  assert.equal(leaderLeaseUntil({ ...input, confState: conf([2, 3]) }), 400 + 1710)
+  assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([2, 3]) }), 400 + 1710)
 })
 
 test("a follower's lease starts at its echoed timestamp minus the lease age, once the commit index is applied", () => {
@@ -71,9 +83,9 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
         const voters = [1, ...others.map((_, i) => i + 2)]
         const echoed = new Map(others.map(([, ago], i) => [i + 2, -ago * own]))
         const until = leaderLeaseUntil({
-          ...input,
+          ...BASE_LEASE_INPUT,
           nowMs: 0,
-          confState: conf(voters),
+          confState: confStateOf(voters),
           echoed,
           leaseMs: leaseMs(20, 100),
         })
@@ -83,7 +95,11 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
         const free = others.map(([r, ago]) => -ago + election / r).sort((a, b) => a - b)
         const needed = Math.floor(voters.length / 2) + 1
         const elected = free[needed - 1]
-        if (elected !== undefined) assert.ok(untilTrue < elected, `the lease ends at ${untilTrue}, but a new leader can be elected at ${elected}`)
+        if (elected !== undefined)
+          assert.ok(
+            untilTrue < elected,
+            `the lease ends at ${untilTrue}, but a new leader can be elected at ${elected}`,
+          )
       },
     ),
   )

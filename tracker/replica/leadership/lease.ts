@@ -21,7 +21,7 @@ export const leaseMs = (electionTicks: number, tickMs: number): number =>
  * Returns the latest local timestamp that a majority of `voters` has echoed, or -Infinity if there is none.
  * This member counts as having echoed `nowMs`.
  */
-const majorityEcho = (
+const majorityEchoTime = (
   voters: readonly number[],
   self: number,
   nowMs: number,
@@ -57,8 +57,8 @@ export const leaderLeaseUntil = (f: LeaderLeaseInput): number => {
   if (voters.length === 1 && voters[0] === f.self && votersOutgoing.length === 0)
     return Number.POSITIVE_INFINITY
   const since = Math.min(
-    majorityEcho(voters, f.self, f.nowMs, f.echoed),
-    majorityEcho(votersOutgoing, f.self, f.nowMs, f.echoed),
+    majorityEchoTime(voters, f.self, f.nowMs, f.echoed),
+    majorityEchoTime(votersOutgoing, f.self, f.nowMs, f.echoed),
   )
   return since + f.leaseMs
 }
@@ -76,7 +76,7 @@ export type LeaderTenure = { readonly term: number; readonly sinceMs: number }
 export const NO_TENURE: LeaderTenure = { term: 0, sinceMs: Number.POSITIVE_INFINITY }
 
 /** Maximum difference between the arrival times of a multicast request at different members. */
-const SPREAD_MS = 50
+const MAX_MULTICAST_SKEW_MS = 50
 
 /** Returns the current leadership period, given the previous one and the core's status. */
 export const currentTenure = (
@@ -85,7 +85,9 @@ export const currentTenure = (
   nowMs: number,
 ): LeaderTenure => {
   if (status.role !== 'leader') return NO_TENURE
-  return previous.term === status.term ? previous : { term: status.term, sinceMs: nowMs + SPREAD_MS }
+  return previous.term === status.term
+    ? previous
+    : { term: status.term, sinceMs: nowMs + MAX_MULTICAST_SKEW_MS }
 }
 
 /** The lease information in a leader's frame. */

@@ -22,23 +22,23 @@ export type LeaseInput = {
 }
 
 export class Leases {
-  private readonly self: number
+  private readonly selfId: number
   private readonly leaseMs: number
   private readonly grants: LeaseGrants
   private readonly keepalive: (to: number) => void
   /** Members that have been told about this term's lease. */
-  private readonly notified = new Set<number>()
+  private readonly notifiedMembers = new Set<number>()
   private readonly echoes = new Echoes()
   private leader = 0
   /** Inputs of the last leader lease computation. `echoed` is true if a frame has arrived since. */
   private lastInputs: LeaseInput | null = null
-  private echoed = true
+  private hasNewEcho = true
   /** Time until which reads may be served, or -Infinity if there is no lease. */
   untilMs = Number.NEGATIVE_INFINITY
   tenure: LeaderTenure = NO_TENURE
 
   constructor(self: number, leaseMs: number, keepalive: (to: number) => void) {
-    this.self = self
+    this.selfId = self
     this.leaseMs = leaseMs
     this.grants = new LeaseGrants(leaseMs)
     this.keepalive = keepalive
@@ -51,7 +51,7 @@ export class Leases {
     this.leader = status.leader
     if (newTerm) {
       this.echoes.setTerm(status.term)
-      this.notified.clear()
+      this.notifiedMembers.clear()
     }
     return newTerm
   }
@@ -63,7 +63,7 @@ export class Leases {
   processFrame(frame: Frame, status: Status, applied: number): boolean {
     const isLeader = status.role === 'leader'
     this.echoes.recordFrame(frame, isLeader)
-    this.echoed = true
+    this.hasNewEcho = true
     if (isLeader || frame.term !== status.term || frame.from !== status.leader) return false
     const { echoMs, leaseAgeMs: ageMs, commit } = frame
     if (frame.isLeader && Number.isFinite(echoMs) && Number.isFinite(ageMs))
@@ -75,14 +75,15 @@ export class Leases {
   renew(f: LeaseInput): void {
     const isLeader = f.status.role === 'leader'
     this.tenure = currentTenure(this.tenure, f.status, f.nowMs)
-    if (isLeader && !this.echoed && this.lastInputs !== null && same(f, this.lastInputs)) return
+    if (isLeader && !this.hasNewEcho && this.lastInputs !== null && isSameLeaseInput(f, this.lastInputs))
+      return
     this.lastInputs = isLeader ? f : null
-    this.echoed = false
+    this.hasNewEcho = false
     if (!f.readsAllowed) this.untilMs = Number.NEGATIVE_INFINITY
     else if (isLeader)
       this.untilMs = leaderLeaseUntil({
         ...f,
-        self: this.self,
+        self: this.selfId,
         echoed: this.echoes.echoed,
         leaseMs: this.leaseMs,
       })
@@ -95,8 +96,8 @@ export class Leases {
    */
   private announceLease(): void {
     for (const id of this.echoes.echoed.keys())
-      if (!this.notified.has(id) && this.echoes.echoFor(id) >= 0) {
-        this.notified.add(id)
+      if (!this.notifiedMembers.has(id) && this.echoes.echoFor(id) >= 0) {
+        this.notifiedMembers.add(id)
         this.keepalive(id)
       }
   }
@@ -118,7 +119,7 @@ export class Leases {
   /** Discards the timestamps of a member that has restarted, because its clock has a new origin. */
   forget(member: number): void {
     this.echoes.forget(member)
-    this.notified.delete(member)
+    this.notifiedMembers.delete(member)
   }
 }
 
@@ -126,7 +127,7 @@ export class Leases {
  * Returns true if the inputs yield the same leader lease. The current time does not matter, because leases
  * count from echoes.
  */
-const same = (a: LeaseInput, b: LeaseInput): boolean =>
+const isSameLeaseInput = (a: LeaseInput, b: LeaseInput): boolean =>
   a.status.term === b.status.term &&
   a.confState === b.confState &&
   a.ownTermApplied === b.ownTermApplied &&

@@ -25,13 +25,13 @@ export type LeadershipTransferStep =
 export class LeadershipTransfer {
   readonly to: number
   private readonly term: number
-  private readonly untilMs: number
+  private readonly deadlineMs: number
   private requested = false
 
   constructor(to: number, term: number, untilMs: number) {
     this.to = to
     this.term = term
-    this.untilMs = untilMs
+    this.deadlineMs = untilMs
   }
 
   step(f: LeadershipTransferInput): LeadershipTransferStep {
@@ -47,7 +47,7 @@ export class LeadershipTransfer {
       this.requested = true
       return { kind: 'move', to: this.to }
     }
-    if (f.nowMs < this.untilMs) return { kind: 'wait' }
+    if (f.nowMs < this.deadlineMs) return { kind: 'wait' }
     const behind = f.lastIndex - target.match
     return {
       kind: 'failed',
@@ -62,7 +62,7 @@ export class LeadershipTransfer {
  * Returns the most preferred voter that is active, passes `eligible` and is at most `lag` entries behind.
  * Returns 0 if there is none.
  */
-export const successor = (
+export const pickSuccessor = (
   self: number,
   lastIndex: number,
   lag: number,

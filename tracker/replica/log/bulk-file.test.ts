@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { PIECE_BYTES, readBulk, writeBulk } from './bulk-file.ts'
 
-const skip = process.platform !== 'linux' && 'linux: needs /proc and /dev'
+const skipUnlessLinux = process.platform !== 'linux' && 'linux: needs /proc and /dev'
 
 async function readAll(path: string): Promise<Buffer> {
   const pieces: Buffer[] = []
@@ -35,11 +35,11 @@ test('files of any length contain exactly the bytes written', async (t) => {
   }
 })
 
-test('reads fall back to buffered I/O if O_DIRECT is not supported', { skip }, async () => {
+test('reads fall back to buffered I/O if O_DIRECT is not supported', { skip: skipUnlessLinux }, async () => {
   assert.deepEqual(await readAll('/proc/version'), await readFile('/proc/version'))
 })
 
-test('a failed write is reported by the next write and by finish', { skip }, async () => {
+test('a failed write is reported by the next write and by finish', { skip: skipUnlessLinux }, async () => {
   const file = await writeBulk('/dev/full')
   await assert.rejects(file.write([new Uint8Array(2 * PIECE_BYTES)]), { code: 'ENOSPC' })
   await assert.rejects(file.finish(), { code: 'ENOSPC' })

@@ -29,22 +29,22 @@ const allocateBuffers = (): [Uint8Array, Uint8Array] => {
 const isDirectUnsupported = (error: unknown): boolean => (error as NodeJS.ErrnoException).code === 'EINVAL'
 
 /** A file handle that falls back to buffered I/O if O_DIRECT fails, on open or on any later access. */
-class File {
+class BulkFile {
   handle: FileHandle
   /** Reopens the file without O_DIRECT. Null if it is already open that way. */
   private reopen: (() => Promise<FileHandle>) | null
 
-  private constructor(handle: FileHandle, reopen: File['reopen']) {
+  private constructor(handle: FileHandle, reopen: BulkFile['reopen']) {
     this.handle = handle
     this.reopen = reopen
   }
 
-  static async open(path: string, flags: number): Promise<File> {
+  static async open(path: string, flags: number): Promise<BulkFile> {
     try {
-      return new File(await open(path, flags | O_DIRECT), () => open(path, flags & ~(O_CREAT | O_TRUNC)))
+      return new BulkFile(await open(path, flags | O_DIRECT), () => open(path, flags & ~(O_CREAT | O_TRUNC)))
     } catch (error) {
       if (!isDirectUnsupported(error)) throw error
-      return new File(await open(path, flags), null)
+      return new BulkFile(await open(path, flags), null)
     }
   }
 
@@ -73,7 +73,7 @@ const inBackground = <T>(work: Promise<T>): Promise<T> => {
  * failed. `finish` syncs and closes the file. `abort` only closes it.
  */
 export async function writeBulk(path: string): Promise<BlobWriter> {
-  const file = await File.open(path, O_WRONLY | O_CREAT | O_TRUNC)
+  const file = await BulkFile.open(path, O_WRONLY | O_CREAT | O_TRUNC)
   let [piece, other] = allocateBuffers()
   let filled = 0
   let position = 0
@@ -129,10 +129,10 @@ export async function writeBulk(path: string): Promise<BlobWriter> {
  * be opened.
  */
 export async function readBulk(path: string): Promise<AsyncIterable<Uint8Array>> {
-  return chunksOf(await File.open(path, O_RDONLY))
+  return chunksOf(await BulkFile.open(path, O_RDONLY))
 }
 
-async function* chunksOf(file: File): AsyncGenerator<Uint8Array> {
+async function* chunksOf(file: BulkFile): AsyncGenerator<Uint8Array> {
   let [piece, other] = allocateBuffers()
   let position = 0
   const read = (into: Uint8Array) => inBackground(file.access((f) => f.read(into, 0, PIECE_BYTES, position)))

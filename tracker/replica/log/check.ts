@@ -8,10 +8,10 @@ import type { SnapshotRecord } from './log.ts'
 import { LogDamaged } from './log.ts'
 import type { LogPosition, Mark, Meta } from './record.ts'
 import {
+  decodeEntryRecord,
   decodeMark,
   decodeMeta,
   entryRange,
-  getEntry,
   identityKey,
   incarnationsKey,
   metaKey,
@@ -57,7 +57,7 @@ export const checkLog = async (
   const mark = markBytes === null ? null : decodeMark(markBytes)
   if (markBytes !== null && mark === null && markBytes.some((b) => b !== 0))
     throw damaged('both slots of the mark file are unreadable', 'mark file')
-  const metaBytes = get(store, metaKey(group), damaged)
+  const metaBytes = readStoredValue(store, metaKey(group), damaged)
   if (metaBytes === undefined) {
     const left = await checkEntries(store, group, EMPTY_META, damaged, true)
     if (mark !== null || left.length > 0)
@@ -78,11 +78,11 @@ export const checkLog = async (
   const snapshot = await checkSnapshot(disk, store, group, meta, damaged)
   if (meta.before.index > (snapshot?.index ?? 0))
     throw damaged(`entries up to ${meta.before.index} were compacted, but no snapshot covers them`)
-  const sealed = get(store, identityKey(group), damaged)
+  const sealed = readStoredValue(store, identityKey(group), damaged)
   if ((sealed === undefined ? 0 : crc32(sealed)) !== meta.identityCrc)
     throw damaged('the identity record of this replica is missing or corrupt', 'identity record')
   const identity = sealed === undefined ? null : Uint8Array.from(sealed)
-  const storedIncarnations = get(store, incarnationsKey(group), damaged)
+  const storedIncarnations = readStoredValue(store, incarnationsKey(group), damaged)
   const incarnations = storedIncarnations === undefined ? null : Uint8Array.from(storedIncarnations)
   return { meta, mark, snapshot, identity, incarnations, sizes }
 }
@@ -94,10 +94,14 @@ export const checkLog = async (
 const isInitialMeta = ({ hardState, last, incarnation, snapshotIndex, identityCrc }: Meta): boolean =>
   [hardState.term, last.index, incarnation, snapshotIndex, identityCrc].every((word) => word === 0)
 
-type Damaged = (what: string, location?: string) => LogDamaged
+type DamageErrorFactory = (what: string, location?: string) => LogDamaged
 
 /** Reads a key. Any error from the store is treated as corruption. */
-const get = (store: KeyValue, key: Uint8Array, damaged: Damaged): Uint8Array | undefined => {
+const readStoredValue = (
+  store: KeyValue,
+  key: Uint8Array,
+  damaged: DamageErrorFactory,
+): Uint8Array | undefined => {
   try {
     return store.get(key)
   } catch (error) {
@@ -105,7 +109,7 @@ const get = (store: KeyValue, key: Uint8Array, damaged: Damaged): Uint8Array | u
   }
 }
 
-const checkAgainstMark = (meta: Meta, mark: Mark, damaged: Damaged): void => {
+const checkAgainstMark = (meta: Meta, mark: Mark, damaged: DamageErrorFactory): void => {
   if (meta.batch < mark.batch)
     throw damaged(
       `the store ends at write batch ${meta.batch}, but batch ${mark.batch} had already been synced`,
@@ -129,7 +133,7 @@ const checkEntries = async (
   store: KeyValue,
   group: number,
   meta: Meta,
-  damaged: Damaged,
+  damaged: DamageErrorFactory,
   stopAtFirst: boolean,
 ): Promise<number[]> => {
   const [from, to] = entryRange(group)
@@ -154,7 +158,7 @@ const checkEntries = async (
       )
     if (index > meta.last.index)
       throw damaged(`entry ${index} is beyond the last index ${meta.last.index}`, `entry ${index}`)
-    const read = getEntry(value, index)
+    const read = decodeEntryRecord(value, index)
     if (typeof read === 'string') throw damaged(read, `entry ${index}`)
     if (read.previousCrc !== at.crc)
       throw damaged(`entry ${index} does not match the checksum of the previous entry`, `entry ${index}`)
@@ -176,9 +180,9 @@ const checkSnapshot = async (
   store: KeyValue,
   group: number,
   meta: Meta,
-  damaged: Damaged,
+  damaged: DamageErrorFactory,
 ): Promise<SnapshotRecord | null> => {
-  const sealed = get(store, snapshotKey(group), damaged)
+  const sealed = readStoredValue(store, snapshotKey(group), damaged)
   if (sealed === undefined) {
     if (meta.snapshotIndex !== 0) throw damaged('the snapshot record is missing', 'snapshot record')
     return null

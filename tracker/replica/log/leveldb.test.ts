@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { levelDisk } from './leveldb.ts'
-import { CONF, describeLog, entries, logCases, OPTIONS } from './log.case.ts'
+import { describeLog, makeEntries, OPTIONS, registerLogTests, SINGLE_VOTER_CONF_STATE } from './log.case.ts'
 import type { LogStore } from './log.ts'
 import { LogDamaged, LogFormatUnsupported } from './log.ts'
 import { FORMAT } from './record.ts'
@@ -16,7 +16,7 @@ import { openLog } from './store.ts'
 /** Prefer tmpfs for speed. The tests simulate crashes and corruption, so they need no real disk. */
 const TEMP_ROOT = existsSync('/dev/shm') ? '/dev/shm' : tmpdir()
 
-logCases('classic-level', async () => {
+registerLogTests('classic-level', async () => {
   const dir = await mkdtemp(join(TEMP_ROOT, 'skep-log-'))
   return { disk: () => levelDisk(join(dir, 'log')), remove: () => rm(dir, { recursive: true, force: true }) }
 })
@@ -41,16 +41,16 @@ const crashImages = async (
   await log.setIdentity(Buffer.from('member'))
   await log.append({
     hardState: { term: 1, vote: 1, commit: 0 },
-    entries: entries(1, 40, 1, 500),
+    entries: makeEntries(1, 40, 1, 500),
     sync: true,
   })
-  const w = await log.createSnapshot({ index: 10, term: 1, confState: CONF }, true)
+  const w = await log.createSnapshot({ index: 10, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   await w.write(Buffer.alloc(3000, 7))
   await w.commit()
   for (let i = 41; i < 60; i++)
     await log.append({
       hardState: { term: 1, vote: 1, commit: i - 1 },
-      entries: entries(i, i, 1, 900),
+      entries: makeEntries(i, i, 1, 900),
       sync: true,
     })
   await cp(join(dir, 'live'), join(dir, 'before'), { recursive: true })
@@ -60,7 +60,7 @@ const crashImages = async (
   const walBytes = (await stat(join(dir, 'before', wal))).size
   await log.append({
     hardState: { term: 1, vote: 1, commit: 59 },
-    entries: entries(60, 64, 1, 700),
+    entries: makeEntries(60, 64, 1, 700),
     sync: true,
   })
   await cp(join(dir, 'live'), join(dir, 'after'), { recursive: true })
@@ -119,7 +119,10 @@ test('a bit flip in any file is either harmless or detected', () =>
           for await (const _ of log.readSnapshot(log.snapshot!));
           same++
         } catch (error) {
-          assert.ok(error instanceof LogDamaged || error instanceof LogFormatUnsupported, `${name} ${offset}: ${error}`)
+          assert.ok(
+            error instanceof LogDamaged || error instanceof LogFormatUnsupported,
+            `${name} ${offset}: ${error}`,
+          )
           detected++
         } finally {
           await log?.close()

@@ -17,16 +17,22 @@ export type LogLocation = {
 }
 
 export const OPTIONS = { group: 0, allowUnsyncedWrites: false }
-export const CONF = { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
+export const SINGLE_VOTER_CONF_STATE = {
+  voters: [1],
+  learners: [],
+  votersOutgoing: [],
+  learnersNext: [],
+  autoLeave: false,
+}
 
-const entry = (index: number, term: number, size = 10): Entry => ({
+const makeEntry = (index: number, term: number, size = 10): Entry => ({
   index,
   term,
   type: 0,
   data: Uint8Array.from({ length: size }, (_, i) => (index * 31 + term * 7 + i) & 255),
 })
-export const entries = (from: number, to: number, term: number, size?: number): Entry[] =>
-  Array.from({ length: to - from + 1 }, (_, i) => entry(from + i, term, size))
+export const makeEntries = (from: number, to: number, term: number, size?: number): Entry[] =>
+  Array.from({ length: to - from + 1 }, (_, i) => makeEntry(from + i, term, size))
 
 /** Returns all observable state of a log, for comparisons. */
 export const describeLog = (log: LogStore): unknown => ({
@@ -59,11 +65,11 @@ const withFault = (disk: LogDisk, fault: { now: 'none' | 'before' | 'after' | 'o
       },
     }
   }
-  return replaced(disk, { openStore })
+  return withOverrides(disk, { openStore })
 }
 
 /** Returns a proxy for `disk` with some methods overridden. */
-const replaced = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
+const withOverrides = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
   new Proxy(disk, {
     get: (target, name) => {
       const own = calls[name as keyof LogDisk] ?? target[name as keyof LogDisk]
@@ -71,7 +77,7 @@ const replaced = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
     },
   })
 
-export const logCases = (name: string, location: () => Promise<LogLocation>): void => {
+export const registerLogTests = (name: string, location: () => Promise<LogLocation>): void => {
   const withLocation = (title: string, body: (at: LogLocation) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
       const at = await location()
@@ -94,8 +100,8 @@ export const logCases = (name: string, location: () => Promise<LogLocation>): vo
 
   withLocation('appended entries survive a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 5, 1), { term: 1, vote: 7, commit: 0 })
-    await put(log, entries(6, 6, 2, 0), { term: 2, vote: 2 ** 52 + 1, commit: 4 })
+    await put(log, makeEntries(1, 5, 1), { term: 1, vote: 7, commit: 0 })
+    await put(log, makeEntries(6, 6, 2, 0), { term: 2, vote: 2 ** 52 + 1, commit: 4 })
     const before = describeLog(log)
     assert.equal(log.term(5), 1)
     await log.close()
@@ -107,7 +113,7 @@ export const logCases = (name: string, location: () => Promise<LogLocation>): vo
 
   withLocation('reads respect the byte limit but return at least one entry', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 10, 1, 100))
+    await put(log, makeEntries(1, 10, 1, 100))
     assert.deepEqual(
       log.readEntries(3, 9, 250)?.map((e) => e.index),
       [3, 4],
@@ -119,11 +125,11 @@ export const logCases = (name: string, location: () => Promise<LogLocation>): vo
 
   withLocation('conflicting entries replace the end of the log, also after a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 8, 1))
-    await put(log, entries(4, 5, 2))
+    await put(log, makeEntries(1, 8, 1))
+    await put(log, makeEntries(4, 5, 2))
     assert.equal(log.lastIndex, 5)
     assert.equal(log.readEntries(6, 7, 100), null)
-    await put(log, entries(6, 6, 3))
+    await put(log, makeEntries(6, 6, 3))
     const before = describeLog(log)
     await log.close()
     const again = await openLog(at.disk(), OPTIONS)
@@ -133,8 +139,8 @@ export const logCases = (name: string, location: () => Promise<LogLocation>): vo
 
   withLocation('stores one huge entry and many small entries', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, [entry(1, 1, 5_000_000)])
-    await put(log, entries(2, 3000, 1, 20))
+    await put(log, [makeEntry(1, 1, 5_000_000)])
+    await put(log, makeEntries(2, 3000, 1, 20))
     const before = describeLog(log)
     await log.close()
     const again = await openLog(at.disk(), OPTIONS)
@@ -158,14 +164,14 @@ export const logCases = (name: string, location: () => Promise<LogLocation>): vo
   withLocation('rejects a second open while the log is in use', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     await assert.rejects(openLog(at.disk(), OPTIONS), LogLocked)
-    await put(log, entries(1, 1, 1))
+    await put(log, makeEntries(1, 1, 1))
     await log.close()
     await (await openLog(at.disk(), OPTIONS)).close()
   })
 
   withLocation('Raft groups are isolated from each other', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 3, 1))
+    await put(log, makeEntries(1, 3, 1))
     const first = describeLog(log)
     await log.close()
     const again = await openLog(at.disk(), OPTIONS)
@@ -173,8 +179,8 @@ export const logCases = (name: string, location: () => Promise<LogLocation>): vo
     await again.close()
   })
 
-  snapshotCases(withLocation, put)
-  failureCases(withLocation, put)
+  registerSnapshotTests(withLocation, put)
+  registerFailureTests(withLocation, put)
 
   withLocation(
     'matches an array model for any sequence of appends, conflicts, compactions and reopens',
@@ -198,13 +204,16 @@ export const logCases = (name: string, location: () => Promise<LogLocation>): vo
           for (const s of steps) {
             if (s.kind === 'append') {
               const from = Math.max(first, first + model.length - s.back)
-              const list = entries(from, from + s.count - 1, ++term, s.size)
+              const list = makeEntries(from, from + s.count - 1, ++term, s.size)
               await put(log, list, { term, vote: 1, commit: from - 1 })
               if (list.length > 0) model = [...model.slice(0, from - first), ...list]
             } else if (s.kind === 'compact') {
               const index = Math.max(first - 1, first + model.length - 1 - s.keep)
               if (index <= (log.snapshot?.index ?? 0)) continue
-              const w = await log.createSnapshot({ index, term: log.term(index)!, confState: CONF }, true)
+              const w = await log.createSnapshot(
+                { index, term: log.term(index)!, confState: SINGLE_VOTER_CONF_STATE },
+                true,
+              )
               await w.write(Buffer.from(`at ${index}`))
               await w.commit()
               await log.compactTo(index)
@@ -228,20 +237,24 @@ export const logCases = (name: string, location: () => Promise<LogLocation>): vo
   )
 }
 
-type Cases = (title: string, body: (at: LogLocation) => Promise<void>) => void
-type Put = (log: LogStore, list: readonly Entry[], hardState?: LogStore['hardState']) => Promise<void>
+type RegisterTest = (title: string, body: (at: LogLocation) => Promise<void>) => void
+type AppendEntries = (
+  log: LogStore,
+  list: readonly Entry[],
+  hardState?: LogStore['hardState'],
+) => Promise<void>
 
-const chunksOf = async (log: LogStore): Promise<string[]> => {
+const readSnapshotChunks = async (log: LogStore): Promise<string[]> => {
   const out: string[] = []
   for await (const c of log.readSnapshot(log.snapshot!)) out.push(Buffer.from(c).toString())
   return out
 }
 
-const snapshotCases = (withLocation: Cases, put: Put): void => {
+const registerSnapshotTests = (withLocation: RegisterTest, put: AppendEntries): void => {
   withLocation('a snapshot replaces the entries it covers', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 20, 1), { term: 1, vote: 1, commit: 20 })
-    const w = await log.createSnapshot({ index: 15, term: 1, confState: CONF }, true)
+    await put(log, makeEntries(1, 20, 1), { term: 1, vote: 1, commit: 20 })
+    const w = await log.createSnapshot({ index: 15, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await w.write(Buffer.from('one'))
     await w.write(Buffer.from('two'))
     const bytes = log.bytes
@@ -250,19 +263,19 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
     assert.deepEqual([log.firstIndex, log.lastIndex], [16, 20])
     assert.equal(log.bytes, bytes / 4)
     assert.equal(log.term(15), 1)
-    await put(log, entries(21, 22, 1))
+    await put(log, makeEntries(21, 22, 1))
     const before = describeLog(log)
     await log.close()
     const again = await openLog(at.disk(), OPTIONS)
     assert.deepEqual(describeLog(again), before)
-    assert.deepEqual(again.snapshot?.confState, CONF)
-    assert.deepEqual(await chunksOf(again), ['one', 'two'])
+    assert.deepEqual(again.snapshot?.confState, SINGLE_VOTER_CONF_STATE)
+    assert.deepEqual(await readSnapshotChunks(again), ['one', 'two'])
     await again.close()
   })
 
   withLocation('does not compact without a snapshot', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 20, 1))
+    await put(log, makeEntries(1, 20, 1))
     await log.compactTo(10)
     assert.equal(log.firstIndex, 1)
     await log.close()
@@ -270,20 +283,20 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
 
   withLocation('an unfinished snapshot leaves the previous snapshot in place', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 9, 1))
-    const first = await log.createSnapshot({ index: 3, term: 1, confState: CONF }, true)
+    await put(log, makeEntries(1, 9, 1))
+    const first = await log.createSnapshot({ index: 3, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await first.write(Buffer.from('old'))
     await first.commit()
-    const second = await log.createSnapshot({ index: 8, term: 1, confState: CONF }, true)
+    const second = await log.createSnapshot({ index: 8, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await second.write(Buffer.from('new, unfinished'))
     await log.close()
     const again = await openLog(at.disk(), OPTIONS)
     assert.equal(again.snapshot?.index, 3)
-    assert.deepEqual(await chunksOf(again), ['old'])
-    const third = await again.createSnapshot({ index: 8, term: 1, confState: CONF }, true)
+    assert.deepEqual(await readSnapshotChunks(again), ['old'])
+    const third = await again.createSnapshot({ index: 8, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await third.write(Buffer.from('gone'))
     await third.abort()
-    assert.deepEqual(await chunksOf(again), ['old'])
+    assert.deepEqual(await readSnapshotChunks(again), ['old'])
     await again.close()
     assert.deepEqual(await at.disk().listBlobs(), ['snapshot-3-1'])
     await second.abort()
@@ -291,14 +304,22 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
 
   withLocation('discards a local snapshot that finishes after a newer snapshot was received', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 5 })
-    const own = await log.createSnapshot({ index: 5, term: 1, confState: CONF }, true)
+    await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 5 })
+    const own = await log.createSnapshot({ index: 5, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
     await own.write(Buffer.from('old'))
-    const received = await log.createSnapshot({ index: 100, term: 3, confState: CONF }, false)
+    const received = await log.createSnapshot(
+      { index: 100, term: 3, confState: SINGLE_VOTER_CONF_STATE },
+      false,
+    )
     await received.write(Buffer.from('state'))
     const record = await received.commit()
     const hardState = { term: 4, vote: 0, commit: 100 }
-    const appended = log.append({ hardState, entries: entries(101, 102, 4), snapshot: record, sync: true })
+    const appended = log.append({
+      hardState,
+      entries: makeEntries(101, 102, 4),
+      snapshot: record,
+      sync: true,
+    })
     await own.commit()
     await appended
     assert.equal(log.snapshot?.index, 100)
@@ -311,43 +332,43 @@ const snapshotCases = (withLocation: Cases, put: Put): void => {
 
   withLocation('the log restarts after the index of a received snapshot', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 9, 1), { term: 1, vote: 1, commit: 5 })
-    const w = await log.createSnapshot({ index: 100, term: 4, confState: CONF }, false)
+    await put(log, makeEntries(1, 9, 1), { term: 1, vote: 1, commit: 5 })
+    const w = await log.createSnapshot({ index: 100, term: 4, confState: SINGLE_VOTER_CONF_STATE }, false)
     await w.write(Buffer.from('from the leader'))
     const record = await w.commit()
     assert.equal(log.snapshot, null)
     const hardState = { term: 4, vote: 0, commit: 100 }
-    await log.append({ hardState, entries: entries(101, 102, 4), snapshot: record, sync: true })
+    await log.append({ hardState, entries: makeEntries(101, 102, 4), snapshot: record, sync: true })
     const before = describeLog(log)
     assert.deepEqual([log.firstIndex, log.lastIndex, log.term(100)], [101, 102, 4])
     await log.close()
     const again = await openLog(at.disk(), OPTIONS)
     assert.deepEqual(describeLog(again), before)
-    assert.deepEqual(await chunksOf(again), ['from the leader'])
+    assert.deepEqual(await readSnapshotChunks(again), ['from the leader'])
     await again.close()
   })
 }
 
-const failureCases = (withLocation: Cases, put: Put): void => {
+const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): void => {
   for (const now of ['before', 'after', 'open'] as const)
     withLocation(`a failed write (${now}) stays pending until the log recovers`, async (at) => {
       const fault: Parameters<typeof withFault>[1] = { now: 'none' }
       const log = await openLog(withFault(at.disk(), fault), OPTIONS)
-      await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
+      await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
       fault.now = now === 'open' ? 'before' : now
-      const failed = put(log, entries(4, 9, 2), { term: 2, vote: 1, commit: 4 })
+      const failed = put(log, makeEntries(4, 9, 2), { term: 2, vote: 1, commit: 4 })
       await assert.rejects(
         failed,
         (e: unknown) => e instanceof LogWriteFailed && e.full === (now !== 'after'),
       )
-      await assert.rejects(put(log, entries(10, 10, 2)), LogWriteFailed)
+      await assert.rejects(put(log, makeEntries(10, 10, 2)), LogWriteFailed)
       fault.now = now
       await assert.rejects(log.recover(), LogWriteFailed)
       assert.ok(log.failed)
       fault.now = 'none'
       await log.recover()
       assert.equal(log.failed, null)
-      await put(log, entries(10, 11, 2))
+      await put(log, makeEntries(10, 11, 2))
       const before = describeLog(log)
       assert.equal(log.lastIndex, 11)
       await log.close()
@@ -360,10 +381,10 @@ const failureCases = (withLocation: Cases, put: Put): void => {
   withLocation('closing the log during a pending write keeps all acknowledged entries', async (at) => {
     const fault: Parameters<typeof withFault>[1] = { now: 'none' }
     const log = await openLog(withFault(at.disk(), fault), OPTIONS)
-    await put(log, entries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
+    await put(log, makeEntries(1, 5, 1), { term: 1, vote: 1, commit: 3 })
     const before = describeLog(log)
     fault.now = 'before'
-    await assert.rejects(put(log, entries(6, 9, 1)), LogWriteFailed)
+    await assert.rejects(put(log, makeEntries(6, 9, 1)), LogWriteFailed)
     await log.close()
     const again = await openLog(at.disk(), OPTIONS)
     assert.deepEqual(describeLog(again), before)
@@ -372,14 +393,14 @@ const failureCases = (withLocation: Cases, put: Put): void => {
 
   withLocation('rejects entries that are not consecutive', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 2, 1))
-    assert.throws(() => put(log, entries(4, 5, 1)), RangeError)
+    await put(log, makeEntries(1, 2, 1))
+    assert.throws(() => put(log, makeEntries(4, 5, 1)), RangeError)
     await log.close()
   })
 
   withLocation('purge deletes all data', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 2, 1))
+    await put(log, makeEntries(1, 2, 1))
     await log.purge()
     const again = await openLog(at.disk(), OPTIONS)
     assert.equal(again.lastIndex, 0)
@@ -389,13 +410,13 @@ const failureCases = (withLocation: Cases, put: Put): void => {
   withLocation('the incarnations of other members and the batch counter survive a reopen', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
     assert.deepEqual([log.batchAtOpen, log.incarnations], [0, null])
-    await put(log, entries(1, 3, 1))
+    await put(log, makeEntries(1, 3, 1))
     const { syncedBatch } = log
     await log.setIncarnations(Uint8Array.of(1, 2), true)
     assert.ok(log.syncedBatch > syncedBatch)
     await log.setIncarnations(Uint8Array.of(3), false)
     assert.equal(log.syncedBatch, syncedBatch + 1)
-    await put(log, entries(4, 4, 1))
+    await put(log, makeEntries(4, 4, 1))
     assert.equal(log.syncedBatch, syncedBatch + 3)
     const before = log.syncedBatch
     await log.close()
@@ -408,8 +429,8 @@ const failureCases = (withLocation: Cases, put: Put): void => {
 
   withLocation('reports a missing mark file as corruption', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)
-    await put(log, entries(1, 2, 1))
+    await put(log, makeEntries(1, 2, 1))
     await log.close()
-    await assert.rejects(openLog(replaced(at.disk(), { readMark: () => null }), OPTIONS), LogDamaged)
+    await assert.rejects(openLog(withOverrides(at.disk(), { readMark: () => null }), OPTIONS), LogDamaged)
   })
 }

@@ -2,37 +2,37 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { CONF, describeLog, entries, logCases, OPTIONS } from './log.case.ts'
+import { describeLog, makeEntries, OPTIONS, registerLogTests, SINGLE_VOTER_CONF_STATE } from './log.case.ts'
 import { LogDamaged } from './log.ts'
 import { memoryDisk } from './memory.ts'
 import { openLog } from './store.ts'
 
-logCases('memory', async () => {
+registerLogTests('memory', async () => {
   const disk = memoryDisk()
   return { disk: () => disk, remove: async () => {} }
 })
 
-const state = { term: 1, vote: 1, commit: 0 }
+const HARD_STATE = { term: 1, vote: 1, commit: 0 }
 
 test('a crash during a sync keeps either all of the batch or none of it', async () => {
   for (const kept of [false, true]) {
     const disk = memoryDisk()
     const log = await openLog(disk, OPTIONS)
-    await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
     disk.delay = () => new Promise(() => {})
-    void log.append({ hardState: null, entries: entries(6, 9, 1), sync: true })
+    void log.append({ hardState: null, entries: makeEntries(6, 9, 1), sync: true })
     const again = await openLog(disk.crash({ survives: () => kept }), OPTIONS)
     assert.equal(again.lastIndex, kept ? 9 : 5)
   }
 })
 
 test('the loss of a synced batch is detected, even if it held only a vote', async () => {
-  for (const last of [entries(6, 9, 1), []]) {
+  for (const last of [makeEntries(6, 9, 1), []]) {
     const disk = memoryDisk()
     const log = await openLog(disk, OPTIONS)
-    await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
     const earlier = new Map(disk.values)
-    await log.append({ hardState: { ...state, vote: 2 }, entries: last, sync: true })
+    await log.append({ hardState: { ...HARD_STATE, vote: 2 }, entries: last, sync: true })
     const next = disk.crash()
     next.values.clear()
     for (const [k, v] of earlier) next.values.set(k, v)
@@ -46,10 +46,10 @@ test('the loss of a synced batch is detected, even if it held only a vote', asyn
 test('the reappearance of an overwritten entry is detected', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
-  await log.append({ hardState: state, entries: entries(1, 8, 1), sync: true })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 8, 1), sync: true })
   const earlier = new Map(disk.values)
-  await log.append({ hardState: { ...state, term: 2 }, entries: entries(4, 8, 2), sync: true })
-  await log.append({ hardState: null, entries: entries(9, 9, 2), sync: true })
+  await log.append({ hardState: { ...HARD_STATE, term: 2 }, entries: makeEntries(4, 8, 2), sync: true })
+  await log.append({ hardState: null, entries: makeEntries(9, 9, 2), sync: true })
   for (const [key, old] of earlier) {
     const stale = disk.crash()
     if (Buffer.compare(stale.values.get(key)!, old) === 0) continue
@@ -61,7 +61,7 @@ test('the reappearance of an overwritten entry is detected', async () => {
 test('an outdated mark is not corruption', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
-  await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
   const again = await openLog(disk.crash({ keepsUnsyncedMark: false }), OPTIONS)
   assert.equal(again.lastIndex, 5)
 })
@@ -70,11 +70,11 @@ test('deleting any stored value or altering any of its bytes is detected', async
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   await log.setIdentity(Buffer.from('member'))
-  await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
-  const w = await log.createSnapshot({ index: 2, term: 1, confState: CONF }, true)
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
+  const w = await log.createSnapshot({ index: 2, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   await w.write(Buffer.from('state'))
   await w.commit()
-  await log.append({ hardState: null, entries: entries(6, 7, 1), sync: true })
+  await log.append({ hardState: null, entries: makeEntries(6, 7, 1), sync: true })
   for (const key of disk.values.keys()) {
     const lost = disk.crash()
     lost.values.delete(key)
@@ -95,8 +95,8 @@ test('deleting any stored value or altering any of its bytes is detected', async
 test('a bit flip in a snapshot is detected while reading it', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
-  await log.append({ hardState: state, entries: entries(1, 5, 1), sync: true })
-  const w = await log.createSnapshot({ index: 5, term: 1, confState: CONF }, true)
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
+  const w = await log.createSnapshot({ index: 5, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   for (let i = 0; i < 3; i++) await w.write(Buffer.alloc(50, i))
   await w.commit()
   const blob = disk.blobs.get('snapshot-5-1')!
@@ -115,10 +115,10 @@ test('after a crash at any point of a snapshot, the log opens with the old or th
   for (let stop = 0; stop < 6; stop++) {
     const disk = memoryDisk()
     const log = await openLog(disk, OPTIONS)
-    await log.append({ hardState: state, entries: entries(1, 9, 1), sync: true })
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 9, 1), sync: true })
     const before = describeLog(log)
     const steps = async (): Promise<void> => {
-      const w = await log.createSnapshot({ index: 7, term: 1, confState: CONF }, true)
+      const w = await log.createSnapshot({ index: 7, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
       if (stop === 0) return
       await w.write(Buffer.from('x'))
       if (stop === 1) return
@@ -148,19 +148,23 @@ test('after a crash at any point of a snapshot, the log opens with the old or th
 test('unsynced batches that reached the disk out of order are detected', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, { group: 0, allowUnsyncedWrites: true })
-  for (let i = 1; i < 5; i++) await log.append({ hardState: state, entries: entries(i, i, 1), sync: false })
-  await assert.rejects(openLog(disk.crash({ survives: (i) => i !== 1 }), { group: 0, allowUnsyncedWrites: true }), LogDamaged)
+  for (let i = 1; i < 5; i++)
+    await log.append({ hardState: HARD_STATE, entries: makeEntries(i, i, 1), sync: false })
+  await assert.rejects(
+    openLog(disk.crash({ survives: (i) => i !== 1 }), { group: 0, allowUnsyncedWrites: true }),
+    LogDamaged,
+  )
 })
 
 test('a log without per-batch fsync detects a machine crash', async () => {
   const unsynced = { group: 0, allowUnsyncedWrites: true }
   let disk = memoryDisk()
   let log = await openLog(disk, unsynced)
-  await log.append({ hardState: state, entries: entries(1, 3, 1), sync: false })
+  await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 3, 1), sync: false })
   await log.close()
   log = await openLog(disk, unsynced)
   assert.equal(log.uncleanShutdown, false)
-  await log.append({ hardState: null, entries: entries(4, 5, 1), sync: false })
+  await log.append({ hardState: null, entries: makeEntries(4, 5, 1), sync: false })
   disk = disk.crash()
   log = await openLog(disk, unsynced)
   assert.equal(log.uncleanShutdown, true)
@@ -174,7 +178,7 @@ test('the log still opens after repeated crashes before the first mark is synced
     await Promise.race([openLog(disk, OPTIONS), syncing.promise])
     disk = disk.crash({ keepsUnsyncedMark: false })
   }
-  await (await openLog(disk, OPTIONS)).append({ hardState: state, entries: [], sync: true })
+  await (await openLog(disk, OPTIONS)).append({ hardState: HARD_STATE, entries: [], sync: true })
   disk = disk.crash()
   disk.readMark = () => null
   await assert.rejects(openLog(disk, OPTIONS), /the mark file is missing/)

@@ -5,10 +5,10 @@ import type { BlobWriter, KeyValue, LogDisk, Pair } from './disk.ts'
 import { MARK_SLOT_BYTES } from './disk.ts'
 import { LogLocked } from './log.ts'
 
-type Write = { readonly puts: readonly [string, Uint8Array][]; readonly deletes: readonly string[] }
+type UnsyncedWrite = { readonly puts: readonly [string, Uint8Array][]; readonly deletes: readonly string[] }
 
 /** Specifies which unsynced data survives a crash. */
-export type Crash = {
+export type CrashOptions = {
   /** Returns true if an unsynced write, indexed from the oldest, survives. By default none does. */
   readonly survives?: (index: number, count: number) => boolean
   /** True if the mark's unsynced contents survive. Defaults to true, as when only the process is killed. */
@@ -24,15 +24,15 @@ export type MemoryDisk = LogDisk & {
   writes: number
   syncs: number
   /** Simulates a crash and returns the disk after the reboot. Writes to the old disk never complete. */
-  crash(what?: Crash): MemoryDisk
+  crash(what?: CrashOptions): MemoryDisk
   /** All stored values by hex key, so that tests can corrupt them. */
   readonly values: Map<string, Uint8Array>
   readonly blobs: Map<string, Uint8Array>
 }
 
-export const memoryDisk = (name = 'memory'): MemoryDisk => new Memory(name)
+export const memoryDisk = (name = 'memory'): MemoryDisk => new InMemoryDisk(name)
 
-class Memory implements MemoryDisk {
+class InMemoryDisk implements MemoryDisk {
   readonly location: string
   fault: MemoryDisk['fault'] = 'none'
   delay: MemoryDisk['delay'] = null
@@ -40,14 +40,14 @@ class Memory implements MemoryDisk {
   syncs = 0
   values = new Map<string, Uint8Array>()
   blobs = new Map<string, Uint8Array>()
-  private durable = new Map<string, Uint8Array>()
-  private unsynced: Write[] = []
+  private durableValues = new Map<string, Uint8Array>()
+  private unsyncedWrites: UnsyncedWrite[] = []
   private mark: Uint8Array | null = null
   private durableMark: Uint8Array | null = null
   private claimed = false
-  private open = false
+  private isStoreOpen = false
   private crashed = false
-  private boot = 1
+  private bootCount = 1
 
   constructor(location: string) {
     this.location = location
@@ -60,16 +60,16 @@ class Memory implements MemoryDisk {
   }
 
   async openStore(): Promise<KeyValue> {
-    if (this.open) throw new LogLocked(this.location, 'this process')
+    if (this.isStoreOpen) throw new LogLocked(this.location, 'this process')
     if (this.fault === 'full') throw new Error('ENOSPC: no space left')
-    this.open = true
+    this.isStoreOpen = true
     return {
       write: (puts, deletes, sync) => this.write(puts, deletes, sync),
-      get: (key) => this.values.get(hex(key)),
-      range: (from, to) => this.range(hex(from), hex(to)),
+      get: (key) => this.values.get(toHex(key)),
+      range: (from, to) => this.range(toHex(from), toHex(to)),
       reclaim: async () => {},
       close: async () => {
-        this.open = false
+        this.isStoreOpen = false
       },
     }
   }
@@ -79,19 +79,19 @@ class Memory implements MemoryDisk {
     if (this.crashed) return new Promise(() => {})
     if (this.fault === 'full') throw new Error('ENOSPC: no space left on device')
     if (this.fault === 'fails') throw new Error('EIO: i/o error')
-    const write: Write = {
-      puts: puts.map(({ key, value }) => [hex(key), Uint8Array.from(value)]),
-      deletes: deletes.map(hex),
+    const write: UnsyncedWrite = {
+      puts: puts.map(({ key, value }) => [toHex(key), Uint8Array.from(value)]),
+      deletes: deletes.map(toHex),
     }
     applyWrite(this.values, write)
-    this.unsynced.push(write)
+    this.unsyncedWrites.push(write)
     if (this.delay !== null) await this.delay()
     if (this.crashed) return new Promise(() => {})
     if (this.fault === 'fails-but-lands') throw new Error('EIO: i/o error')
     if (!sync) return
     this.syncs++
-    for (const w of this.unsynced) applyWrite(this.durable, w)
-    this.unsynced = []
+    for (const w of this.unsyncedWrites) applyWrite(this.durableValues, w)
+    this.unsyncedWrites = []
   }
 
   private async *range(from: string, to: string): AsyncGenerator<Pair> {
@@ -99,16 +99,16 @@ class Memory implements MemoryDisk {
       yield { key: Uint8Array.from(Buffer.from(key, 'hex')), value: this.values.get(key)! }
   }
 
-  crash(what: Crash = {}): MemoryDisk {
+  crash(what: CrashOptions = {}): MemoryDisk {
     this.crashed = true
-    const next = new Memory(this.location)
+    const next = new InMemoryDisk(this.location)
     next.claimed = this.claimed
-    next.boot = this.boot + 1
-    next.durable = new Map(this.durable)
-    this.unsynced.forEach((w, i) => {
-      if (what.survives?.(i, this.unsynced.length) ?? false) applyWrite(next.durable, w)
+    next.bootCount = this.bootCount + 1
+    next.durableValues = new Map(this.durableValues)
+    this.unsyncedWrites.forEach((w, i) => {
+      if (what.survives?.(i, this.unsyncedWrites.length) ?? false) applyWrite(next.durableValues, w)
     })
-    next.values = new Map(next.durable)
+    next.values = new Map(next.durableValues)
     next.mark = what.keepsUnsyncedMark === false ? this.durableMark : this.mark
     next.durableMark = next.mark
     next.blobs = new Map(this.blobs)
@@ -164,25 +164,25 @@ class Memory implements MemoryDisk {
   }
 
   bootNumber(): number {
-    return this.boot
+    return this.bootCount
   }
   async release(): Promise<void> {
-    this.open = false
+    this.isStoreOpen = false
   }
   async destroy(): Promise<void> {
     this.claimed = false
     this.values.clear()
-    this.durable.clear()
+    this.durableValues.clear()
     this.blobs.clear()
-    this.unsynced = []
+    this.unsyncedWrites = []
     this.mark = this.durableMark = null
   }
 }
 
-const hex = (key: Uint8Array): string =>
+const toHex = (key: Uint8Array): string =>
   Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('hex')
 
-const applyWrite = (map: Map<string, Uint8Array>, write: Write): void => {
+const applyWrite = (map: Map<string, Uint8Array>, write: UnsyncedWrite): void => {
   for (const key of write.deletes) map.delete(key)
   for (const [key, value] of write.puts) map.set(key, value)
 }

@@ -6,7 +6,7 @@ import type { Entry, HardState } from '@skep/raft'
 
 export const FORMAT = 'skep log 1'
 
-const ENTRY = 2
+const ENTRY_KEY_KIND = 2
 /**
  * Size of an entry's header. Fields in bytes: index 8, term 8, type 4, length 4, previous entry's CRC 4, CRC
  * 4.
@@ -16,7 +16,7 @@ export const ENTRY_HEADER_BYTES = 32
 /** Returns the key of an entry. Fields in bytes: kind 1, group 4, index 8. */
 export const entryKey = (group: number, index: number): Uint8Array => {
   const key = Buffer.allocUnsafe(13)
-  key[0] = ENTRY
+  key[0] = ENTRY_KEY_KIND
   key.writeUInt32BE(group, 1)
   key.writeUInt32BE(Math.floor(index / 2 ** 32), 5)
   key.writeUInt32BE(index >>> 0, 9)
@@ -40,19 +40,19 @@ export const entryRange = (group: number): [Uint8Array, Uint8Array] => [
   Buffer.concat([entryKey(group, 0).subarray(0, 5), Buffer.alloc(9, 0xff)]),
 ]
 
-const put64 = (b: Buffer, at: number, n: number): void => {
+const writeUint64 = (b: Buffer, at: number, n: number): void => {
   b.writeUInt32LE(n >>> 0, at)
   b.writeUInt32LE(Math.floor(n / 2 ** 32), at + 4)
 }
-const get64 = (b: Buffer, at: number): number => b.readUInt32LE(at) + b.readUInt32LE(at + 4) * 2 ** 32
+const readUint64 = (b: Buffer, at: number): number => b.readUInt32LE(at) + b.readUInt32LE(at + 4) * 2 ** 32
 const asBuffer = (b: Uint8Array): Buffer => Buffer.from(b.buffer, b.byteOffset, b.byteLength)
 
 /**
  * Writes an entry's header and data at `at`. Returns its CRC over header and data, seeded with `previousCrc`.
  */
-export const putEntry = (to: Buffer, at: number, entry: Entry, previousCrc: number): number => {
-  put64(to, at, entry.index)
-  put64(to, at + 8, entry.term)
+export const encodeEntryRecord = (to: Buffer, at: number, entry: Entry, previousCrc: number): number => {
+  writeUint64(to, at, entry.index)
+  writeUint64(to, at + 8, entry.term)
   to.writeUInt32LE(entry.type, at + 16)
   to.writeUInt32LE(entry.data.byteLength, at + 20)
   to.writeUInt32LE(previousCrc, at + 24)
@@ -69,7 +69,7 @@ export const putEntry = (to: Buffer, at: number, entry: Entry, previousCrc: numb
 export type EntryRecord = { readonly entry: Entry; readonly previousCrc: number; readonly crc: number }
 
 /** Decodes and verifies an entry. Returns an error message if it is corrupt. */
-export const getEntry = (bytes: Uint8Array, index: number): EntryRecord | string => {
+export const decodeEntryRecord = (bytes: Uint8Array, index: number): EntryRecord | string => {
   if (bytes.byteLength < ENTRY_HEADER_BYTES) return `entry ${index} is truncated`
   const b = asBuffer(bytes)
   const length = b.readUInt32LE(20)
@@ -78,9 +78,9 @@ export const getEntry = (bytes: Uint8Array, index: number): EntryRecord | string
   if (b.length !== ENTRY_HEADER_BYTES + length) return `entry ${index} has the wrong length`
   if (crc32(b.subarray(ENTRY_HEADER_BYTES), crc32(b.subarray(0, 28), previousCrc)) !== crc)
     return `entry ${index} has an invalid checksum`
-  if (get64(b, 0) !== index) return `the record of entry ${index} contains index ${get64(b, 0)}`
+  if (readUint64(b, 0) !== index) return `the record of entry ${index} contains index ${readUint64(b, 0)}`
   const data = b.subarray(ENTRY_HEADER_BYTES)
-  return { entry: { index, term: get64(b, 8), type: b.readUInt32LE(16), data }, previousCrc, crc }
+  return { entry: { index, term: readUint64(b, 8), type: b.readUInt32LE(16), data }, previousCrc, crc }
 }
 
 /** Summary of the log's state, rewritten atomically with every batch. */
@@ -110,7 +110,7 @@ export const encodeMeta = (m: Meta): Uint8Array => {
   const words = [m.batch, m.syncedBatch, m.hardState.term, m.hardState.vote, m.hardState.commit]
   words.push(m.before.index, m.before.term, m.last.index, m.last.term, m.incarnation, m.snapshotIndex)
   words.forEach((w, i) => {
-    put64(b, 4 + i * 8, w)
+    writeUint64(b, 4 + i * 8, w)
   })
   b.writeUInt32LE(m.before.crc, 92)
   b.writeUInt32LE(m.last.crc, 96)
@@ -124,7 +124,7 @@ export const decodeMeta = (bytes: Uint8Array): Meta | null => {
   const b = asBuffer(bytes)
   if (b.length !== META_BYTES || b.readUInt32LE(0) !== META_MAGIC) return null
   if (crc32(b.subarray(0, META_BYTES - 4)) !== b.readUInt32LE(META_BYTES - 4)) return null
-  const word = (i: number): number => get64(b, 4 + i * 8)
+  const word = (i: number): number => readUint64(b, 4 + i * 8)
   return {
     batch: word(0),
     syncedBatch: word(1),
@@ -166,13 +166,13 @@ export const encodeMark = (m: Mark): Uint8Array => {
   b.writeUInt16LE(MARK_MAGIC, 0)
   b.writeUInt16LE((m.allowUnsyncedWrites ? 1 : 0) | (m.cleanShutdown ? 2 : 0), 2)
   b.writeUInt32LE(m.bootNumber, 4)
-  put64(b, 8, m.batch)
-  put64(b, 16, m.lastIndex)
-  put64(b, 24, m.term)
-  put64(b, 32, m.vote)
-  put64(b, 40, m.commit)
+  writeUint64(b, 8, m.batch)
+  writeUint64(b, 16, m.lastIndex)
+  writeUint64(b, 24, m.term)
+  writeUint64(b, 32, m.vote)
+  writeUint64(b, 40, m.commit)
   b.writeUInt32LE(m.lastCrc, 48)
-  put64(b, 52, m.sequence)
+  writeUint64(b, 52, m.sequence)
   b.writeUInt32LE(crc32(b.subarray(0, MARK_BYTES - 4)), MARK_BYTES - 4)
   return b
 }
@@ -185,12 +185,12 @@ export const decodeMark = (bytes: Uint8Array): Mark | null => {
     if (b.readUInt16LE(0) !== MARK_MAGIC) continue
     if (crc32(b.subarray(0, MARK_BYTES - 4)) !== b.readUInt32LE(MARK_BYTES - 4)) continue
     const mark: Mark = {
-      sequence: get64(b, 52),
-      batch: get64(b, 8),
-      lastIndex: get64(b, 16),
-      term: get64(b, 24),
-      vote: get64(b, 32),
-      commit: get64(b, 40),
+      sequence: readUint64(b, 52),
+      batch: readUint64(b, 8),
+      lastIndex: readUint64(b, 16),
+      term: readUint64(b, 24),
+      vote: readUint64(b, 32),
+      commit: readUint64(b, 40),
       lastCrc: b.readUInt32LE(48),
       allowUnsyncedWrites: (b.readUInt16LE(2) & 1) !== 0,
       cleanShutdown: (b.readUInt16LE(2) & 2) !== 0,

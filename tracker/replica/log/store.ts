@@ -21,15 +21,15 @@ import type { LogBatch, LogStore, SnapshotRecord } from './log.ts'
 import { isDiskFullError, LogDamaged, LogWriteFailed } from './log.ts'
 import type { LogPosition, Meta } from './record.ts'
 import {
+  decodeEntryRecord,
   ENTRY_HEADER_BYTES,
+  encodeEntryRecord,
   encodeMark,
   encodeMeta,
   entryKey,
-  getEntry,
   identityKey,
   incarnationsKey,
   metaKey,
-  putEntry,
   snapshotKey,
 } from './record.ts'
 import { readSnapshotBlob, snapshotBlobName, writeSnapshotBlob } from './snapshot.ts'
@@ -42,9 +42,9 @@ export type LogOptions = {
 }
 
 /** Maximum number of keys deleted per batch during compaction. */
-const COMPACT_KEYS = 4096
+const COMPACTION_BATCH_KEYS = 4096
 
-type Job = {
+type WriteJob = {
   readonly puts: readonly Pair[]
   readonly deletes: readonly Uint8Array[]
   readonly sync: boolean
@@ -78,17 +78,17 @@ class Log implements LogStore {
   private store: KeyValue
   private meta: Meta
   /** The last entry once all queued jobs are written. */
-  private tail: LogPosition
+  private queuedLastPosition: LogPosition
   private markSequence = 0
-  private jobs: Job[] = []
-  private running = false
+  private writeJobs: WriteJob[] = []
+  private isDrainingJobs = false
   /** Encoding buffer. It is reused only when no earlier append is pending. */
   private buffer = Buffer.allocUnsafe(64 * 1024)
   /** Size of each stored entry, oldest first. Their sum is in the next field. */
-  private sizes: number[]
+  private entrySizes: number[]
   private totalBytes: number
   private closed = false
-  private reclaiming: Promise<void> = Promise.resolve()
+  private pendingReclaim: Promise<void> = Promise.resolve()
   /** Index of the newest snapshot that is adopted or being adopted. */
   private newestSnapshotIndex: number
   snapshot: SnapshotRecord | null
@@ -117,8 +117,8 @@ class Log implements LogStore {
     }
     this.bootNumber = disk.bootNumber()
     this.meta = found.meta
-    this.tail = found.meta.last
-    this.sizes = found.sizes
+    this.queuedLastPosition = found.meta.last
+    this.entrySizes = found.sizes
     this.totalBytes = sum(found.sizes)
     this.snapshot = found.snapshot
     this.newestSnapshotIndex = found.snapshot?.index ?? 0
@@ -139,7 +139,7 @@ class Log implements LogStore {
    */
   async start(markSequence: number): Promise<LogStore> {
     this.markSequence = markSequence
-    await this.run([], [], true, (m) => m)
+    await this.enqueueWrite([], [], true, (m) => m)
     await this.disk.syncMark()
     const keep = this.snapshot === null ? '' : snapshotBlobName(this.snapshot)
     for (const name of await this.disk.listBlobs()) if (name !== keep) await this.disk.removeBlob(name)
@@ -154,7 +154,7 @@ class Log implements LogStore {
     return this.meta.before.index + 1
   }
   get lastIndex(): number {
-    return this.tail.index
+    return this.queuedLastPosition.index
   }
   get bytes(): number {
     return this.totalBytes
@@ -164,7 +164,7 @@ class Log implements LogStore {
     if (this.failed !== null) return Promise.reject(this.failed)
     const { entries, hardState, snapshot } = batch
     let deletes: Uint8Array[] = []
-    let tail = this.tail
+    let tail = this.queuedLastPosition
     if (snapshot) {
       this.newestSnapshotIndex = snapshot.index
       deletes = this.keysBetween(this.meta.before.index + 1, tail.index)
@@ -178,17 +178,17 @@ class Log implements LogStore {
       deletes = deletes.concat(this.keysBetween(from + entries.length, tail.index))
       tail = this.positionAt(from - 1)
     }
-    const written = this.encode(entries, tail)
+    const written = this.encodeEntries(entries, tail)
     const puts = written.puts
     if (snapshot) puts.push({ key: this.keys.snapshot, value: sealSnapshot(snapshot) })
-    this.tail = written.last
+    this.queuedLastPosition = written.last
     const onWritten = (): void => {
-      this.totalBytes -= sum(this.sizes.splice(snapshot ? 0 : tail.index - this.meta.before.index))
-      for (const size of written.sizes) this.sizes.push(size)
+      this.totalBytes -= sum(this.entrySizes.splice(snapshot ? 0 : tail.index - this.meta.before.index))
+      for (const size of written.sizes) this.entrySizes.push(size)
       this.totalBytes += sum(written.sizes)
       if (snapshot) this.snapshot = snapshot
     }
-    return this.run(
+    return this.enqueueWrite(
       puts,
       deletes,
       batch.sync,
@@ -204,12 +204,17 @@ class Log implements LogStore {
   }
 
   readEntries(from: number, to: number, maxBytes: number): Entry[] | null {
-    if (from <= this.meta.before.index || from > this.tail.index || this.closed || this.failed !== null)
+    if (
+      from <= this.meta.before.index ||
+      from > this.queuedLastPosition.index ||
+      this.closed ||
+      this.failed !== null
+    )
       return null
     const out: Entry[] = []
     let bytes = 0
-    for (let index = from; index < to && index <= this.tail.index; index++) {
-      const read = getEntry(this.record(index), index)
+    for (let index = from; index < to && index <= this.queuedLastPosition.index; index++) {
+      const read = decodeEntryRecord(this.readEntryRecord(index), index)
       if (typeof read === 'string') throw new LogDamaged(this.disk.location, read)
       bytes += read.entry.data.byteLength
       if (out.length > 0 && bytes > maxBytes) break
@@ -219,44 +224,44 @@ class Log implements LogStore {
   }
 
   term(index: number): number | null {
-    if (index === this.tail.index) return this.tail.term
+    if (index === this.queuedLastPosition.index) return this.queuedLastPosition.term
     if (index === this.meta.before.index) return this.meta.before.term
     return this.readEntries(index, index + 1, 0)?.[0]?.term ?? null
   }
 
   async compactTo(index: number): Promise<void> {
-    const end = Math.min(index, this.snapshot?.index ?? 0, this.tail.index)
+    const end = Math.min(index, this.snapshot?.index ?? 0, this.queuedLastPosition.index)
     if (end <= this.meta.before.index) return
     while (this.meta.before.index < end) {
       const from = this.meta.before.index + 1
-      const to = Math.min(end, from + COMPACT_KEYS - 1)
+      const to = Math.min(end, from + COMPACTION_BATCH_KEYS - 1)
       const before = this.positionAt(to)
       // No sync is needed: entries that reappear after a crash are covered by the snapshot and compacted
       // again.
-      await this.run(
+      await this.enqueueWrite(
         [],
         this.keysBetween(from, to),
         false,
         (m) => ({ ...m, before }),
         () => {
-          this.totalBytes -= sum(this.sizes.splice(0, to - from + 1))
+          this.totalBytes -= sum(this.entrySizes.splice(0, to - from + 1))
         },
       )
     }
     const { group } = this.options
     // Ignore errors. Only disk space is affected, and the next compaction reclaims it.
-    this.reclaiming = this.store.reclaim(entryKey(group, 0), entryKey(group, end)).catch(() => {})
+    this.pendingReclaim = this.store.reclaim(entryKey(group, 0), entryKey(group, end)).catch(() => {})
   }
 
   async nextIncarnation(): Promise<number> {
-    await this.run([], [], true, (m) => ({ ...m, incarnation: m.incarnation + 1 }))
+    await this.enqueueWrite([], [], true, (m) => ({ ...m, incarnation: m.incarnation + 1 }))
     return this.meta.incarnation
   }
 
   setIdentity(identity: Uint8Array): Promise<void> {
     const value = Uint8Array.from(identity)
     const identityCrc = crc32(value)
-    return this.run(
+    return this.enqueueWrite(
       [{ key: this.keys.identity, value }],
       [],
       true,
@@ -272,7 +277,7 @@ class Log implements LogStore {
     const onWritten = (): void => {
       this.incarnations = value
     }
-    return this.run([{ key: this.keys.incarnations, value }], [], sync, (m) => m, onWritten)
+    return this.enqueueWrite([{ key: this.keys.incarnations, value }], [], sync, (m) => m, onWritten)
   }
 
   createSnapshot: LogStore['createSnapshot'] = (at, adopt) =>
@@ -288,7 +293,7 @@ class Log implements LogStore {
       const puts = [{ key: this.keys.snapshot, value: sealSnapshot(record) }]
       const old = this.snapshot
       const change = (m: Meta): Meta => ({ ...m, snapshotIndex: record.index })
-      await this.run(puts, [], true, change, () => {
+      await this.enqueueWrite(puts, [], true, change, () => {
         this.snapshot = record
       })
       if (old !== null && snapshotBlobName(old) !== snapshotBlobName(record))
@@ -301,7 +306,7 @@ class Log implements LogStore {
 
   async recover(): Promise<void> {
     if (this.failed === null) return
-    await this.reclaiming
+    await this.pendingReclaim
     await this.store.close().catch(() => {})
     try {
       this.store = await this.disk.openStore()
@@ -312,9 +317,9 @@ class Log implements LogStore {
           this.disk.location,
           `found write batch ${found.meta.batch} after reopening the store, expected ${this.meta.batch}`,
         )
-      for (let job = this.jobs[0]; job !== undefined; job = this.jobs[0]) {
+      for (let job = this.writeJobs[0]; job !== undefined; job = this.writeJobs[0]) {
         await this.write(job)
-        this.jobs.shift()
+        this.writeJobs.shift()
       }
     } catch (error) {
       if (error instanceof LogDamaged) throw error
@@ -324,7 +329,7 @@ class Log implements LogStore {
   }
 
   async flush(): Promise<void> {
-    if (this.options.allowUnsyncedWrites) await this.run([], [], true, (m) => m)
+    if (this.options.allowUnsyncedWrites) await this.enqueueWrite([], [], true, (m) => m)
     await this.disk.syncMark()
   }
 
@@ -332,7 +337,7 @@ class Log implements LogStore {
     if (this.closed) return
     this.closed = true
     if (this.failed === null) {
-      await this.run([], [], true, (m) => m).then(
+      await this.enqueueWrite([], [], true, (m) => m).then(
         async () => {
           this.writeMark(true)
           await this.disk.syncMark()
@@ -340,7 +345,7 @@ class Log implements LogStore {
         () => {},
       )
     }
-    await this.reclaiming
+    await this.pendingReclaim
     await this.store.close().catch(() => {})
     await this.disk.release()
   }
@@ -350,7 +355,7 @@ class Log implements LogStore {
     await this.disk.destroy()
   }
 
-  private record(index: number): Uint8Array {
+  private readEntryRecord(index: number): Uint8Array {
     const bytes = this.store.get(entryKey(this.options.group, index))
     if (bytes === undefined) throw new LogDamaged(this.disk.location, `entry ${index} is missing`)
     return bytes
@@ -358,8 +363,8 @@ class Log implements LogStore {
 
   private positionAt(index: number): LogPosition {
     if (index === this.meta.before.index) return this.meta.before
-    if (index === this.tail.index) return this.tail
-    const read = getEntry(this.record(index), index)
+    if (index === this.queuedLastPosition.index) return this.queuedLastPosition
+    const read = decodeEntryRecord(this.readEntryRecord(index), index)
     if (typeof read === 'string') throw new LogDamaged(this.disk.location, read)
     return { index, term: read.entry.term, crc: read.crc }
   }
@@ -370,13 +375,13 @@ class Log implements LogStore {
     return keys
   }
 
-  private encode(
+  private encodeEntries(
     entries: readonly Entry[],
     after: LogPosition,
   ): { puts: Pair[]; sizes: number[]; last: LogPosition } {
     let bytes = 0
     for (const e of entries) bytes += ENTRY_HEADER_BYTES + e.data.byteLength
-    if (this.running || this.jobs.length > 0) this.buffer = Buffer.allocUnsafe(bytes)
+    if (this.isDrainingJobs || this.writeJobs.length > 0) this.buffer = Buffer.allocUnsafe(bytes)
     else if (bytes > this.buffer.length) this.buffer = Buffer.allocUnsafe(2 * bytes)
     const puts: Pair[] = []
     const sizes: number[] = []
@@ -385,7 +390,7 @@ class Log implements LogStore {
     for (const e of entries) {
       if (e.index !== last.index + 1)
         throw new RangeError(`entries must be consecutive: got entry ${e.index} after entry ${last.index}`)
-      const crc = putEntry(this.buffer, at, e, last.crc)
+      const crc = encodeEntryRecord(this.buffer, at, e, last.crc)
       const end = at + ENTRY_HEADER_BYTES + e.data.byteLength
       puts.push({ key: entryKey(this.options.group, e.index), value: this.buffer.subarray(at, end) })
       sizes.push(end - at)
@@ -395,7 +400,7 @@ class Log implements LogStore {
     return { puts, sizes, last }
   }
 
-  private run(
+  private enqueueWrite(
     puts: readonly Pair[],
     deletes: readonly Uint8Array[],
     sync: boolean,
@@ -407,30 +412,30 @@ class Log implements LogStore {
         reject(this.failed)
         return
       }
-      this.jobs.push({ puts, deletes, sync, change, onWritten, resolve, reject })
-      if (!this.running) void this.drainJobs()
+      this.writeJobs.push({ puts, deletes, sync, change, onWritten, resolve, reject })
+      if (!this.isDrainingJobs) void this.drainJobs()
     })
   }
 
   private async drainJobs(): Promise<void> {
-    this.running = true
-    for (let job = this.jobs[0]; job !== undefined; job = this.jobs[0]) {
+    this.isDrainingJobs = true
+    for (let job = this.writeJobs[0]; job !== undefined; job = this.writeJobs[0]) {
       try {
         await this.write(job)
       } catch (error) {
         // Reject every caller, but keep the jobs queued in order so that `recover` can write them.
         this.failed = new LogWriteFailed(isDiskFullError(error), error)
-        this.running = false
-        for (const waiting of this.jobs) waiting.reject(this.failed)
+        this.isDrainingJobs = false
+        for (const waiting of this.writeJobs) waiting.reject(this.failed)
         return
       }
-      this.jobs.shift()
+      this.writeJobs.shift()
       job.resolve()
     }
-    this.running = false
+    this.isDrainingJobs = false
   }
 
-  private async write(job: Job): Promise<void> {
+  private async write(job: WriteJob): Promise<void> {
     const m = this.meta
     const next = { ...job.change(m), batch: m.batch + 1, syncedBatch: job.sync ? m.batch : m.syncedBatch }
     const puts = [...job.puts, { key: this.keys.meta, value: encodeMeta(next) }]

@@ -9,31 +9,61 @@ const DIRECTORY = {
   members: ['r0', 'r1', 'r2'].map((name, id) => ({ id, name, address: `${name}:1` })),
   removed: [],
 }
-const OWN = { supportedVersion: 2, agreedVersion: 2 }
+const OWN_VERSIONS = { supportedVersion: 2, agreedVersion: 2 }
 const DEAD_AFTER_MS = 2000
 
-const raise = (clusterVersion: number, own: typeof OWN, ...others: Partial<UpgradeReadiness>[]): string => {
-  const known = others.map((m, i) => ({ id: i + 1, supportedVersion: 2, agreedVersion: 2, msSinceContact: 100, ...m }))
+const describeUpgrade = (
+  clusterVersion: number,
+  own: typeof OWN_VERSIONS,
+  ...others: Partial<UpgradeReadiness>[]
+): string => {
+  const known = others.map((m, i) => ({
+    id: i + 1,
+    supportedVersion: 2,
+    agreedVersion: 2,
+    msSinceContact: 100,
+    ...m,
+  }))
   const { to, pendingReason } = nextVersionUpgrade(clusterVersion, own, known, DIRECTORY, DEAD_AFTER_MS)
   return to > 0 ? `to ${to}` : pendingReason
 }
 
 test('the version is raised only if every member was heard recently, supports it and agrees', () => {
-  assert.equal(raise(1, OWN, {}, {}), 'to 2')
-  assert.equal(raise(1, OWN), 'to 2', 'a single replica')
-  assert.equal(raise(1, OWN, { msSinceContact: null }, {}), 'no contact with r1')
-  assert.equal(raise(1, OWN, { msSinceContact: 2001 }, { msSinceContact: null }), 'no contact with r1, r2')
-  assert.equal(raise(1, OWN, { supportedVersion: 1, agreedVersion: 0 }, {}), 'r1 runs an older version')
-  assert.equal(raise(1, OWN, { supportedVersion: 1 }, { supportedVersion: 0 }), 'r1, r2 run an older version')
-  assert.match(raise(1, OWN, {}, { agreedVersion: 0 }), /run for the duration of --raise-cluster-version-after: r2$/)
-  assert.match(raise(1, { supportedVersion: 2, agreedVersion: 0 }, {}, {}), /run for the duration of --raise-cluster-version-after$/)
+  assert.equal(describeUpgrade(1, OWN_VERSIONS, {}, {}), 'to 2')
+  assert.equal(describeUpgrade(1, OWN_VERSIONS), 'to 2', 'a single replica')
+  assert.equal(describeUpgrade(1, OWN_VERSIONS, { msSinceContact: null }, {}), 'no contact with r1')
+  assert.equal(
+    describeUpgrade(1, OWN_VERSIONS, { msSinceContact: 2001 }, { msSinceContact: null }),
+    'no contact with r1, r2',
+  )
+  assert.equal(
+    describeUpgrade(1, OWN_VERSIONS, { supportedVersion: 1, agreedVersion: 0 }, {}),
+    'r1 runs an older version',
+  )
+  assert.equal(
+    describeUpgrade(1, OWN_VERSIONS, { supportedVersion: 1 }, { supportedVersion: 0 }),
+    'r1, r2 run an older version',
+  )
+  assert.match(
+    describeUpgrade(1, OWN_VERSIONS, {}, { agreedVersion: 0 }),
+    /run for the duration of --raise-cluster-version-after: r2$/,
+  )
+  assert.match(
+    describeUpgrade(1, { supportedVersion: 2, agreedVersion: 0 }, {}, {}),
+    /run for the duration of --raise-cluster-version-after$/,
+  )
 })
 
 test('the version is not raised twice, before bootstrap, or above what the oldest member supports', () => {
-  assert.equal(raise(2, OWN, {}, {}), '')
-  assert.equal(raise(0, OWN, {}, {}), '')
+  assert.equal(describeUpgrade(2, OWN_VERSIONS, {}, {}), '')
+  assert.equal(describeUpgrade(0, OWN_VERSIONS, {}, {}), '')
   assert.equal(
-    raise(1, { supportedVersion: 4, agreedVersion: 4 }, { supportedVersion: 3, agreedVersion: 3 }, { supportedVersion: 9, agreedVersion: 9 }),
+    describeUpgrade(
+      1,
+      { supportedVersion: 4, agreedVersion: 4 },
+      { supportedVersion: 3, agreedVersion: 3 },
+      { supportedVersion: 9, agreedVersion: 9 },
+    ),
     'to 3',
   )
 })

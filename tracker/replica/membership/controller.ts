@@ -15,7 +15,7 @@ import {
 import { tooOldMessage } from './cluster-version.ts'
 import { planMembershipChange } from './plan.ts'
 import { decideRequest, type MembershipRequest, notLeaderMessageOf } from './requests.ts'
-import type { MembershipStep, ClusterView } from './view.ts'
+import type { ClusterView, MembershipStep } from './view.ts'
 
 /** Interval between checks for automatic changes. */
 const RECONCILE_INTERVAL_MS = 1000
@@ -44,8 +44,8 @@ export type MembershipReply = {
 
 export class MembershipController {
   private readonly options: MembershipControllerOptions
-  private busy = false
-  private dueMs = Number.NEGATIVE_INFINITY
+  private changeInProgress = false
+  private nextReconcileMs = Number.NEGATIVE_INFINITY
   /** What the next automatic change is waiting for, or '' if nothing. Shown in the status. */
   pendingReason = ''
 
@@ -56,51 +56,53 @@ export class MembershipController {
   /** Handles an administrator's request. Resolves with the outcome and a human-readable message. */
   async request(request: MembershipRequest): Promise<MembershipReply> {
     const view = this.options.view()
-    if (!view.isLeader) return reply(false, notLeaderMessageOf(view), true)
-    if (this.busy) return reply(false, 'a membership change is already in progress: retry in a moment', true)
-    return await this.execute(decideRequest(view, request), request.kind === 'transfer')
+    if (!view.isLeader) return membershipReply(false, notLeaderMessageOf(view), true)
+    if (this.changeInProgress)
+      return membershipReply(false, 'a membership change is already in progress: retry in a moment', true)
+    return await this.executeStep(decideRequest(view, request), request.kind === 'transfer')
   }
 
   /** True while a change is in progress. */
   get isChanging(): boolean {
-    return this.busy
+    return this.changeInProgress
   }
 
   /** Time at which `runOnce` next has work. */
   get nextDueMs(): number {
-    return this.busy ? Number.POSITIVE_INFINITY : this.dueMs
+    return this.changeInProgress ? Number.POSITIVE_INFINITY : this.nextReconcileMs
   }
 
   /** Runs at most one automatic step, if one is due. Callers need not await it. */
   async runOnce(nowMs: number): Promise<void> {
-    if (this.busy || nowMs < this.dueMs) return
-    this.dueMs = nowMs + RECONCILE_INTERVAL_MS
+    if (this.changeInProgress || nowMs < this.nextReconcileMs) return
+    this.nextReconcileMs = nowMs + RECONCILE_INTERVAL_MS
     const step = planMembershipChange(this.options.view())
     this.pendingReason = step?.kind === 'wait' ? step.message : ''
-    if (step?.kind === 'change' || step?.kind === 'transfer') await this.execute(step, false)
+    if (step?.kind === 'change' || step?.kind === 'transfer') await this.executeStep(step, false)
   }
 
-  private async execute(step: MembershipStep, transferRequested: boolean): Promise<MembershipReply> {
-    if (step.kind === 'done') return reply(true, step.message)
-    if (step.kind === 'wait') return reply(false, step.message, true)
-    if (step.kind === 'refused') return { ...reply(false, step.message), final: step.final === true }
-    this.busy = true
+  private async executeStep(step: MembershipStep, transferRequested: boolean): Promise<MembershipReply> {
+    if (step.kind === 'done') return membershipReply(true, step.message)
+    if (step.kind === 'wait') return membershipReply(false, step.message, true)
+    if (step.kind === 'refused')
+      return { ...membershipReply(false, step.message), final: step.final === true }
+    this.changeInProgress = true
     try {
       if (step.kind === 'transfer') return await this.transferLeadership(step, transferRequested)
       const outcome = await this.options.propose(step.change)
       if (outcome === 'refused')
-        return reply(false, 'another membership change was in progress: retry the request', true)
+        return membershipReply(false, 'another membership change was in progress: retry the request', true)
       if (outcome === 'unknown')
-        return reply(
+        return membershipReply(
           false,
           'the membership change timed out and may still be committed: check `skep ctl members`',
           true,
         )
       this.options.onChanged(step.message)
-      if (step.change.transition === 'joint-explicit') this.dueMs = Number.NEGATIVE_INFINITY
-      return reply(true, step.message)
+      if (step.change.transition === 'joint-explicit') this.nextReconcileMs = Number.NEGATIVE_INFINITY
+      return membershipReply(true, step.message)
     } finally {
-      this.busy = false
+      this.changeInProgress = false
     }
   }
 
@@ -109,11 +111,11 @@ export class MembershipController {
     requested: boolean,
   ): Promise<MembershipReply> {
     const error = await this.options.transfer(step.to)
-    if (error !== '') return reply(false, error, true)
+    if (error !== '') return membershipReply(false, error, true)
     const to = nameOf(this.options.view().directory, step.to)
     return requested
-      ? reply(true, `${to} is now the leader`)
-      : reply(false, `${step.message}: done, so repeat the request on ${to}`, true)
+      ? membershipReply(true, `${to} is now the leader`)
+      : membershipReply(false, `${step.message}: done, so repeat the request on ${to}`, true)
   }
 
   /** Handles a request from a joining or leaving replica, for `Receiver.onQuery`. */
@@ -126,11 +128,11 @@ export class MembershipController {
             sentence: 'the membership request is malformed or from an unsupported version',
             final: true,
           }
-        : await this.reply(query),
+        : await this.respondToQuery(query),
     )
   }
 
-  private async reply(query: MembershipQuery): Promise<MembershipResponse> {
+  private async respondToQuery(query: MembershipQuery): Promise<MembershipResponse> {
     const { clusterId, memberId: id, name, birth } = this.options.identity
     if (query.ask === 'who' || query.ask === 'pledge') return { is: 'member', name, clusterId, id }
     if (query.clusterId !== clusterId)
@@ -161,7 +163,7 @@ export class MembershipController {
   }
 }
 
-const reply = (ok: boolean, message: string, retryable = false): MembershipReply => ({
+const membershipReply = (ok: boolean, message: string, retryable = false): MembershipReply => ({
   ok,
   message,
   retryable,

@@ -3,7 +3,9 @@
 // for those.
 
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
-import { Counter, Numbers, testCore } from '../counter.case.ts'
+import { Counter, NumberEntrySource, testCore } from '../counter.case.ts'
+import { memberIdsOf } from '../directory/directory.ts'
+import { MembersMachine } from '../directory/members-machine.ts'
 import { OPTIONS } from '../log/log.case.ts'
 import type { LogStore } from '../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../log/memory.ts'
@@ -14,10 +16,8 @@ import { SnapshotTransfers } from '../snapshot/streams.ts'
 import type { StreamOut } from '../transport/frames/types.ts'
 import { StreamFailed } from '../transport/frames/types.ts'
 import type { Identity } from './bootstrap/decide.ts'
-import { firstDirectory, initLogForIdentity } from './bootstrap/flow.ts'
+import { initialDirectory, initLogForIdentity } from './bootstrap/flow.ts'
 import { MembershipController } from './controller.ts'
-import { idsOf } from '../directory/directory.ts'
-import { MembersMachine } from '../directory/members-machine.ts'
 import type { ClusterView } from './view.ts'
 
 const TICK_MS = 100
@@ -39,13 +39,13 @@ export class Node {
   readonly disk: MemoryDisk
   readonly log: LogStore
   readonly counter: Counter
-  readonly numbers = new Numbers()
+  readonly numbers = new NumberEntrySource()
   readonly machine: MembersMachine
   readonly replica: Replica
   readonly transfers: SnapshotTransfers
   readonly controller: MembershipController
   readonly lastContactMs = new Map<number, number>()
-  readonly told: string[] = []
+  readonly statusMessages: string[] = []
   readonly removedIds: number[]
   isUp = true
 
@@ -63,7 +63,9 @@ export class Node {
       group: 0,
       log,
       now,
-      transport: { openStream: (_g, to, head, totalBytes) => group.stream(id, to, head, totalBytes) },
+      transport: {
+        openStream: (_g, to, head, totalBytes) => group.openSnapshotStream(id, to, head, totalBytes),
+      },
       yieldToEventLoop: () => Promise.resolve(),
       partBytes: 64,
       report: (to, ok) => this.replica.reportSnapshot(to, ok),
@@ -85,7 +87,7 @@ export class Node {
       onLostLeadership: () => this.transfers.retainOnly(null),
       onConfigurationChange: (...args: Parameters<MembersMachine['onConfigurationChange']>) => {
         this.machine.onConfigurationChange(...args)
-        this.transfers.retainOnly(new Set(idsOf(args[0])))
+        this.transfers.retainOnly(new Set(memberIdsOf(args[0])))
       },
     }
     this.replica = new Replica(
@@ -112,7 +114,7 @@ export class Node {
       clusterVersion: () => 1,
       propose: (change) => this.replica.proposeConfChange(change),
       transfer: (to) => this.transfer(to),
-      onChanged: (message) => void this.told.push(message),
+      onChanged: (message) => void this.statusMessages.push(message),
     })
   }
 
@@ -121,7 +123,7 @@ export class Node {
     await initLogForIdentity(log, identity)
     const counter = new Counter()
     const removedIds: number[] = []
-    const machine = new MembersMachine(counter, firstDirectory(identity), (id) => void removedIds.push(id))
+    const machine = new MembersMachine(counter, initialDirectory(identity), (id) => void removedIds.push(id))
     await restoreSnapshot(log, machine)
     return new Node(group, identity, disk, log, { machine, counter, removedIds })
   }
@@ -159,7 +161,7 @@ export class Node {
     return this.replica.status.leader === to ? '' : 'the leadership transfer timed out'
   }
 
-  async work(): Promise<boolean> {
+  async runPendingWork(): Promise<boolean> {
     let didWork = false
     for (
       let what = this.replica.runOnce(this.group.nowMs);
@@ -229,19 +231,19 @@ export class Group {
     for (let i = 0; i < 20 && this.leader === undefined; i++) {
       const { liveNodes: liveMember } = this
       liveMember[i % liveMember.length]!.replica.campaign()
-      await this.until(() => this.leader !== undefined, 15)
+      await this.runUntil(() => this.leader !== undefined, 15)
     }
     if (this.leader === undefined) throw new Error('no leader was elected')
   }
 
   /** Ticks until the condition is true. Returns false if it is still false after `ticks`. */
-  async until(what: () => boolean, ticks = 400): Promise<boolean> {
+  async runUntil(what: () => boolean, ticks = 400): Promise<boolean> {
     for (let i = 0; i < ticks; i++) {
       if (what()) return true
       this.nowMs += TICK_MS
       for (let busy = true; busy; ) {
         busy = false
-        for (const n of this.liveNodes) busy = (await n.work()) || busy
+        for (const n of this.liveNodes) busy = (await n.runPendingWork()) || busy
         for (const { from, to, message } of this.inFlight.splice(0)) {
           const node = this.nodes.get(to)
           if (node?.isUp !== true || this.nodes.get(from)?.isUp !== true) continue
@@ -256,7 +258,7 @@ export class Group {
     return what()
   }
 
-  stream(from: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
+  openSnapshotStream(from: number, to: number, head: Uint8Array, totalBytes: number): StreamOut {
     const node = this.nodes.get(to)
     const breaksAt = this.streamBreaks.shift() ?? Number.POSITIVE_INFINITY
     let parts = 0

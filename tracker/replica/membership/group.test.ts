@@ -4,28 +4,28 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ConfState } from '@skep/raft'
-import { decodeMembershipResponse, encodeMembershipResponse } from './bootstrap/messages.ts'
 import { checkAdmission, memberRoleOf, nameOf, peersOf } from '../directory/directory.ts'
+import { decodeMembershipResponse, encodeMembershipResponse } from './bootstrap/messages.ts'
 import { Group, identityOf, type Node } from './group.case.ts'
 import { leaveGroup } from './leave.ts'
 
-const R0 = { name: 'r0', id: 1, address: 'r0:1' }
+const FIRST_MEMBER = { name: 'r0', id: 1, address: 'r0:1' }
 
-const add = (g: Group, id: number, name: string): Promise<{ ok: boolean; message: string }> =>
+const requestAdd = (g: Group, id: number, name: string): Promise<{ ok: boolean; message: string }> =>
   g.leader!.controller.request({ kind: 'add', id, name, address: `${name}:1` })
 
 const addMember = async (g: Group, id: number, name: string): Promise<Node> => {
   const node = await g.start({ ...identityOf(id, name, []), known: g.leader!.machine.directory.members })
-  const reply = add(g, id, name)
-  await g.until(() => node.replica.applied > 0)
+  const reply = requestAdd(g, id, name)
+  await g.runUntil(() => node.replica.applied > 0)
   assert.deepEqual((await reply).ok, true, (await reply).message)
   return node
 }
 
-const write = async (g: Group, ...numbers: number[]): Promise<void> => {
+const commitNumbers = async (g: Group, ...numbers: number[]): Promise<void> => {
   const leader = g.leader!
   leader.numbers.queue.push(...numbers)
-  assert.ok(await g.until(() => leader.numbers.queue.length === 0))
+  assert.ok(await g.runUntil(() => leader.numbers.queue.length === 0))
 }
 
 /** Asserts that all live nodes converge on the same state, directory and voters. */
@@ -34,7 +34,7 @@ const assertConverged = async (g: Group): Promise<void> => {
     const leader = g.leader
     return leader !== undefined && g.liveNodes.every((n) => n.replica.applied === leader.replica.applied)
   }
-  assert.ok(await g.until(same))
+  assert.ok(await g.runUntil(same))
   for (const n of g.liveNodes) {
     assert.equal(n.counter.sum, g.leader!.counter.sum)
     assert.deepEqual(n.machine.directory, g.leader!.machine.directory)
@@ -43,31 +43,31 @@ const assertConverged = async (g: Group): Promise<void> => {
   }
 }
 
-const voters = (g: Group): string =>
+const formatVoters = (g: Group): string =>
   [...g.leader!.replica.confState.voters]
     .map((id) => nameOf(g.leader!.machine.directory, id))
     .sort()
     .join(' ')
 
-const three = async (): Promise<Group> => {
+const startThreeMemberGroup = async (): Promise<Group> => {
   const g = await Group.create()
-  await g.start(identityOf(1, 'r0', [R0]))
+  await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))
   await g.elect()
-  await write(g, 1, 10, 100)
+  await commitNumbers(g, 1, 10, 100)
   await addMember(g, 2, 'r1')
   await addMember(g, 3, 'r2')
   const whole = ({ voters, votersOutgoing }: ConfState): boolean =>
     voters.length === 3 && votersOutgoing.length === 0
-  assert.ok(await g.until(() => whole(g.leader!.replica.confState)))
+  assert.ok(await g.runUntil(() => whole(g.leader!.replica.confState)))
   return g
 }
 
 test('growing from one to three members sends the state and promotes both learners together', async () => {
-  const g = await three()
+  const g = await startThreeMemberGroup()
   await assertConverged(g)
-  assert.equal(voters(g), 'r0 r1 r2')
+  assert.equal(formatVoters(g), 'r0 r1 r2')
   assert.equal(g.nodes.get(3)!.counter.sum, 111)
-  assert.deepEqual(g.leader!.told, [
+  assert.deepEqual(g.leader!.statusMessages, [
     'r1 joins as a learner',
     'r2 joins as a learner',
     'promoted r1, r2: the cluster now has 3 voters',
@@ -77,16 +77,16 @@ test('growing from one to three members sends the state and promotes both learne
     peersOf(g.nodes.get(2)!.machine.directory, 2).map((p) => `${p.name} ${p.address.host}`),
     ['r0 r0', 'r2 r2'],
   )
-  await write(g, 1000)
+  await commitNumbers(g, 1000)
   await assertConverged(g)
   assert.equal(g.nodes.get(2)!.counter.sum, 1111)
 })
 
 test('a snapshot transfer completes despite repeatedly broken streams', async () => {
   const g = await Group.create()
-  await g.start(identityOf(1, 'r0', [R0]))
+  await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))
   await g.elect()
-  await write(g, ...Array.from({ length: 40 }, (_, i) => i))
+  await commitNumbers(g, ...Array.from({ length: 40 }, (_, i) => i))
   g.streamBreaks = [0, 1, 0]
   await addMember(g, 2, 'r1')
   await assertConverged(g)
@@ -95,17 +95,17 @@ test('a snapshot transfer completes despite repeatedly broken streams', async ()
 })
 
 test('a member behind the compacted log gets a snapshot while writes continue', async () => {
-  const g = await three()
+  const g = await startThreeMemberGroup()
   g.snapshotLogBytes = 2000
   for (const id of [1, 2, 3]) await g.restart(id)
   await g.elect()
   const away = [1, 2, 3].find((id) => id !== g.leader!.id)!
   g.kill(away)
-  for (let i = 0; i < 60; i++) await write(g, 1, 1, 1, 1, 1)
+  for (let i = 0; i < 60; i++) await commitNumbers(g, 1, 1, 1, 1, 1)
   assert.ok(g.leader!.log.firstIndex > 100)
   const back = await g.restart(away)
   const installed = back.replica.applied
-  await write(g, 5)
+  await commitNumbers(g, 5)
   await assertConverged(g)
   assert.ok(back.log.snapshot!.index > installed)
   assert.equal(back.transfers.receiver.received, 1)
@@ -113,16 +113,16 @@ test('a member behind the compacted log gets a snapshot while writes continue', 
 })
 
 test("a new member with a lost voter's name replaces it in one change, and the old ID is rejected", async () => {
-  const g = await three()
+  const g = await startThreeMemberGroup()
   const lost = [2, 3].find((id) => id !== g.leader!.id)!
   const name = g.nodes.get(lost)!.identity.name
   g.kill(lost)
-  await write(g, 7)
-  await g.until(() => false, 15)
+  await commitNumbers(g, 7)
+  await g.runUntil(() => false, 15)
   await addMember(g, 9, name)
-  assert.ok(await g.until(() => !g.leader!.machine.directory.members.some((m) => m.id === lost)))
+  assert.ok(await g.runUntil(() => !g.leader!.machine.directory.members.some((m) => m.id === lost)))
   await assertConverged(g)
-  assert.equal(voters(g), 'r0 r1 r2')
+  assert.equal(formatVoters(g), 'r0 r1 r2')
   for (const n of g.liveNodes) {
     const { directory } = n.machine
     const { confState, applied } = n.replica
@@ -138,16 +138,19 @@ test("a new member with a lost voter's name replaces it in one change, and the o
     assert.equal(rejection?.code, 'removed member')
     assert.match(rejection!.message, /delete its data directory and start it with --join/)
     assert.equal(checkAdmission(directory, confState, applied, { from: 9, name }), null)
-    assert.equal(checkAdmission(directory, confState, applied, { from: 55, name: 'x' })?.code, 'unknown member')
+    assert.equal(
+      checkAdmission(directory, confState, applied, { from: 55, name: 'x' })?.code,
+      'unknown member',
+    )
     assert.equal(checkAdmission(directory, confState, 0, { from: 55, name: 'x' }), null)
   }
-  const again = await add(g, lost, name)
+  const again = await requestAdd(g, lost, name)
   assert.match(again.message, /member IDs are never reused/)
 })
 
 test('the directory survives a full restart, from the log and from a snapshot', async () => {
   for (const snapshot of [false, true]) {
-    const g = await three()
+    const g = await startThreeMemberGroup()
     if (snapshot)
       for (const n of g.liveNodes) await n.replica.snapshots.take(n.replica.applied, n.replica.confState)
     const before = g.leader!.machine.directory
@@ -160,7 +163,7 @@ test('the directory survives a full restart, from the log and from a snapshot', 
 })
 
 test('a leaving leader transfers leadership and is removed, and another voter is demoted to keep the count odd', async () => {
-  const g = await three()
+  const g = await startThreeMemberGroup()
   const old = g.leader!
   g.autoPromote = false
   const left = leaveGroup({
@@ -177,7 +180,7 @@ test('a leaving leader transfers leadership and is removed, and another voter is
   })
   let result: string | null = null
   void left.then((s) => (result = s))
-  assert.ok(await g.until(() => result !== null))
+  assert.ok(await g.runUntil(() => result !== null))
   assert.equal(result, '')
   g.kill(old.id)
   await g.elect()
@@ -187,11 +190,11 @@ test('a leaving leader transfers leadership and is removed, and another voter is
     g.leader!.machine.directory.removed.map((m) => m.id),
     [old.id],
   )
-  await write(g, 3)
+  await commitNumbers(g, 3)
 })
 
 test('a leaving follower is released only after the joint configuration ends', async () => {
-  const g = await three()
+  const g = await startThreeMemberGroup()
   g.autoPromote = false
   const leader = g.leader!
   const leaver = g.liveNodes.find((n) => n !== leader)!
@@ -212,7 +215,7 @@ test('a leaving follower is released only after the joint configuration ends', a
   })
   let outcome: string | null = null
   void left.then((s) => (outcome = s))
-  assert.ok(await g.until(() => outcome !== null))
+  assert.ok(await g.runUntil(() => outcome !== null))
   assert.equal(outcome, '')
   assert.ok(result.length > 0)
   assert.ok(!result.includes('done while still a member'), result.join(', '))
@@ -220,20 +223,20 @@ test('a leaving follower is released only after the joint configuration ends', a
 
 test('removing the last voter promotes a learner in the same change', async () => {
   const g = await Group.create()
-  await g.start(identityOf(1, 'r0', [R0]))
+  await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))
   await g.elect()
-  await write(g, 4)
+  await commitNumbers(g, 4)
   const successor = await addMember(g, 2, 'r1')
   await assertConverged(g)
   const reply = g.leader!.controller.request({ kind: 'remove', target: 'r0' })
-  assert.ok(await g.until(() => successor.replica.isLeader))
+  assert.ok(await g.runUntil(() => successor.replica.isLeader))
   assert.match((await reply).message, /r0 is removed, and r1 replaces it as a voter/)
   // The remaining member leaves the joint configuration, so no other member needs to learn that it ended.
   assert.deepEqual(successor.replica.confState.votersOutgoing, [1])
-  assert.ok(await g.until(() => successor.replica.confState.votersOutgoing.length === 0))
+  assert.ok(await g.runUntil(() => successor.replica.confState.votersOutgoing.length === 0))
   assert.ok(successor.replica.isLeader)
   g.kill(1)
-  await write(g, 6)
+  await commitNumbers(g, 6)
   assert.equal(successor.counter.sum, 10)
   assert.deepEqual(
     successor.machine.directory.members.map((m) => m.name),
@@ -242,10 +245,10 @@ test('removing the last voter promotes a learner in the same change', async () =
 })
 
 test('of two concurrent requests, one succeeds and the other is told to retry', async () => {
-  const g = await three()
+  const g = await startThreeMemberGroup()
   g.autoPromote = false
-  const [one, two] = [add(g, 11, 'r7'), add(g, 12, 'r8')]
-  await g.until(() => false, 5)
+  const [one, two] = [requestAdd(g, 11, 'r7'), requestAdd(g, 12, 'r8')]
+  await g.runUntil(() => false, 5)
   assert.deepEqual([(await one).ok, (await two).ok], [true, false])
   assert.match((await two).message, /already in progress/)
   const follower = g.liveNodes.find((n) => !n.replica.isLeader)!

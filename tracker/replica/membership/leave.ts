@@ -7,7 +7,7 @@ import { decodeMembershipResponse, encodeMembershipQuery } from './bootstrap/mes
 import type { MembershipController } from './controller.ts'
 import type { ClusterView } from './view.ts'
 
-const ROUND_MS = 200
+const RETRY_INTERVAL_MS = 200
 
 export type LeaveOptions = {
   readonly identity: Identity
@@ -46,6 +46,6 @@ export const leaveGroup = async (o: LeaveOptions): Promise<string> => {
       if (response !== null && 'sentence' in response) reason = response.sentence
     }
     if (o.now() >= o.untilMs) return `timed out leaving the cluster: ${reason}`
-    await o.pause(ROUND_MS)
+    await o.pause(RETRY_INTERVAL_MS)
   }
 }

@@ -6,9 +6,28 @@
 // by starting a new replica under the same name.
 
 import { nameOf } from '../directory/directory.ts'
-import { renumber } from './renumber.ts'
-import { addressChangeStep, isAlive, bestLeader, byName, isCaughtUp, confChangeTo, checkQuorum, evenVotersMessage, isLearner, isVoter, isJoint, describeLag, memberOf, names, promotable, type MembershipStep, type ClusterView, wait } from './view.ts'
 import { largestOddUpTo } from '../directory/voters.ts'
+import { renumber } from './renumber.ts'
+import {
+  addressChangeStep,
+  type ClusterView,
+  checkQuorum,
+  confChangeTo,
+  describeLag,
+  evenVotersMessage,
+  formatMemberNames,
+  isAlive,
+  isCaughtUp,
+  isJoint,
+  isLearner,
+  isVoter,
+  type MembershipStep,
+  memberOf,
+  pickBestLeader,
+  promotableLearners,
+  sortByName,
+  waitStep,
+} from './view.ts'
 
 /**
  * Returns the next automatic step, or null if there is nothing to do. A `wait` step gives the reason for the
@@ -16,23 +35,33 @@ import { largestOddUpTo } from '../directory/voters.ts'
  */
 export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
   if (!v.isLeader) return null
-  if (isJoint(v.confState)) return leaveJoint(v)
+  if (isJoint(v.confState)) return leaveJointConfiguration(v)
   // Without a quorum the change could not commit and would only block the next one.
   if (checkQuorum(v, v.confState.voters) !== null) return null
-  return updateAddress(v) ?? renumber(v) ?? replace(v) ?? (v.autoPromote ? (promoteLearners(v) ?? demoteToOddCount(v)) : null)
+  return (
+    updateAddress(v) ??
+    renumber(v) ??
+    replaceLostMember(v) ??
+    (v.autoPromote ? (promoteLearners(v) ?? demoteToOddCount(v)) : null)
+  )
 }
 
 /**
  * Leaves an explicit joint configuration; other kinds end automatically. An outgoing leader first transfers
  * leadership to a remaining voter.
  */
-const leaveJoint = (v: ClusterView): MembershipStep | null => {
+const leaveJointConfiguration = (v: ClusterView): MembershipStep | null => {
   if (v.confState.autoLeave) return null
   if (!isVoter(v, v.self)) {
-    const to = bestLeader(v, v.confState.voters)
+    const to = pickBestLeader(v, v.confState.voters)
     const name = nameOf(v.directory, v.self)
-    if (to === null) return wait(`${name} is leaving the voters, but no remaining voter can take over as leader yet`)
-    return { kind: 'transfer', to, message: `transferring leadership to ${nameOf(v.directory, to)} because ${name} is leaving the voters` }
+    if (to === null)
+      return waitStep(`${name} is leaving the voters, but no remaining voter can take over as leader yet`)
+    return {
+      kind: 'transfer',
+      to,
+      message: `transferring leadership to ${nameOf(v.directory, to)} because ${name} is leaving the voters`,
+    }
   }
   const change = { steps: [], transition: 'auto', context: new Uint8Array() } as const
   return { kind: 'change', change, message: 'the joint membership change is complete' }
@@ -51,14 +80,14 @@ const updateAddress = (v: ClusterView): MembershipStep | null => {
  * Replaces a lost member with a new one of the same name. A voter is swapped in one joint change, once the
  * new member has caught up.
  */
-const replace = (v: ClusterView): MembershipStep | null => {
+const replaceLostMember = (v: ClusterView): MembershipStep | null => {
   let waiting: MembershipStep | null = null
-  for (const id of byName(v, v.confState.learners)) {
+  for (const id of sortByName(v, v.confState.learners)) {
     const { name } = memberOf(v, id)
     const old = v.directory.members.find((m) => m.id !== id && m.name === name && name !== '')
     if (old === undefined || !isAlive(v, id) || (isAlive(v, old.id) && isLearner(v, old.id))) continue
     if (isAlive(v, old.id)) {
-      waiting ??= wait(
+      waiting ??= waitStep(
         `${nameOf(v.directory, old.id)} is responding again, so ${nameOf(v.directory, id)} does not replace it: ` +
           `stop one of the two, or remove the new member (skep ctl remove ${id})`,
       )
@@ -77,7 +106,7 @@ const replace = (v: ClusterView): MembershipStep | null => {
       }
     if (!isVoter(v, old.id)) continue
     if (!isCaughtUp(v, id)) {
-      waiting ??= wait(
+      waiting ??= waitStep(
         `${describeLag(v, id)}: it will replace the lost voter (member ${old.id}) once it has caught up`,
       )
       continue
@@ -85,7 +114,7 @@ const replace = (v: ClusterView): MembershipStep | null => {
     const next = [...voters.filter((o) => o !== old.id), id]
     const quorumError = checkQuorum(v, next)
     if (quorumError !== null) {
-      waiting ??= wait(quorumError)
+      waiting ??= waitStep(quorumError)
       continue
     }
     const { learner, ...record } = memberOf(v, id)
@@ -106,7 +135,7 @@ const replace = (v: ClusterView): MembershipStep | null => {
 /** Promotes as many learners as keeps the number of voters odd and within `maxVoters`. */
 const promoteLearners = (v: ClusterView): MembershipStep | null => {
   const { voters, learners } = v.confState
-  const ready = promotable(v)
+  const ready = promotableLearners(v)
   const target = largestOddUpTo(Math.min(voters.length + ready.length, v.maxVoters))
   if (target <= voters.length) return null
   const chosen = ready.slice(0, target - voters.length)
@@ -119,7 +148,7 @@ const promoteLearners = (v: ClusterView): MembershipStep | null => {
       next,
       learners.filter((id) => !chosen.includes(id)),
     ),
-    message: `promoted ${names(v, chosen)}: the cluster now has ${next.length} voters`,
+    message: `promoted ${formatMemberNames(v, chosen)}: the cluster now has ${next.length} voters`,
   }
 }
 
@@ -130,7 +159,7 @@ const promoteLearners = (v: ClusterView): MembershipStep | null => {
 const demoteToOddCount = (v: ClusterView): MembershipStep | null => {
   const { voters, learners } = v.confState
   if (voters.length % 2 === 1) return null
-  const others = byName(
+  const others = sortByName(
     v,
     voters.filter((id) => id !== v.self),
   )

@@ -19,7 +19,7 @@ import { encodeConfChange, recover } from './recover.ts'
 const NAMES = ['r0', 'r1', 'r2']
 const MEMBERS = NAMES.map((name, i) => ({ name, id: i + 1, address: `${name}:1` }))
 
-const bootstrapped = async (members = MEMBERS): Promise<Group> => {
+const startBootstrappedGroup = async (members = MEMBERS): Promise<Group> => {
   const g = await Group.create()
   for (const m of members) {
     const node = await g.start(identityOf(m.id, m.name, members))
@@ -29,15 +29,15 @@ const bootstrapped = async (members = MEMBERS): Promise<Group> => {
   return g
 }
 
-const write = async (g: Group, ...numbers: number[]): Promise<void> => {
+const commitNumbers = async (g: Group, ...numbers: number[]): Promise<void> => {
   g.leader!.numbers.queue.push(...numbers)
   const { sum } = g.leader!.counter
   const goal = sum + numbers.reduce((a, b) => a + b, 0)
-  assert.ok(await g.until(() => g.liveNodes.every((n) => n.counter.sum === goal)))
+  assert.ok(await g.runUntil(() => g.liveNodes.every((n) => n.counter.sum === goal)))
 }
 
 /** Stops all nodes, recovers `who` and restarts it in a new group. */
-const recovered = async (
+const recoverMember = async (
   g: Group,
   who: number,
 ): Promise<{ node: Node; isSoleVoter: Group; text: string }> => {
@@ -60,9 +60,9 @@ const recovered = async (
 }
 
 test('one of three members recovers with all its data and rejects the others', async () => {
-  const g = await bootstrapped()
-  await write(g, 1, 10, 100)
-  const { node, isSoleVoter, text } = await recovered(g, 2)
+  const g = await startBootstrappedGroup()
+  await commitNumbers(g, 1, 10, 100)
+  const { node, isSoleVoter, text } = await recoverMember(g, 2)
   assert.equal(node.counter.sum, 111)
   assert.deepEqual([node.replica.confState.voters, node.replica.confState.learners], [[2], []])
   assert.deepEqual(
@@ -77,32 +77,35 @@ test('one of three members recovers with all its data and rejects the others', a
   const { confState, applied } = node.replica
   assert.equal(checkAdmission(directory, confState, applied, { from: 3, name: 'r2' })?.code, 'removed member')
   node.numbers.queue.push(1000)
-  assert.ok(await isSoleVoter.until(() => node.counter.sum === 1111))
+  assert.ok(await isSoleVoter.runUntil(() => node.counter.sum === 1111))
   assert.match(text, /r1 continues as the only member, with all log entries up to index \d+/)
   assert.match(text, /Removed from the cluster: r0 \(member 1\), r2 \(member 3\)/)
   assert.match(text, /no removed member is running/)
 })
 
 test('entries not known to be committed are kept and counted', async () => {
-  const g = await bootstrapped()
-  await write(g, 1)
+  const g = await startBootstrappedGroup()
+  await commitNumbers(g, 1)
   const leader = g.leader!
   for (const n of g.liveNodes) if (n !== leader) g.kill(n.id)
   leader.numbers.queue.push(50)
-  await g.until(() => false, 2)
+  await g.runUntil(() => false, 2)
   const log = await openLog(leader.disk.crash(), OPTIONS)
   const report = await recover(log, await testCore(), false, 1)
   assert.equal(report.uncertain, 1)
   assert.match(report.messages.join('\n'), /Kept: 1 entry not known to be committed\./)
   await log.close()
-  const { node } = await recovered(g, leader.id)
+  const { node } = await recoverMember(g, leader.id)
   assert.equal(node.counter.sum, 51)
 })
 
 test('a learner can be recovered, with a warning that it may lack more data', async () => {
-  const g = await bootstrapped([...MEMBERS, { name: 'r3', id: 4, address: 'r3:1', learner: true } as never])
-  await write(g, 8)
-  const { node, text } = await recovered(g, 4)
+  const g = await startBootstrappedGroup([
+    ...MEMBERS,
+    { name: 'r3', id: 4, address: 'r3:1', learner: true } as never,
+  ])
+  await commitNumbers(g, 8)
+  const { node, text } = await recoverMember(g, 4)
   assert.deepEqual([node.counter.sum, node.replica.confState.voters], [8, [4]])
   assert.match(text, /r3 was a learner/)
 })
@@ -123,7 +126,7 @@ test('recovery works in the middle of a joint configuration change', async () =>
     ]),
   }
   await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [isJoint], sync: true })
-  const after = await recovered(g, 1)
+  const after = await recoverMember(g, 1)
   assert.deepEqual(after.node.replica.confState.voters, [1])
   assert.deepEqual(
     after.node.machine.directory.members.map((m) => m.id),
@@ -132,13 +135,13 @@ test('recovery works in the middle of a joint configuration change', async () =>
 })
 
 test('recovery reads names from the snapshot and is idempotent', async () => {
-  const g = await bootstrapped()
-  await write(g, 5)
+  const g = await startBootstrappedGroup()
+  await commitNumbers(g, 5)
   const one = g.nodes.get(1)!
   void g.leader!.controller.request({ kind: 'add', id: 9, name: 'r9', address: 'r9:1' })
-  assert.ok(await g.until(() => one.machine.directory.members.some((m) => m.id === 9)))
+  assert.ok(await g.runUntil(() => one.machine.directory.members.some((m) => m.id === 9)))
   await one.replica.snapshots.take(one.replica.applied, one.replica.confState)
-  const { node, isSoleVoter, text } = await recovered(g, 1)
+  const { node, isSoleVoter, text } = await recoverMember(g, 1)
   assert.match(text, /r1 \(member 2\), r2 \(member 3\), r9 \(member 9, learner\)/)
   assert.equal(node.counter.sum, 5)
   isSoleVoter.kill(1)

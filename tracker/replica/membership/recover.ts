@@ -7,12 +7,12 @@
 // so that no entries from an old leader can follow.
 
 import { type ConfChange, type ConfState, type Core, ENTRY_CONF_CHANGE_V2, type Entry } from '@skep/raft'
-import { applyConfiguration, type Directory, idsOf, nameOf } from '../directory/directory.ts'
+import { applyConfiguration, type Directory, memberIdsOf, nameOf } from '../directory/directory.ts'
 import { decodeDirectory } from '../directory/members-machine.ts'
 import { newestEntries } from '../log/initialize.ts'
 import type { LogStore } from '../log/log.ts'
 import { decodeIdentity, type Identity } from './bootstrap/decide.ts'
-import { firstDirectory } from './bootstrap/flow.ts'
+import { initialDirectory } from './bootstrap/flow.ts'
 
 export type RecoverReport = {
   /** The reason why recovery is impossible, or null. */
@@ -43,18 +43,18 @@ export const recover = async (
   const identity = log.identity === null ? null : decodeIdentity(log.identity, clusterVersion)
   const error = checkRecoverable(log, identity)
   if (error !== null || identity === null) return rejectedReport(identity, error ?? '')
-  const { confState, directory } = await replay(log, core, identity)
+  const { confState, directory } = await replayConfiguration(log, core, identity)
   const id = identity.memberId
-  const known = idsOf(confState).includes(id)
+  const known = memberIdsOf(confState).includes(id)
   if (!known)
     return rejectedReport(
       identity,
       `${identity.name} (member ${id}) was removed from the cluster, so its state is outdated: recover ` +
         'from another replica, or delete this data directory and join again',
     )
-  const others = idsOf(confState).filter((o) => o !== id)
-  const entries = changes(log, confState, id)
-  const report = describe(log, identity, confState, directory, others)
+  const others = memberIdsOf(confState).filter((o) => o !== id)
+  const entries = soleMemberEntries(log, confState, id)
+  const report = describeRecovery(log, identity, confState, directory, others)
   if (!force || entries.length === 0) return report
   const term = report.term + 1
   const last = entries.at(-1)!.index
@@ -94,13 +94,13 @@ const rejectedReport = (identity: Identity | null, message: string): RecoverRepo
  * Returns the configuration and directory at the end of the log, using the core to apply configuration
  * changes.
  */
-const replay = async (
+const replayConfiguration = async (
   log: LogStore,
   core: Core,
   identity: Identity,
 ): Promise<{ confState: ConfState; directory: Directory }> => {
   const snapshot = log.snapshot!
-  let directory = firstDirectory(identity)
+  let directory = initialDirectory(identity)
   if (snapshot.chunks > 0)
     for await (const chunk of log.readSnapshot(snapshot)) {
       directory = decodeDirectory(chunk) ?? directory
@@ -139,11 +139,11 @@ const replay = async (
 }
 
 /** Returns the entries that leave `id` as the only member, as a sequence of individually valid changes. */
-const changes = (log: LogStore, c: ConfState, id: number): Entry[] => {
+const soleMemberEntries = (log: LogStore, c: ConfState, id: number): Entry[] => {
   const list: ConfChange['steps'][] = []
   if (c.votersOutgoing.length > 0) list.push([])
   if (!c.voters.includes(id)) list.push([{ type: 'add-voter', id }])
-  for (const other of idsOf(c)) {
+  for (const other of memberIdsOf(c)) {
     // Leaving the joint configuration has already removed the members that were only outgoing.
     const stays = c.voters.includes(other) || c.learners.includes(other) || c.learnersNext.includes(other)
     if (other !== id && stays) list.push([{ type: 'remove', id: other }])
@@ -156,7 +156,7 @@ const changes = (log: LogStore, c: ConfState, id: number): Entry[] => {
   }))
 }
 
-const TYPES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
+const CONF_CHANGE_TYPES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
 
 /**
  * Encodes a raftpb.ConfChangeV2 without context. Each step is a field 2 with type (1) and node ID (2). With
@@ -165,14 +165,19 @@ const TYPES = { 'add-voter': 0, remove: 1, 'add-learner': 3 } as const
 export const encodeConfChange = (steps: ConfChange['steps']): Uint8Array =>
   Uint8Array.from(
     steps.flatMap(({ type, id }) => {
-      const step = [...(TYPES[type] === 0 ? [] : [0x08, TYPES[type]]), 0x10, ...varint(id)]
+      const step = [
+        ...(CONF_CHANGE_TYPES[type] === 0 ? [] : [0x08, CONF_CHANGE_TYPES[type]]),
+        0x10,
+        ...encodeVarint(id),
+      ]
       return [0x12, step.length, ...step]
     }),
   )
 
-const varint = (n: number): number[] => (n < 128 ? [n] : [(n % 128) | 128, ...varint(Math.floor(n / 128))])
+const encodeVarint = (n: number): number[] =>
+  n < 128 ? [n] : [(n % 128) | 128, ...encodeVarint(Math.floor(n / 128))]
 
-const describe = (
+const describeRecovery = (
   log: LogStore,
   identity: Identity,
   confState: ConfState,

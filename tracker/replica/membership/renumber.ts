@@ -3,7 +3,12 @@
 // named members never share a number, and none is written while the cluster version does not support them.
 
 import { encodeContext, type Member } from '../directory/directory.ts'
-import { byNaturalName, lowestFree, numbersOf, ordinalNumber } from '../directory/numbers.ts'
+import {
+  compareNamesNaturally,
+  lowestFreeNumber,
+  memberNumbersOf,
+  ordinalNumber,
+} from '../directory/numbers.ts'
 import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.ts'
 
 /** A member that has been unreachable for this long loses its number to one that requests it. */
@@ -27,7 +32,7 @@ export const numberForNewMember = (
   name: string,
   desired: number,
 ): { readonly number?: number } | string => {
-  const now = numbersOf(v.directory.members)
+  const now = memberNumbersOf(v.directory.members)
   const others = v.directory.members.filter((m) => m.name !== name)
   const holder = others.find((m) => now.get(m.id) === desired && keepsNumber(v, m.id))
   if (desired > 0 && holder !== undefined) return numberTakenMessage(desired, holder.name, name)
@@ -36,7 +41,7 @@ export const numberForNewMember = (
   const taken = others.map((m) => now.get(m.id)!)
   const candidates = [desired, sameName === undefined ? 0 : now.get(sameName.id)!, ordinalNumber(name)]
   // An abandoned number is reassigned later, when the new member requests it in its status report.
-  return { number: candidates.find((n) => n > 0 && !taken.includes(n)) ?? lowestFree(taken) }
+  return { number: candidates.find((n) => n > 0 && !taken.includes(n)) ?? lowestFreeNumber(taken) }
 }
 
 /**
@@ -58,7 +63,7 @@ export const renumber = (v: ClusterView): MembershipStep | null => {
     kind: 'change',
     change: { steps: [{ type, id: first.id }], transition: 'auto', context: encodeContext(updated) },
     message: [...updated]
-      .sort(byNaturalName)
+      .sort(compareNamesNaturally)
       .map((m) => `${m.name} now has ID ${m.number}`)
       .join(', '),
   }
@@ -69,8 +74,8 @@ const resolveNumbers = (
   v: ClusterView,
   desiredNumbers: ReadonlyMap<number, number>,
 ): ReadonlyMap<number, number> => {
-  const members = [...v.directory.members].sort(byNaturalName)
-  const now = numbersOf(members)
+  const members = [...v.directory.members].sort(compareNamesNaturally)
+  const now = memberNumbersOf(members)
   const next = new Map(
     members.map((m) => [m.id, (isAlive(v, m.id) && desiredNumbers.get(m.id)) || now.get(m.id)!]),
   )
@@ -80,9 +85,9 @@ const resolveNumbers = (
   // A member keeps its old number if another one retains the requested number or an earlier name requests it
   // too. Each iteration reverts one more member, so the loop ends.
   const loses = (m: Member): boolean =>
-    !stays(m) && rivals(m).some((o) => (stays(o) ? keepsNumber(v, o.id) : byNaturalName(o, m) < 0))
+    !stays(m) && rivals(m).some((o) => (stays(o) ? keepsNumber(v, o.id) : compareNamesNaturally(o, m) < 0))
   for (let m = members.find(loses); m !== undefined; m = members.find(loses)) next.set(m.id, now.get(m.id)!)
   for (const m of members)
-    if (stays(m) && rivals(m).some((o) => !stays(o))) next.set(m.id, lowestFree([...next.values()]))
+    if (stays(m) && rivals(m).some((o) => !stays(o))) next.set(m.id, lowestFreeNumber([...next.values()]))
   return next
 }

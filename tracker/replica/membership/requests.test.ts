@@ -11,17 +11,17 @@ import {
   applyConfiguration,
   type Directory,
   EMPTY_DIRECTORY,
-  idsOf,
   type Member,
+  memberIdsOf,
   nameOf,
 } from '../directory/directory.ts'
-import { numbersOf } from '../directory/numbers.ts'
+import { memberNumbersOf } from '../directory/numbers.ts'
 import { planMembershipChange } from './plan.ts'
 import { decideRequest, type MembershipRequest } from './requests.ts'
-import { type ClusterView, type MembershipStep, majority } from './view.ts'
+import { type ClusterView, type MembershipStep, majoritySize } from './view.ts'
 
 type MemberState = { id: number; lag: number | null; silentMs: number | null }
-type World = {
+type ClusterModel = {
   self: number
   isLeader: boolean
   leader: number
@@ -35,7 +35,7 @@ type World = {
   desiredNumbers: Map<number, number> | null
 }
 
-const viewOf = (w: World): ClusterView => ({
+const viewOf = (w: ClusterModel): ClusterView => ({
   self: w.self,
   isLeader: w.isLeader,
   leader: w.leader,
@@ -67,7 +67,7 @@ const viewOf = (w: World): ClusterView => ({
 })
 
 /** Returns the configuration after a change, skipping the joint phase. */
-const after = (c: ConfState, change: ConfChange): ConfState => {
+const confStateAfter = (c: ConfState, change: ConfChange): ConfState => {
   const voters = new Set(c.voters)
   const learners = new Set(c.learners)
   for (const { type, id } of change.steps) {
@@ -79,8 +79,8 @@ const after = (c: ConfState, change: ConfChange): ConfState => {
   return { ...c, voters: [...voters], learners: [...learners], votersOutgoing: [] }
 }
 
-const put = (w: World, change: ConfChange): void => {
-  w.confState = after(w.confState, change)
+const applyConfChange = (w: ClusterModel, change: ConfChange): void => {
+  w.confState = confStateAfter(w.confState, change)
   const context = Buffer.from(change.context)
   // Mirrors `applyConfiguration`, without encoding an entry.
   const members =
@@ -94,7 +94,7 @@ const put = (w: World, change: ConfChange): void => {
   w.directory = { members: now, removed: removed.map((r) => (r.index === 0 ? { ...r, index: w.index } : r)) }
 }
 
-const cluster = (c: Case): World => {
+const parseClusterCase = (c: Case): ClusterModel => {
   const members: Member[] = []
   const voters: number[] = []
   const learners: number[] = []
@@ -146,7 +146,7 @@ const cluster = (c: Case): World => {
   }
 }
 
-const describeStep = (w: World, step: MembershipStep | null): string => {
+const describeStep = (w: ClusterModel, step: MembershipStep | null): string => {
   if (step === null) return 'nothing to do'
   if (step.kind !== 'change')
     return `${step.kind}${step.kind === 'transfer' ? ` to ${nameOf(w.directory, step.to)}` : ''}: ${step.message}`
@@ -156,7 +156,7 @@ const describeStep = (w: World, step: MembershipStep | null): string => {
   }
   const steps = step.change.steps.map((s) => `${s.type} ${call(s.id)}`).join(', ')
   const lines = [`change: ${steps || 'leave the joint configuration'}`, `  "${step.message}"`]
-  put(w, step.change)
+  applyConfChange(w, step.change)
   const list = (ids: readonly number[]): string =>
     [...ids]
       .map((id) => nameOf(w.directory, id))
@@ -166,8 +166,10 @@ const describeStep = (w: World, step: MembershipStep | null): string => {
   return lines.join('\n')
 }
 
-const numbersText = ({ directory: { members } }: World): string =>
-  [...numbersOf(members)].map(([id, number]) => `${nameOf({ members, removed: [] }, id)}=${number}`).join(' ')
+const formatMemberNumbers = ({ directory: { members } }: ClusterModel): string =>
+  [...memberNumbersOf(members)]
+    .map(([id, number]) => `${nameOf({ members, removed: [] }, id)}=${number}`)
+    .join(' ')
 
 const requestOf = (c: Case): MembershipRequest => {
   if (c.command === 'add')
@@ -185,17 +187,17 @@ const requestOf = (c: Case): MembershipRequest => {
   throw new Error(`${c.location}: unknown command ${c.command}`)
 }
 
-const FOLDER = new URL('testdata/', import.meta.url)
-for (const file of readdirSync(FOLDER))
+const TESTDATA_URL = new URL('testdata/', import.meta.url)
+for (const file of readdirSync(TESTDATA_URL))
   test(`membership cases in ${file}`, async () => {
-    let world: World | null = null
-    await runCases(new URL(file, FOLDER), (c) => {
+    let world: ClusterModel | null = null
+    await runCases(new URL(file, TESTDATA_URL), (c) => {
       if (c.command === 'cluster') {
-        world = cluster(c)
+        world = parseClusterCase(c)
         return 'ok'
       }
       if (world === null) throw new Error(`${c.location}: no cluster yet`)
-      if (c.command === 'numbers') return numbersText(world)
+      if (c.command === 'numbers') return formatMemberNumbers(world)
       if (c.command === 'request-number') {
         for (const [name, number] of c.options)
           world.desiredNumbers!.set(world.directory.members.find((m) => m.name === name)!.id, Number(number))
@@ -221,17 +223,17 @@ for (const file of readdirSync(FOLDER))
     })
   })
 
-type Act = readonly [what: number, a: number, b: number, lag: number, silentMs: number]
+type RandomAction = readonly [what: number, a: number, b: number, lag: number, silentMs: number]
 
 /**
  * Runs random requests and failures against a cluster with up to nine member names, calling `check` after
  * each.
  */
-const play = (
-  acts: readonly Act[],
-  check: (w: World, before: World, step: MembershipStep | null) => void,
+const playActions = (
+  acts: readonly RandomAction[],
+  check: (w: ClusterModel, before: ClusterModel, step: MembershipStep | null) => void,
 ): void => {
-  const w: World = {
+  const w: ClusterModel = {
     self: 1,
     isLeader: true,
     leader: 1,
@@ -264,7 +266,7 @@ const play = (
     else if (what === 5) step = decideRequest(viewOf(w), { kind: 'transfer', to: pick(a) })
     else step = planMembershipChange(viewOf(w))
     if (step?.kind === 'transfer') w.self = w.leader = step.to
-    if (step?.kind === 'change') put(w, step.change)
+    if (step?.kind === 'change') applyConfChange(w, step.change)
     check(w, before, step)
     // A leader that is no longer a voter is replaced by one that is.
     if (!w.confState.voters.includes(w.self)) w.self = w.leader = w.confState.voters[0]!
@@ -283,7 +285,7 @@ test('every change keeps an odd number of voters and a live quorum, reuses no ID
   fc.assert(
     fc.property(fc.array(act, { minLength: 30, maxLength: 60 }), (acts) => {
       const used = new Set<number>([1])
-      play(acts, (w, before, step) => {
+      playActions(acts, (w, before, step) => {
         if (step?.kind !== 'change') return
         changes++
         const { voters } = w.confState
@@ -291,9 +293,9 @@ test('every change keeps an odd number of voters and a live quorum, reuses no ID
         assert.equal(voters.length % 2, 1)
         assert.ok(voters.length <= 7)
         const live = voters.filter((id) => id === before.self || (v.msSinceContact.get(id) ?? 1e9) <= 2000)
-        assert.ok(live.length >= majority(voters.length))
-        for (const id of idsOf(w.confState))
-          if (!idsOf(before.confState).includes(id)) {
+        assert.ok(live.length >= majoritySize(voters.length))
+        for (const id of memberIdsOf(w.confState))
+          if (!memberIdsOf(before.confState).includes(id)) {
             assert.ok(!used.has(id), `${id} again`)
             assert.ok(w.confState.learners.includes(id), 'a new member starts as a learner')
             used.add(id)
@@ -318,9 +320,9 @@ test('automatic changes converge', () => {
   )
   fc.assert(
     fc.property(fc.array(act, { maxLength: 30 }), (acts) => {
-      const idleSteps = Array.from({ length: 12 }, (): Act => [6, 0, 0, 0, 100])
+      const idleSteps = Array.from({ length: 12 }, (): RandomAction => [6, 0, 0, 0, 100])
       let last: MembershipStep | null = null
-      play([...acts, ...idleSteps], (_w, _b, step) => {
+      playActions([...acts, ...idleSteps], (_w, _b, step) => {
         last = step
       })
       assert.notEqual((last as MembershipStep | null)?.kind, 'change')

@@ -5,21 +5,19 @@
 // Every new member starts as a learner. The number of voters stays odd: members are promoted, demoted or
 // swapped in pairs, in one joint consensus change. Three voters thus become five without ever being four.
 
-import { addressOf, MAX_MEMBERS, type Member, nameOf } from '../directory/directory.ts'
+import { MAX_MEMBERS, type Member, nameOf, parseMemberAddress } from '../directory/directory.ts'
 import { MAX_VOTERS } from '../directory/voters.ts'
 import { numberForNewMember } from './renumber.ts'
 import {
   addressChangeStep,
-  bestLeader,
-  byName,
   type ClusterView,
   checkQuorum,
   confChangeTo,
   describeLag,
   describeSilence,
-  done,
+  doneStep,
   evenVotersMessage,
-  find,
+  formatMemberNames,
   isAlive,
   isCaughtUp,
   isJoint,
@@ -27,11 +25,13 @@ import {
   isVoter,
   type MembershipStep,
   memberOf,
-  names,
-  promotable,
-  reject,
+  pickBestLeader,
+  promotableLearners,
   rejectPermanently,
-  wait,
+  rejectStep,
+  resolveMemberId,
+  sortByName,
+  waitStep,
 } from './view.ts'
 
 export type MembershipRequest =
@@ -53,25 +53,26 @@ export type MembershipRequest =
 
 /** Returns the next step for a request. */
 export const decideRequest = (v: ClusterView, request: MembershipRequest): MembershipStep => {
-  if (!v.isLeader) return reject(notLeaderMessageOf(v))
-  if (isJoint(v.confState)) return wait('a joint membership change is already in progress: retry in a moment')
+  if (!v.isLeader) return rejectStep(notLeaderMessageOf(v))
+  if (isJoint(v.confState))
+    return waitStep('a joint membership change is already in progress: retry in a moment')
   const quorumError = checkQuorum(v, v.confState.voters)
-  if (quorumError !== null) return reject(`cannot change membership without a quorum: ${quorumError}`)
-  if (request.kind === 'add') return add(v, request)
-  if (request.kind === 'transfer') return transfer(v, request.to)
+  if (quorumError !== null) return rejectStep(`cannot change membership without a quorum: ${quorumError}`)
+  if (request.kind === 'add') return decideAdd(v, request)
+  if (request.kind === 'transfer') return decideTransfer(v, request.to)
   const ids: number[] = []
   for (const text of request.kind === 'remove' ? [request.target] : request.target) {
-    const id = find(v, text)
+    const id = resolveMemberId(v, text)
     if (typeof id === 'string') {
       // Removal is idempotent, because the client may have missed the first response.
       const removedMembers = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
-      return request.kind === 'remove' && removedMembers ? done(id) : reject(id)
+      return request.kind === 'remove' && removedMembers ? doneStep(id) : rejectStep(id)
     }
     if (!ids.includes(id)) ids.push(id)
   }
-  if (request.kind === 'promote') return promote(v, ids)
-  if (request.kind === 'demote') return demote(v, ids)
-  return remove(v, ids[0]!)
+  if (request.kind === 'promote') return decidePromote(v, ids)
+  if (request.kind === 'demote') return decideDemote(v, ids)
+  return decideRemove(v, ids[0]!)
 }
 
 export const notLeaderMessageOf = (v: ClusterView): string =>
@@ -86,14 +87,14 @@ export const notLeaderMessage = (leader: string, control: string): string => {
   return `this replica is not the leader: send the request to ${leader} ${where}`
 }
 
-const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
+const MEMBER_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
 
-const add = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }>): MembershipStep => {
-  if (!NAME.test(r.name))
+const decideAdd = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }>): MembershipStep => {
+  if (!MEMBER_NAME_PATTERN.test(r.name))
     return rejectPermanently(
       `invalid member name "${r.name}": use at most 63 letters, digits, dots, dashes and underscores`,
     )
-  if (addressOf(r.address) === null)
+  if (parseMemberAddress(r.address) === null)
     return rejectPermanently(
       `invalid member address "${r.address}": use the host:port at which other replicas can reach the replica port`,
     )
@@ -113,24 +114,24 @@ const add = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }>): Me
     ...numberField,
   }
   const known = v.directory.members.find((m) => m.id === r.id)
-  if (known !== undefined) return rejoin(v, known, member)
+  if (known !== undefined) return decideRejoin(v, known, member)
   const other = v.directory.members.find(
     (m) => m.name !== r.name && m.address === r.address && isAlive(v, m.id),
   )
   if (other !== undefined)
-    return reject(
+    return rejectStep(
       `${r.address} is already used by the running member ${other.name}: give ${r.name} a different address`,
     )
   return addNewMember(v, member)
 }
 
 /** Handles a repeated join request, which updates the member's address if it has changed. */
-const rejoin = (v: ClusterView, known: Member, requested: Member): MembershipStep => {
+const decideRejoin = (v: ClusterView, known: Member, requested: Member): MembershipStep => {
   if (known.name !== requested.name)
     return rejectPermanently(
       `member ${requested.id} is named "${known.name}", not "${requested.name}": start it with --name ${known.name}`,
     )
-  if (known.address === requested.address) return done(`${known.name} is already a member`)
+  if (known.address === requested.address) return doneStep(`${known.name} is already a member`)
   return addressChangeStep(v, known, requested.address)
 }
 
@@ -139,7 +140,7 @@ const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
   const same = v.directory.members.filter((m) => m.name === member.name)
   const liveMember = same.find((m) => isAlive(v, m.id))
   if (liveMember !== undefined)
-    return reject(
+    return rejectStep(
       `a member named ${member.name} is already running at ${liveMember.address || 'an unknown address'} (member ${liveMember.id}): ` +
         'choose another --name, or stop that member first if this replica should replace it',
     )
@@ -147,7 +148,7 @@ const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
   const stale = same.filter((m) => isLearner(v, m.id)).map((m) => m.id)
   const lost = same.find((m) => isVoter(v, m.id))
   if (v.directory.members.length - stale.length >= MAX_MEMBERS)
-    return reject(
+    return rejectStep(
       `the cluster already has the maximum of ${MAX_MEMBERS} members: remove one first (skep ctl remove)`,
     )
   const kept = learners.filter((id) => !stale.includes(id))
@@ -159,29 +160,31 @@ const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
   return { kind: 'change', change: confChangeTo(v, voters, [...kept, member.id], [member]), message }
 }
 
-const promote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
+const decidePromote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   const wanted = ids.filter((id) => !isVoter(v, id))
   if (wanted.length === 0)
-    return done(`${names(v, ids)} ${verb(ids, 'is already a voter', 'are already voters')}`)
+    return doneStep(
+      `${formatMemberNames(v, ids)} ${singularOrPlural(ids, 'is already a voter', 'are already voters')}`,
+    )
   for (const id of wanted)
     if (!isCaughtUp(v, id))
-      return reject(
+      return rejectStep(
         `${describeLag(v, id)}: a voter that has not caught up would delay commits. Promote it later`,
       )
   // A learner with the name of a lost voter replaces that voter.
   const replaced = wanted.flatMap((id) => lostVotersWithSameName(v, id))
   const voters = [...v.confState.voters.filter((id) => !replaced.includes(id)), ...wanted]
   if (voters.length > MAX_VOTERS)
-    return reject(
+    return rejectStep(
       `${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`,
     )
-  if (voters.length % 2 === 0) return reject(evenPromotionMessage(v, voters, wanted))
-  return change(
+  if (voters.length % 2 === 0) return rejectStep(evenPromotionMessage(v, voters, wanted))
+  return confChangeStep(
     v,
     voters,
     clearLearnerFlags(v, wanted),
     replaced,
-    `promoted ${names(v, wanted)} to ${verb(wanted, 'voter', 'voters')}`,
+    `promoted ${formatMemberNames(v, wanted)} to ${singularOrPlural(wanted, 'voter', 'voters')}`,
   )
 }
 
@@ -193,52 +196,54 @@ const evenPromotionMessage = (
   voters: readonly number[],
   wanted: readonly number[],
 ): string => {
-  const others = promotable(v).filter((id) => !wanted.includes(id))
+  const others = promotableLearners(v).filter((id) => !wanted.includes(id))
   const first = others[0]
   const advice =
     first === undefined
       ? 'start another replica with --join and promote both at once'
-      : `promote a second learner at the same time: skep ctl promote ${names(v, [...wanted, first]).replaceAll(',', '')}`
+      : `promote a second learner at the same time: skep ctl promote ${formatMemberNames(v, [...wanted, first]).replaceAll(',', '')}`
   return `${evenVotersMessage(voters.length)}: ${advice}`
 }
 
-const demote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
+const decideDemote = (v: ClusterView, ids: readonly number[]): MembershipStep => {
   const wanted = ids.filter((id) => isVoter(v, id))
   if (wanted.length === 0)
-    return done(`${names(v, ids)} ${verb(ids, 'is already a learner', 'are already learners')}`)
+    return doneStep(
+      `${formatMemberNames(v, ids)} ${singularOrPlural(ids, 'is already a learner', 'are already learners')}`,
+    )
   const voters = v.confState.voters.filter((id) => !wanted.includes(id))
-  if (voters.length === 0) return reject('cannot demote all voters: at least one voter must remain')
+  if (voters.length === 0) return rejectStep('cannot demote all voters: at least one voter must remain')
   if (voters.length % 2 === 0)
-    return reject(
+    return rejectStep(
       `${evenVotersMessage(voters.length)}: ` +
-        `demote a second voter at the same time (one of ${names(v, byName(v, voters))})`,
+        `demote a second voter at the same time (one of ${formatMemberNames(v, sortByName(v, voters))})`,
     )
   if (wanted.includes(v.self)) return transferAway(v, voters, 'demoted')
   const records = wanted.map((id) => ({ ...memberOf(v, id), learner: true }))
-  return change(
+  return confChangeStep(
     v,
     voters,
     records,
     [],
-    `demoted ${names(v, wanted)} to ${verb(wanted, 'learner', 'learners')}`,
+    `demoted ${formatMemberNames(v, wanted)} to ${singularOrPlural(wanted, 'learner', 'learners')}`,
   )
 }
 
-const remove = (v: ClusterView, id: number): MembershipStep => {
+const decideRemove = (v: ClusterView, id: number): MembershipStep => {
   const name = nameOf(v.directory, id)
   const { voters } = v.confState
   if (v.directory.members.length === 1)
-    return reject(
+    return rejectStep(
       `cannot remove ${name}, the only member: to delete the cluster, stop it with --purge-on-stop (or skep ctl stop --purge)`,
     )
-  if (isLearner(v, id)) return change(v, voters, [], [id], `${name} is removed`)
+  if (isLearner(v, id)) return confChangeStep(v, voters, [], [id], `${name} is removed`)
   const left = voters.filter((o) => o !== id)
   if (left.length === 0) return replaceLastVoter(v, id)
   if (id === v.self) return transferAway(v, left, 'removed')
-  if (left.length % 2 === 1) return change(v, left, [], [id], `${name} is removed`)
-  const successor = promotable(v)[0]
+  if (left.length % 2 === 1) return confChangeStep(v, left, [], [id], `${name} is removed`)
+  const successor = promotableLearners(v)[0]
   if (successor !== undefined)
-    return change(
+    return confChangeStep(
       v,
       [...left, successor],
       clearLearnerFlags(v, [successor]),
@@ -246,13 +251,13 @@ const remove = (v: ClusterView, id: number): MembershipStep => {
       `${name} is removed, and ${nameOf(v.directory, successor)} replaces it as a voter`,
     )
   // No learner can replace it, so demote another voter, preferably a dead one.
-  const candidates = byName(
+  const candidates = sortByName(
     v,
     left.filter((o) => o !== v.self),
   ).sort((a, b) => Number(isAlive(v, a)) - Number(isAlive(v, b)))
   const spare = candidates.filter((o) => isAlive(v, o) === isAlive(v, candidates[0]!)).at(-1)!
   const rest = left.filter((o) => o !== spare)
-  return change(
+  return confChangeStep(
     v,
     rest,
     [],
@@ -264,14 +269,14 @@ const remove = (v: ClusterView, id: number): MembershipStep => {
 
 /** Removes the only voter. A learner must be promoted in the same change, or no member could lead. */
 const replaceLastVoter = (v: ClusterView, id: number): MembershipStep => {
-  const successor = promotable(v)[0]
+  const successor = promotableLearners(v)[0]
   const name = nameOf(v.directory, id)
   if (successor === undefined)
-    return reject(
+    return rejectStep(
       `cannot remove ${name}: it is the only voter, and no learner has caught up to replace it. ` +
         'Wait for a learner to catch up (skep ctl members), or promote one first',
     )
-  return change(
+  return confChangeStep(
     v,
     [successor],
     clearLearnerFlags(v, [successor]),
@@ -280,16 +285,16 @@ const replaceLastVoter = (v: ClusterView, id: number): MembershipStep => {
   )
 }
 
-const transfer = (v: ClusterView, to: string): MembershipStep => {
+const decideTransfer = (v: ClusterView, to: string): MembershipStep => {
   if (to === '') return transferAway(v, v.confState.voters, '')
-  const id = find(v, to)
-  if (typeof id === 'string') return reject(id)
-  if (id === v.self) return done(`${nameOf(v.directory, id)} is already the leader`)
+  const id = resolveMemberId(v, to)
+  if (typeof id === 'string') return rejectStep(id)
+  if (id === v.self) return doneStep(`${nameOf(v.directory, id)} is already the leader`)
   if (!isVoter(v, id))
-    return reject(
+    return rejectStep(
       `${nameOf(v.directory, id)} is a learner and cannot become the leader: promote it first (skep ctl promote)`,
     )
-  if (!isCaughtUp(v, id)) return reject(`${describeLag(v, id)}: it cannot become the leader now`)
+  if (!isCaughtUp(v, id)) return rejectStep(`${describeLag(v, id)}: it cannot become the leader now`)
   return { kind: 'transfer', to: id, message: `transferring leadership to ${nameOf(v.directory, id)}` }
 }
 
@@ -298,15 +303,15 @@ const transfer = (v: ClusterView, to: string): MembershipStep => {
  * replica afterwards, for the message.
  */
 const transferAway = (v: ClusterView, among: readonly number[], nextAction: string): MembershipStep => {
-  const to = bestLeader(v, among)
+  const to = pickBestLeader(v, among)
   if (v.confState.voters.length === 1)
-    return reject(
+    return rejectStep(
       `${nameOf(v.directory, v.self)} is the only voter, so no other member can become the leader`,
     )
   if (to === null)
-    return reject(
+    return rejectStep(
       `${nameOf(v.directory, v.self)} is the leader, and no other voter is reachable and up to date: ` +
-        byName(
+        sortByName(
           v,
           among.filter((id) => id !== v.self),
         )
@@ -321,7 +326,7 @@ const transferAway = (v: ClusterView, among: readonly number[], nextAction: stri
  * Returns the change to these voters. All other members become learners, except those in `removedMembers`.
  * Rejects the change if it would have no live quorum.
  */
-const change = (
+const confChangeStep = (
   v: ClusterView,
   voters: readonly number[],
   records: readonly Member[],
@@ -329,7 +334,7 @@ const change = (
   message: string,
 ): MembershipStep => {
   const quorumError = checkQuorum(v, voters)
-  if (quorumError !== null) return reject(quorumError)
+  if (quorumError !== null) return rejectStep(quorumError)
   const { confState } = v
   const learners = [...confState.voters, ...confState.learners].filter(
     (id) => !voters.includes(id) && !removedMembers.includes(id),
@@ -344,5 +349,5 @@ const clearLearnerFlags = (v: ClusterView, ids: readonly number[]): Member[] =>
     .filter((m) => m.learner === true)
     .map(({ learner, ...member }) => member)
 
-const verb = (ids: readonly number[], one: string, several: string): string =>
+const singularOrPlural = (ids: readonly number[], one: string, several: string): string =>
   ids.length === 1 ? one : several

@@ -12,12 +12,12 @@ const directory: Directory = {
   ],
   removed: [{ id: 9, name: 'r9', index: 5 }],
 } as unknown as Directory
-const conf = { voters: [1, 2], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false }
+const confState = { voters: [1, 2], votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false }
 
 test('a lagging member admits a member that joined later and learns its address', () => {
   const unknownMembers = new UnknownMembers()
   const hello = { from: 3, name: 'r2', address: 'h2:5560' }
-  assert.equal(checkAdmission(directory, conf, 7, hello), null)
+  assert.equal(checkAdmission(directory, confState, 7, hello), null)
   assert.equal(unknownMembers.recordConnection(directory, hello), true)
   assert.deepEqual(
     unknownMembers.peers(directory, 1).map((p) => [p.id, p.address.host]),
@@ -34,10 +34,10 @@ test('a lagging member admits a member that joined later and learns its address'
 
 test('removed members, and unknown members without an address, are rejected', () => {
   assert.equal(
-    checkAdmission(directory, conf, 7, { from: 9, name: 'r9', address: 'h9:1' })?.code,
+    checkAdmission(directory, confState, 7, { from: 9, name: 'r9', address: 'h9:1' })?.code,
     'removed member',
   )
-  assert.equal(checkAdmission(directory, conf, 7, { from: 3, name: 'r2' })?.code, 'unknown member')
+  assert.equal(checkAdmission(directory, confState, 7, { from: 3, name: 'r2' })?.code, 'unknown member')
   assert.equal(new UnknownMembers().recordConnection(directory, { from: 3, name: 'r2', address: '' }), false)
 })
 

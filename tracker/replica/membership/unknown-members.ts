@@ -3,33 +3,34 @@
 // their advertised addresses. Raft tolerates messages from unknown members. Only a few are kept, because the
 // log or a snapshot soon supplies the real directory.
 
+import { type Directory, parseMemberAddress, peersOf } from '../directory/directory.ts'
 import type { Hello } from '../transport/frames/frame-body.ts'
 import type { Peer } from '../transport/frames/types.ts'
-import { addressOf, type Directory, peersOf } from '../directory/directory.ts'
 
 /** Maximum number of unknown members. The oldest is evicted first. */
 export const MAX_UNKNOWN_MEMBERS = 8
 
 export class UnknownMembers {
-  private readonly known = new Map<number, Peer>()
+  private readonly peersById = new Map<number, Peer>()
 
   /** Records an admitted connection. Returns true if the result of `peers` has changed. */
   recordConnection(directory: Directory, hello: Pick<Hello, 'from' | 'name' | 'address'>): boolean {
     const { from: id, name } = hello
     if (directory.members.some((m) => m.id === id)) return false
-    const address = addressOf(hello.address ?? '')
+    const address = parseMemberAddress(hello.address ?? '')
     if (address === null) return false
-    const old = this.known.get(id)?.address
+    const old = this.peersById.get(id)?.address
     if (old !== undefined && old.host === address.host && old.port === address.port) return false
-    this.known.delete(id)
-    this.known.set(id, { id, name, address })
-    for (const first of this.known.keys()) if (this.known.size > MAX_UNKNOWN_MEMBERS) this.known.delete(first)
+    this.peersById.delete(id)
+    this.peersById.set(id, { id, name, address })
+    for (const first of this.peersById.keys())
+      if (this.peersById.size > MAX_UNKNOWN_MEMBERS) this.peersById.delete(first)
     return true
   }
 
   /** Returns the peers to dial: the directory's members and the unknown ones. */
   peers(directory: Directory, self: number): Peer[] {
-    for (const { id } of [...directory.members, ...directory.removed]) this.known.delete(id)
-    return [...peersOf(directory, self), ...this.known.values()]
+    for (const { id } of [...directory.members, ...directory.removed]) this.peersById.delete(id)
+    return [...peersOf(directory, self), ...this.peersById.values()]
   }
 }

@@ -3,7 +3,7 @@
 
 import type { ConfChange, ConfChangeStep, ConfState, Progress } from '@skep/raft'
 import { type Directory, encodeContext, type Member, nameOf } from '../directory/directory.ts'
-import { numbersOf } from '../directory/numbers.ts'
+import { memberNumbersOf } from '../directory/numbers.ts'
 import type { Member as Served } from '../member.ts'
 
 /**
@@ -52,7 +52,7 @@ export const viewFromMember = (
 > => {
   const msSinceContact = new Map<number, number>()
   for (const { id } of directory.members) {
-    const peerState = peers.of(id)
+    const peerState = peers.contactOf(id)
     if (peerState !== null) msSinceContact.set(id, nowMs - peerState.lastContactMs)
   }
   return {
@@ -66,7 +66,7 @@ export const viewFromMember = (
   }
 }
 /** Maximum lag, in entries, at which a member counts as caught up. */
-const CAUGHT_UP_ENTRIES = 256
+const MAX_CAUGHT_UP_LAG_ENTRIES = 256
 
 /** The result of a membership request or of automatic planning. */
 export type MembershipStep =
@@ -85,14 +85,14 @@ export type MembershipStep =
   /** The request is rejected. If `final` is true, a retry can never succeed. */
   | { readonly kind: 'refused'; readonly message: string; readonly final?: boolean }
 
-export const reject = (message: string): MembershipStep => ({ kind: 'refused', message })
+export const rejectStep = (message: string): MembershipStep => ({ kind: 'refused', message })
 export const rejectPermanently = (message: string): MembershipStep => ({
   kind: 'refused',
   message,
   final: true,
 })
-export const wait = (message: string): MembershipStep => ({ kind: 'wait', message })
-export const done = (message: string): MembershipStep => ({ kind: 'done', message })
+export const waitStep = (message: string): MembershipStep => ({ kind: 'wait', message })
+export const doneStep = (message: string): MembershipStep => ({ kind: 'done', message })
 
 /**
  * Returns a change that updates a member's address. It changes no role and only carries the new record in its
@@ -125,7 +125,7 @@ const lagOf = (v: ClusterView, id: number): number | null => {
 }
 
 export const isCaughtUp = (v: ClusterView, id: number): boolean =>
-  isAlive(v, id) && (lagOf(v, id) ?? Number.POSITIVE_INFINITY) <= CAUGHT_UP_ENTRIES
+  isAlive(v, id) && (lagOf(v, id) ?? Number.POSITIVE_INFINITY) <= MAX_CAUGHT_UP_LAG_ENTRIES
 
 /** Describes a member's replication state for a message. */
 export const describeLag = (v: ClusterView, id: number): string => {
@@ -136,16 +136,16 @@ export const describeLag = (v: ClusterView, id: number): string => {
 
 export const describeSilence = (v: ClusterView, id: number): string => {
   const ms = v.msSinceContact.get(id)
-  return ms === undefined ? 'no contact since this leader was elected' : `silent for ${seconds(ms)}`
+  return ms === undefined ? 'no contact since this leader was elected' : `silent for ${formatSeconds(ms)}`
 }
 
-const seconds = (ms: number): string =>
+const formatSeconds = (ms: number): string =>
   ms < 10_000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.round(ms / 1000)} s`
 
-export const names = (v: ClusterView, ids: readonly number[]): string =>
+export const formatMemberNames = (v: ClusterView, ids: readonly number[]): string =>
   ids.map((id) => nameOf(v.directory, id)).join(', ')
 
-export const byName = (v: ClusterView, ids: readonly number[]): number[] =>
+export const sortByName = (v: ClusterView, ids: readonly number[]): number[] =>
   [...ids].sort((a, b) => {
     const [x, y] = [nameOf(v.directory, a), nameOf(v.directory, b)]
     return x < y ? -1 : x > y ? 1 : a - b
@@ -158,27 +158,27 @@ export const memberOf = (v: ClusterView, id: number): Member =>
  * Resolves a name, member number or full ID to a member ID. Returns an error message if there is no unique
  * match.
  */
-export const find = (v: ClusterView, text: string): number | string => {
+export const resolveMemberId = (v: ClusterView, text: string): number | string => {
   const named = v.directory.members.filter((m) => m.name === text)
   if (named.length === 1) return named[0]!.id
   if (named.length > 1)
     return `${named.length} members are named ${text} (${named.map((m) => m.id).join(', ')}): specify one by its full member ID`
   const numbered = v.directory.members.find((m) => String(m.id) === text)
   if (numbered !== undefined) return numbered.id
-  const byNumber = [...numbersOf(v.directory.members)].filter(([, number]) => String(number) === text)
+  const byNumber = [...memberNumbersOf(v.directory.members)].filter(([, number]) => String(number) === text)
   if (byNumber.length === 1) return byNumber[0]![0]
   const removedMembers = v.directory.removed.find((m) => m.name === text || String(m.id) === text)
   if (removedMembers !== undefined) return `${text} was already removed`
-  return `there is no member ${text}; members are ${names(
+  return `there is no member ${text}; members are ${formatMemberNames(
     v,
-    byName(
+    sortByName(
       v,
       v.directory.members.map((m) => m.id),
     ),
   )}`
 }
 
-export const majority = (voters: number): number => Math.floor(voters / 2) + 1
+export const majoritySize = (voters: number): number => Math.floor(voters / 2) + 1
 
 /** Returns the explanation of why an even number of voters is not allowed. */
 export const evenVotersMessage = (voters: number): string =>
@@ -188,11 +188,11 @@ export const evenVotersMessage = (voters: number): string =>
 export const checkQuorum = (v: ClusterView, voters: readonly number[]): string | null => {
   const dead = voters.filter((id) => !isAlive(v, id))
   const live = voters.length - dead.length
-  const need = majority(voters.length)
+  const need = majoritySize(voters.length)
   if (live >= need) return null
   return (
     `only ${live} of ${voters.length} voters would be reachable, but a quorum needs ${need}: ` +
-    `restart ${names(v, byName(v, dead))} first, or start a new replica with the same name`
+    `restart ${formatMemberNames(v, sortByName(v, dead))} first, or start a new replica with the same name`
   )
 }
 
@@ -220,12 +220,12 @@ export const confChangeTo = (
  * Returns the live, caught-up voter in `among` with the highest ID, excluding this member. Returns null if
  * there is none.
  */
-export const bestLeader = (v: ClusterView, among: readonly number[]): number | null =>
+export const pickBestLeader = (v: ClusterView, among: readonly number[]): number | null =>
   among.filter((id) => id !== v.self && isVoter(v, id) && isCaughtUp(v, id)).sort((a, b) => b - a)[0] ?? null
 
 /** Returns the learners that are eligible for automatic promotion, sorted by name. */
-export const promotable = (v: ClusterView): number[] =>
-  byName(
+export const promotableLearners = (v: ClusterView): number[] =>
+  sortByName(
     v,
     v.confState.learners.filter((id) => {
       const m = memberOf(v, id)

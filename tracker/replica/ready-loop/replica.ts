@@ -26,9 +26,9 @@ import { type Outcome, Proposals } from '../batches/proposals.ts'
 import type { EntrySource } from '../batches/source.ts'
 import { newestEntries } from '../log/initialize.ts'
 import type { LogStore, SnapshotRecord } from '../log/log.ts'
-import type { StateMachine } from './state-machine.ts'
-import { restoreSnapshot, Snapshots } from './snapshots.ts'
 import type { Transport } from '../transport/frames/types.ts'
+import { restoreSnapshot, Snapshots } from './snapshots.ts'
+import type { StateMachine } from './state-machine.ts'
 
 /** Result of `runOnce`: there was nothing to do. */
 export const IDLE = 0
@@ -60,7 +60,7 @@ export type ReplicaOptions = {
  */
 const CORE_KEEP_BYTES = 4 * 1024 * 1024
 /** Raft flow control: limits on message size, uncommitted data, and unacknowledged appends per member. */
-const LIMITS = {
+const RAFT_CORE_LIMITS = {
   maxSizePerMessageBytes: 256 * 1024,
   maxUncommittedBytes: 4 * 1024 * 1024,
   maxInflightMessages: 64,
@@ -71,15 +71,15 @@ const MAX_CATCH_UP_TICKS = 3
 
 export class Replica {
   private readonly options: ReplicaOptions
-  private readonly handle: number
+  private readonly coreHandle: number
   readonly proposals = new Proposals()
   private hardState: HardState
-  private afterWrite: { to: number; data: Uint8Array }[] = []
+  private messagesAwaitingWrite: { to: number; data: Uint8Array }[] = []
   private lastTickMs: number
   private appliedTerm: number
   private writeInProgress = false
   /** A received snapshot that is on disk and that the next Ready should install. */
-  private received: SnapshotRecord | null = null
+  private receivedSnapshot: SnapshotRecord | null = null
   readonly snapshots: Snapshots
   confState: ConfState
   status: Status
@@ -105,11 +105,11 @@ export class Replica {
     const { snapshot } = log
     this.applied = snapshot?.index ?? 0
     this.appliedTerm = snapshot?.term ?? 0
-    this.handle = core.create({
+    this.coreHandle = core.create({
       id: options.id,
       electionTicks: options.electionTicks,
       heartbeatTicks: options.heartbeatTicks,
-      ...LIMITS,
+      ...RAFT_CORE_LIMITS,
       hardState: log.hardState,
       entries: newestEntries(log, CORE_KEEP_BYTES),
       applied: this.applied,
@@ -118,11 +118,17 @@ export class Replica {
       snapshot: snapshot && { ...snapshot, data: Buffer.from(JSON.stringify(snapshot)) },
       ...(snapshot && { compacted: { index: log.firstIndex - 1, term: log.term(log.firstIndex - 1)! } }),
     })
-    this.confState = core.confState(this.handle)
+    this.confState = core.confState(this.coreHandle)
     this.hardState = log.hardState ?? { term: 0, vote: 0, commit: 0 }
-    this.status = core.status(this.handle)
+    this.status = core.status(this.coreHandle)
     this.lastTickMs = nowMs
-    this.snapshots = new Snapshots({ core, handle: this.handle, log, machine, logBytes: snapshotLogBytes })
+    this.snapshots = new Snapshots({
+      core,
+      handle: this.coreHandle,
+      log,
+      machine,
+      logBytes: snapshotLogBytes,
+    })
   }
 
   /** True if this replica is the only voter. */
@@ -132,7 +138,7 @@ export class Replica {
   }
 
   campaign(): void {
-    this.options.core.campaign(this.handle)
+    this.options.core.campaign(this.coreHandle)
   }
 
   /**
@@ -141,22 +147,22 @@ export class Replica {
    */
   step(message: Uint8Array, nowMs: number): Result {
     this.tick(nowMs)
-    return this.options.core.step(this.handle, message)
+    return this.options.core.step(this.coreHandle, message)
   }
 
   /** Steps a MsgSnap whose snapshot is on disk as `record`. */
   stepSnapshot(message: Uint8Array, record: SnapshotRecord, nowMs: number): Result {
-    this.received = record
+    this.receivedSnapshot = record
     return this.step(message, nowMs)
   }
 
   /** Proposes a standalone entry. Resolves when its outcome is known or `proposals.abandon` is called. */
   propose(data: Uint8Array): Promise<Outcome> {
-    return this.proposeStandalone(false, () => this.options.core.propose(this.handle, data))
+    return this.proposeStandalone(false, () => this.options.core.propose(this.coreHandle, data))
   }
 
   proposeConfChange(change: ConfChange): Promise<Outcome> {
-    return this.proposeStandalone(true, () => this.options.core.proposeConfChange(this.handle, change))
+    return this.proposeStandalone(true, () => this.options.core.proposeConfChange(this.coreHandle, change))
   }
 
   private proposeStandalone(change: boolean, propose: () => Result): Promise<Outcome> {
@@ -165,15 +171,15 @@ export class Replica {
   }
 
   progress(): Progress[] {
-    return this.options.core.progress(this.handle)
+    return this.options.core.progress(this.coreHandle)
   }
 
   transferLeadership(to: number): void {
-    this.options.core.transferLeadership(this.handle, to)
+    this.options.core.transferLeadership(this.coreHandle, to)
   }
 
   reportSnapshot(to: number, ok: boolean): void {
-    this.options.core.reportSnapshot(this.handle, to, ok)
+    this.options.core.reportSnapshot(this.coreHandle, to, ok)
   }
 
   /** Returns the time at which `runOnce` next has work, unless input arrives first. */
@@ -190,15 +196,16 @@ export class Replica {
     if (this.writeInProgress) throw new Error('a log write is in progress: call `finish` first')
     this.tick(nowMs)
     if (this.isLeader && this.options.source.nextDueMs(nowMs) <= nowMs) this.proposeFromSource(nowMs)
-    const ready = this.options.core.ready(this.handle)
+    const ready = this.options.core.ready(this.coreHandle)
     if (ready === null) return IDLE
     this.busyIterations++
     for (const m of ready.messages) if (m.early) this.options.transport.send(this.options.group, m.to, m.data)
     if (ready.hardState !== null) this.hardState = ready.hardState
     this.proposals.assignIndexes(ready.entries)
-    const writes = this.write(ready)
+    const writes = this.persistReady(ready)
     for (const m of ready.messages)
-      if (!m.early) this.afterWrite.push({ to: m.to, data: writes ? Uint8Array.from(m.data) : m.data })
+      if (!m.early)
+        this.messagesAwaitingWrite.push({ to: m.to, data: writes ? Uint8Array.from(m.data) : m.data })
     if (!writes) this.sendAfterWrite()
     this.apply(ready.committed)
     if (writes) return WRITING
@@ -219,24 +226,24 @@ export class Replica {
     let ticks = Math.max(0, Math.floor((nowMs - this.lastTickMs) / tickMs))
     this.lastTickMs += ticks * tickMs
     // Drop excess ticks after the thread was blocked, so that the pause does not trigger an election.
-    for (ticks = Math.min(ticks, MAX_CATCH_UP_TICKS); ticks > 0; ticks--) core.tick(this.handle)
+    for (ticks = Math.min(ticks, MAX_CATCH_UP_TICKS); ticks > 0; ticks--) core.tick(this.coreHandle)
   }
 
   private proposeFromSource(nowMs: number): void {
     const data = this.options.source.next(nowMs)
     if (data === null) return
-    const { ok } = this.options.core.propose(this.handle, data)
+    const { ok } = this.options.core.propose(this.coreHandle, data)
     if (ok) this.proposals.recordAccepted(this.status.term, false, null)
     else this.droppedProposals++
     this.options.source.onProposed(ok)
   }
 
-  private write(ready: Ready): boolean {
+  private persistReady(ready: Ready): boolean {
     if (!ready.mustSync && ready.entries.length === 0) return false
     const { entries, hardState } = ready
     const old = this.options.log.hardState
     const voted = hardState !== null && (hardState.term !== old?.term || hardState.vote !== old.vote)
-    const snapshot = ready.snapshot === null ? null : this.receivedAt(ready.snapshot.index)
+    const snapshot = ready.snapshot === null ? null : this.receivedSnapshotAt(ready.snapshot.index)
     const sync = !this.options.allowUnsyncedWrites || voted || snapshot !== null
     this.writing = this.options.log.append({ hardState: this.hardState, entries, snapshot, sync })
     if (snapshot !== null) this.writing = this.writing.then(() => this.resume())
@@ -245,10 +252,11 @@ export class Replica {
     return true
   }
 
-  private receivedAt(index: number): SnapshotRecord {
-    const record = this.received
-    this.received = null
-    if (record?.index !== index) throw new Error(`Raft requested the snapshot at index ${index}, which was never received`)
+  private receivedSnapshotAt(index: number): SnapshotRecord {
+    const record = this.receivedSnapshot
+    this.receivedSnapshot = null
+    if (record?.index !== index)
+      throw new Error(`Raft requested the snapshot at index ${index}, which was never received`)
     this.installing = record
     return record
   }
@@ -277,7 +285,7 @@ export class Replica {
     const entries = allNormal ? committed : committed.map((e) => ({ ...e, data: Uint8Array.from(e.data) }))
     for (const e of entries) {
       if (e.type !== ENTRY_NORMAL) {
-        this.confState = this.options.core.applyConfChange(this.handle, e)
+        this.confState = this.options.core.applyConfChange(this.coreHandle, e)
         this.options.source.onConfigurationChange?.(this.confState, e)
       } else if (e.data.byteLength > 0) this.options.machine.apply(e.index, e.term, e.data)
       this.applied = e.index
@@ -289,12 +297,12 @@ export class Replica {
   }
 
   private sendAfterWrite(): void {
-    for (const m of this.afterWrite) this.options.transport.send(this.options.group, m.to, m.data)
-    this.afterWrite.length = 0
+    for (const m of this.messagesAwaitingWrite) this.options.transport.send(this.options.group, m.to, m.data)
+    this.messagesAwaitingWrite.length = 0
   }
 
   private advance(nowMs: number): void {
-    this.options.core.advance(this.handle)
+    this.options.core.advance(this.coreHandle)
     this.refreshStatus(nowMs)
     const { snapshots, applied, confState } = this
     // If a follower needs compacted entries and the snapshot is too old for it, take a new one.
@@ -304,7 +312,7 @@ export class Replica {
 
   /** Reads the core's status. Called after each step and each Ready. */
   refreshStatus(nowMs: number): void {
-    const status = this.options.core.status(this.handle)
+    const status = this.options.core.status(this.coreHandle)
     const leads = status.role === 'leader' && this.appliedTerm === status.term
     const changed = leads !== this.isLeader || (leads && status.term !== this.status.term)
     this.status = status

@@ -14,7 +14,7 @@ const KEEP_FRACTION = 0.25
 /** Delay before retrying a failed snapshot. */
 const RETRY_MS = 10_000
 /** Maximum log size while a snapshot is pinned, as a multiple of the normal limit. */
-const PINNED_LOGS = 4
+const PINNED_LOG_SIZE_FACTOR = 4
 
 export type SnapshotsOptions = {
   readonly core: Core
@@ -67,7 +67,7 @@ export class Snapshots {
   }
 
   private get exceedsLogLimit(): boolean {
-    return this.options.log.bytes >= PINNED_LOGS * this.options.logBytes
+    return this.options.log.bytes >= PINNED_LOG_SIZE_FACTOR * this.options.logBytes
   }
 
   /**
@@ -77,7 +77,7 @@ export class Snapshots {
   take(applied: number, confState: ConfState): Promise<void> {
     if (this.running !== null) return this.running
     if (applied <= (this.options.log.snapshot?.index ?? 0)) return Promise.resolve()
-    const run = this.run(applied, confState)
+    const run = this.writeSnapshot(applied, confState)
     this.running = run.then(
       () => {
         this.running = null
@@ -92,7 +92,7 @@ export class Snapshots {
     return run
   }
 
-  private async run(index: number, confState: ConfState): Promise<void> {
+  private async writeSnapshot(index: number, confState: ConfState): Promise<void> {
     const { log, machine, core, handle } = this.options
     const term = log.term(index)
     if (term === null) throw new Error(`the term of applied entry ${index} is not in the log`)
@@ -113,12 +113,12 @@ export class Snapshots {
     const created = core.createSnapshot(handle, index, confState, Buffer.from(JSON.stringify(record)))
     if (!created.ok && created.code !== 'snapshot-out-of-date') throw new Error(created.message)
     const pinned = this.exceedsLogLimit ? [] : [...this.pins].map((pin) => pin.index)
-    const upTo = Math.min(index, this.keepFrom(index), this.oldestNeededIndex - 1, ...pinned)
+    const upTo = Math.min(index, this.firstIndexToKeep(index), this.oldestNeededIndex - 1, ...pinned)
     const compacted = core.compact(handle, upTo)
     if (compacted.ok) await log.compactTo(upTo)
   }
 
-  private keepFrom(index: number): number {
+  private firstIndexToKeep(index: number): number {
     const { log } = this.options
     const entries = Math.max(1, log.lastIndex - log.firstIndex + 1)
     const average = Math.max(1, log.bytes / entries)

@@ -11,7 +11,14 @@ import { BatchWriter, type BootstrapRecord, batchEntry, bootstrapEntry } from '.
 import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { rehashSnapshot, reidentifySnapshot, withoutKeys } from '../../swarm/machine/backup-conversion.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
-import { allocate, C_COUNTERS, C_HASH_KEY, C_ID_KEYS, limitsFor, RECORD } from '../../swarm/table/layout.ts'
+import {
+  allocate,
+  C_COUNTERS,
+  C_HASH_KEY,
+  C_ID_KEYS,
+  limitsFor,
+  TORRENT_RECORD_WORDS,
+} from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { directoryOf } from '../directory/directory.ts'
@@ -31,20 +38,20 @@ import {
   writeBackup,
 } from './backup-file.ts'
 
-const FROM = '0123456789abcdef0123456789abcdef'
-const TO = 'fedcba9876543210fedcba9876543210'
+const SOURCE_CLUSTER_ID = '0123456789abcdef0123456789abcdef'
+const TARGET_CLUSTER_ID = 'fedcba9876543210fedcba9876543210'
 const OLD_KEY = [0x5ec3e7a1, 0x5ec3e7a2] as const
 const NEW_KEY = [0x11111111, 0x22222222] as const
 const LIMITS = limitsFor(16 << 20, false)
 const BOOTSTRAP: BootstrapRecord = {
-  clusterId: FROM,
+  clusterId: SOURCE_CLUSTER_ID,
   hashSeed: 12345,
   idKey: OLD_KEY,
   limits: LIMITS,
   settings: DEFAULT_SETTINGS,
   level: 1,
 }
-const MEMBER = 2 ** 40 + 5
+const MEMBER_ID = 2 ** 40 + 5
 
 const newMachine = (): { store: Store; machine: MembersMachine; swarm: SwarmMachine } => {
   const store = new Store(allocate(LIMITS, true))
@@ -54,12 +61,12 @@ const newMachine = (): { store: Store; machine: MembersMachine; swarm: SwarmMach
     () => {},
     () => null,
   )
-  const members = directoryOf([{ id: MEMBER, name: 'secret-name', address: 'secret-host:1' }])
+  const members = directoryOf([{ id: MEMBER_ID, name: 'secret-name', address: 'secret-host:1' }])
   return { store, swarm, machine: new MembersMachine(swarm, members) }
 }
 
 /** Creates a log with a snapshot of a table with 300 peers. */
-const exporting = async (): Promise<{ log: LogStore; store: Store }> => {
+const createSourceLog = async (): Promise<{ log: LogStore; store: Store }> => {
   const { store, machine } = newMachine()
   machine.apply(2, 1, bootstrapEntry(BOOTSTRAP))
   const random = new Random(3)
@@ -70,11 +77,17 @@ const exporting = async (): Promise<{ log: LogStore; store: Store }> => {
       words[i * 24 + k] = k === 1 ? random.nextUint32() | 1 : Math.imul(i % 7, k) + k
   }
   const writer = new BatchWriter(1 << 20)
-  writer.begin(MEMBER, 1, 1)
+  writer.begin(MEMBER_ID, 1, 1)
   writer.addChanges(0, { words, at: (n) => n * 24 }, 0, 300)
   machine.apply(3, 1, batchEntry(1000, [writer.bytes()]))
   const log = await openLog(memoryDisk(), OPTIONS)
-  const confState = { voters: [MEMBER], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false }
+  const confState = {
+    voters: [MEMBER_ID],
+    learners: [],
+    votersOutgoing: [],
+    learnersNext: [],
+    autoLeave: false,
+  }
   const to = await log.createSnapshot({ index: 3, term: 1, confState }, true)
   const state = machine.snapshot()
   for await (const chunk of state.chunks()) await to.write(chunk)
@@ -83,10 +96,10 @@ const exporting = async (): Promise<{ log: LogStore; store: Store }> => {
 }
 
 const { idKey: _key, ...PUBLIC } = BOOTSTRAP
-const pieces = (log: LogStore): AsyncIterable<Uint8Array> =>
-  encodeBackup(log, log.snapshot!, FROM, PUBLIC, withoutKeys)
+const backupPiecesOf = (log: LogStore): AsyncIterable<Uint8Array> =>
+  encodeBackup(log, log.snapshot!, SOURCE_CLUSTER_ID, PUBLIC, withoutKeys)
 
-const all = async (from: AsyncIterable<Uint8Array>): Promise<Buffer> => {
+const concatPieces = async (from: AsyncIterable<Uint8Array>): Promise<Buffer> => {
   const out: Uint8Array[] = []
   for await (const piece of from) out.push(Uint8Array.from(piece))
   return Buffer.concat(out)
@@ -99,14 +112,14 @@ async function* cut(bytes: Buffer, size = 1013): AsyncGenerator<Uint8Array> {
 
 const NEW_HASH_KEY = [11, 12, 13, 14]
 
-const restoring = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise<LogStore> => {
+const restoreIntoNewLog = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise<LogStore> => {
   const log = await openLog(disk, OPTIONS)
   await restoreBackup({
     log,
     pieces: () => cut(file),
     name: 'r0',
     address: 'r0.example:5560',
-    clusterId: TO,
+    clusterId: TARGET_CLUSTER_ID,
     memberId: 77,
     convertBootstrapRecord: (bootstrapRecord) => ({
       ...(bootstrapRecord as BootstrapRecord),
@@ -114,31 +127,38 @@ const restoring = async (file: Buffer, disk: MemoryDisk = memoryDisk()): Promise
       idKey: NEW_KEY,
     }),
     convertChunks: (chunks) =>
-      reidentifySnapshot(rehashSnapshot(chunks, { level: 2, seed: 5, key: NEW_HASH_KEY }), TO, NEW_KEY),
+      reidentifySnapshot(
+        rehashSnapshot(chunks, { level: 2, seed: 5, key: NEW_HASH_KEY }),
+        TARGET_CLUSTER_ID,
+        NEW_KEY,
+      ),
     clusterVersion: 2,
   })
   return log
 }
 
 test('a restored backup starts a new cluster with the same peers, a new ID and new keys', async () => {
-  const { log, store } = await exporting()
-  const file = await all(pieces(log))
+  const { log, store } = await createSourceLog()
+  const file = await concatPieces(backupPiecesOf(log))
   assert.deepEqual(await verifyBackupFile(cut(file)), {
-    clusterId: FROM,
+    clusterId: SOURCE_CLUSTER_ID,
     index: 3,
     term: 1,
     bytes: log.snapshot!.bytes,
     birth: JSON.parse(JSON.stringify(PUBLIC)),
   })
-  const taken = await restoring(file)
+  const taken = await restoreIntoNewLog(file)
   const identity = decodeIdentity(taken.identity!, 2)
-  assert.deepEqual([identity.phase, identity.memberId, identity.clusterId], [undefined, 77, TO])
+  assert.deepEqual(
+    [identity.phase, identity.memberId, identity.clusterId],
+    [undefined, 77, TARGET_CLUSTER_ID],
+  )
   assert.deepEqual(taken.snapshot!.confState.voters, [77])
   const isNew = newMachine()
   await restoreSnapshot(taken, isNew.machine)
-  assert.equal(clusterIdOf(isNew.store), TO)
+  assert.equal(clusterIdOf(isNew.store), TARGET_CLUSTER_ID)
   assert.deepEqual([...isNew.store.control.subarray(C_ID_KEYS, C_ID_KEYS + 5)], [...NEW_KEY, 0, 0, 0])
-  assert.deepEqual(isNew.swarm.lastBatch(MEMBER), { incarnation: 0, number: 0 })
+  assert.deepEqual(isNew.swarm.lastBatch(MEMBER_ID), { incarnation: 0, number: 0 })
   assert.deepEqual(
     isNew.machine.directory.members.map((m) => [m.id, m.name, m.address]),
     [[77, 'r0', 'r0.example:5560']],
@@ -148,12 +168,12 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
   assert.deepEqual([...isNew.store.control.subarray(C_HASH_KEY, C_HASH_KEY + 4)], NEW_HASH_KEY)
   assert.equal(isNew.store.peerCount, store.peerCount)
   assert.equal(isNew.store.torrentCount, store.torrentCount)
-  for (let k = 0; k < store.torrentCount * RECORD; k += RECORD)
+  for (let k = 0; k < store.torrentCount * TORRENT_RECORD_WORDS; k += TORRENT_RECORD_WORDS)
     assert.ok(isNew.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new hash key')
 })
 
 test('a backup contains no keys, member names or member addresses', async () => {
-  const file = await all(pieces((await exporting()).log))
+  const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   const key = Buffer.from(Int32Array.from(OLD_KEY).buffer)
   assert.equal(file.indexOf(key), -1)
   assert.equal(file.indexOf('secret'), -1)
@@ -161,7 +181,7 @@ test('a backup contains no keys, member names or member addresses', async () => 
 })
 
 test('bit flips, truncation and trailing bytes are detected before anything is written', async () => {
-  const file = await all(pieces((await exporting()).log))
+  const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   const random = new Random(5)
   for (let i = 0; i < 60; i++) {
     const bad = Buffer.from(file)
@@ -169,27 +189,27 @@ test('bit flips, truncation and trailing bytes are detected before anything is w
     const short = i % 3 === 1 ? bad.subarray(0, random.below(bad.length)) : bad
     const long = i % 3 === 2 ? Buffer.concat([short, random.bytes(1 + random.below(9))]) : short
     const disk = memoryDisk()
-    await assert.rejects(restoring(long, disk), BackupDamaged)
+    await assert.rejects(restoreIntoNewLog(long, disk), BackupDamaged)
     const log = await openLog(disk.crash(), OPTIONS)
     assert.deepEqual([log.identity, log.snapshot], [null, null])
   }
 })
 
 test('a newer file version is reported as such', async () => {
-  const file = await all(pieces((await exporting()).log))
+  const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   file.writeUInt32LE(2, 8)
   await assert.rejects(verifyBackupFile(cut(file)), /version 2, but this release reads version 1/)
 })
 
 test('restoring into an initialized data directory is rejected', async () => {
-  const file = await all(pieces((await exporting()).log))
+  const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   const disk = memoryDisk()
-  await (await restoring(file, disk)).close()
-  await assert.rejects(restoring(file, disk.crash()), /already belongs to a cluster/)
+  await (await restoreIntoNewLog(file, disk)).close()
+  await assert.rejects(restoreIntoNewLog(file, disk.crash()), /already belongs to a cluster/)
 })
 
 test('an interrupted restore prevents startup and can be repeated', async () => {
-  const file = await all(pieces((await exporting()).log))
+  const file = await concatPieces(backupPiecesOf((await createSourceLog()).log))
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   const stop = restoreBackup({
@@ -197,7 +217,7 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
     pieces: () => cut(file),
     name: 'r0',
     address: '',
-    clusterId: TO,
+    clusterId: TARGET_CLUSTER_ID,
     memberId: 77,
     convertBootstrapRecord: (bootstrapRecord) => bootstrapRecord,
     clusterVersion: 1,
@@ -218,16 +238,16 @@ test('an interrupted restore prevents startup and can be repeated', async () => 
   })
   assert.equal(step.kind, 'fail')
   assert.match('reason' in step ? step.reason : '', /restore` again, or delete/)
-  const done = await restoring(file, after.crash())
+  const done = await restoreIntoNewLog(file, after.crash())
   assert.equal(decodeIdentity(done.identity!, 2).phase, undefined)
 })
 
 test('a backup file is written atomically', async () => {
   const dir = await mkdtemp(join(tmpdir(), 'skep-export-'))
   try {
-    const { log } = await exporting()
+    const { log } = await createSourceLog()
     const path = join(dir, 'table.skep')
-    const bytes = await writeBackup(path, pieces(log))
+    const bytes = await writeBackup(path, backupPiecesOf(log))
     assert.equal((await readFile(path)).length, bytes)
     assert.equal((await verifyBackupFile(readFilePieces(path))).index, 3)
     const broken = async function* (): AsyncGenerator<Uint8Array> {

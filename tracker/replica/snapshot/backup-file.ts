@@ -16,7 +16,7 @@ import { CHUNK_LIMIT_BYTES } from '../log/snapshot.ts'
 import { encodeIdentity, type Identity } from '../membership/bootstrap/decide.ts'
 
 const MAGIC = Buffer.from('SKEPSNAP')
-const VERSION = 1
+const BACKUP_FORMAT_VERSION = 1
 const SHA_BYTES = 32
 const MAX_HEADER_BYTES = 1024 * 1024
 const SYNC_EVERY_BYTES = 4 * 1024 * 1024
@@ -81,13 +81,15 @@ async function* backupWithChecksum(
     return piece
   }
   const header = Buffer.from(JSON.stringify(head))
-  yield sealed(Buffer.concat([MAGIC, word(VERSION), word(header.length), header]))
-  for await (const chunk of chunks) yield sealed(Buffer.concat([word(chunk.byteLength), chunk]))
-  yield sealed(word(0))
+  yield sealed(
+    Buffer.concat([MAGIC, encodeUint32(BACKUP_FORMAT_VERSION), encodeUint32(header.length), header]),
+  )
+  for await (const chunk of chunks) yield sealed(Buffer.concat([encodeUint32(chunk.byteLength), chunk]))
+  yield sealed(encodeUint32(0))
   yield sha.digest()
 }
 
-const word = (n: number): Buffer => {
+const encodeUint32 = (n: number): Buffer => {
   const bytes = Buffer.alloc(4)
   bytes.writeUInt32LE(n)
   return bytes
@@ -153,9 +155,9 @@ async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Backu
   if (!head.subarray(0, MAGIC.length).equals(MAGIC))
     throw new BackupDamaged('the file does not start with the backup signature')
   const version = head.readUInt32LE(MAGIC.length)
-  if (version !== VERSION)
+  if (version !== BACKUP_FORMAT_VERSION)
     throw new BackupDamaged(
-      `the file has format version ${version}, but this release reads version ${VERSION}`,
+      `the file has format version ${version}, but this release reads version ${BACKUP_FORMAT_VERSION}`,
     )
   const length = head.readUInt32LE(MAGIC.length + 4)
   if (length > MAX_HEADER_BYTES)

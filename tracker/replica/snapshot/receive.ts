@@ -7,18 +7,18 @@ import type { Rejection } from '../transport/frames/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'
 import {
   decodeHead,
+  isSameSnapshot,
   NO_PARTS_NEEDED,
   openPart,
   PART_BYTES,
-  transferProgress,
-  sameSnapshot,
   type TransferStatus,
+  transferProgress,
 } from './transfer.ts'
 
 /** Maximum number of received parts that are not written yet, so that network and disk I/O overlap. */
 const WRITE_BEHIND_PARTS = 8
 /** An unfinished snapshot is deleted if no stream resumes it for this long. */
-const KEEP_MS = 10 * 60_000
+const PARTIAL_SNAPSHOT_TTL_MS = 10 * 60_000
 
 export type TransferReceiverOptions = {
   readonly log: LogStore
@@ -38,10 +38,10 @@ export type TransferReceiverOptions = {
 
 /** Pool of buffers for parts that are being written, because allocating costs more than copying. */
 class BufferPool {
-  private readonly free: Uint8Array<ArrayBuffer>[] = []
+  private readonly freeBuffers: Uint8Array<ArrayBuffer>[] = []
 
   copyOf(part: Uint8Array): Uint8Array<ArrayBuffer> {
-    const taken = this.free.pop()
+    const taken = this.freeBuffers.pop()
     const memory =
       taken !== undefined && taken.length >= part.length
         ? taken
@@ -51,7 +51,7 @@ class BufferPool {
   }
 
   release(copy: Uint8Array<ArrayBuffer>): void {
-    if (this.free.length <= WRITE_BEHIND_PARTS) this.free.push(new Uint8Array(copy.buffer))
+    if (this.freeBuffers.length <= WRITE_BEHIND_PARTS) this.freeBuffers.push(new Uint8Array(copy.buffer))
   }
 }
 
@@ -76,10 +76,10 @@ type IncomingSnapshot = {
 
 export class TransferReceiver {
   private readonly options: TransferReceiverOptions
-  private partial: IncomingSnapshot | null = null
+  private partialSnapshot: IncomingSnapshot | null = null
   private pool = new BufferPool()
   /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
-  private tail: Promise<void> = Promise.resolve()
+  private diskQueueTail: Promise<void> = Promise.resolve()
   received = 0
   receivedBytes = 0
   errors = 0
@@ -95,16 +95,22 @@ export class TransferReceiver {
     if (typeof head === 'string') return { code: 'malformed', message: head }
     const { record, message, term } = head
     if (term < this.options.term())
-      return { code: 'superseded', message: `the snapshot comes from the leader of the outdated term ${term}` }
+      return {
+        code: 'superseded',
+        message: `the snapshot comes from the leader of the outdated term ${term}`,
+      }
     if (record.index <= this.options.commit()) return this.emptySink(message)
-    const old = this.partial
-    if (old !== null && !sameSnapshot(old.record, record)) {
+    const old = this.partialSnapshot
+    if (old !== null && !isSameSnapshot(old.record, record)) {
       if (old.term > term)
-        return { code: 'superseded', message: `the leader of the newer term ${old.term} is sending another snapshot` }
-      this.drop(old)
+        return {
+          code: 'superseded',
+          message: `the leader of the newer term ${old.term} is sending another snapshot`,
+        }
+      this.discardSnapshot(old)
     }
     const nowMs = this.options.now()
-    const existing = this.partial
+    const existing = this.partialSnapshot
     const p: IncomingSnapshot = existing ?? {
       record,
       from: begin.from,
@@ -125,20 +131,21 @@ export class TransferReceiver {
     p.term = Math.max(p.term, term)
     p.attemptBytes = 0
     p.sinceMs = nowMs
-    this.partial = p
-    return this.sink(p, message)
+    this.partialSnapshot = p
+    return this.createSink(p, message)
   }
 
-  private sink(p: IncomingSnapshot, message: Uint8Array): StreamSink {
+  private createSink(p: IncomingSnapshot, message: Uint8Array): StreamSink {
     const owner = {}
     p.owner = owner
     const assertOwner = (): void => {
-      if (this.partial !== p || p.owner !== owner) throw new Error('the snapshot stream was superseded by a newer stream')
+      if (this.partialSnapshot !== p || p.owner !== owner)
+        throw new Error('the snapshot stream was superseded by a newer stream')
     }
     return {
       first: p.next,
-      write: (part) => this.runSerially(p, assertOwner, () => this.write(p, part)),
-      end: () => this.runSerially(p, assertOwner, () => this.end(p, message)),
+      write: (part) => this.runSerially(p, assertOwner, () => this.writePart(p, part)),
+      end: () => this.runSerially(p, assertOwner, () => this.finishSnapshot(p, message)),
       broken: (reason) => {
         if (p.owner !== owner) return
         p.owner = null
@@ -159,23 +166,26 @@ export class TransferReceiver {
 
   /** Returns the time at which `runOnce` next has work. */
   nextDueMs(): number {
-    return this.partial === null ? Number.POSITIVE_INFINITY : this.partial.lastActivityMs + KEEP_MS
+    return this.partialSnapshot === null
+      ? Number.POSITIVE_INFINITY
+      : this.partialSnapshot.lastActivityMs + PARTIAL_SNAPSHOT_TTL_MS
   }
 
   runOnce(nowMs: number): void {
-    const p = this.partial
-    if (p !== null && p.owner === null && p.lastActivityMs + KEEP_MS <= nowMs) this.drop(p)
+    const p = this.partialSnapshot
+    if (p !== null && p.owner === null && p.lastActivityMs + PARTIAL_SNAPSHOT_TTL_MS <= nowMs)
+      this.discardSnapshot(p)
     else if (p !== null && p.owner !== null) p.lastActivityMs = nowMs
   }
 
   /** Discards any unfinished snapshot. Resolves when all disk access has ended. */
   async stop(): Promise<void> {
-    if (this.partial !== null) this.drop(this.partial)
-    await this.tail
+    if (this.partialSnapshot !== null) this.discardSnapshot(this.partialSnapshot)
+    await this.diskQueueTail
   }
 
   status(nowMs: number): TransferStatus[] {
-    const p = this.partial
+    const p = this.partialSnapshot
     if (p === null) return []
     const { record, bytes } = p
     return [
@@ -193,20 +203,24 @@ export class TransferReceiver {
     ]
   }
 
-  private runSerially(p: IncomingSnapshot, assertOwner: () => void, work: () => Promise<void>): Promise<void> {
-    const done = this.tail.then(async () => {
+  private runSerially(
+    p: IncomingSnapshot,
+    assertOwner: () => void,
+    work: () => Promise<void>,
+  ): Promise<void> {
+    const done = this.diskQueueTail.then(async () => {
       assertOwner()
       p.lastActivityMs = this.options.now()
       await work()
     })
-    this.tail = done.catch((error: unknown) => {
+    this.diskQueueTail = done.catch((error: unknown) => {
       this.errors++
       this.lastError = error instanceof Error ? error.message : String(error)
     })
     return done
   }
 
-  private async write(p: IncomingSnapshot, part: Uint8Array): Promise<void> {
+  private async writePart(p: IncomingSnapshot, part: Uint8Array): Promise<void> {
     // Copy the part, because the transport reuses its buffer once this resolves.
     const copy = this.pool.copyOf(part)
     const chunks = openPart(copy, p.next)
@@ -222,13 +236,13 @@ export class TransferReceiver {
       p.chunks++
     }
     this.receivedBytes += part.byteLength
-    p.disk = p.disk.then(() => this.put(p, chunks)).then(() => this.pool.release(copy))
+    p.disk = p.disk.then(() => this.writeChunks(p, chunks)).then(() => this.pool.release(copy))
     p.pendingWrites.push(p.disk)
     if (p.pendingWrites.length > WRITE_BEHIND_PARTS) await p.pendingWrites.shift()
     this.throwIfFailed(p)
   }
 
-  private async put(p: IncomingSnapshot, chunks: readonly Uint8Array[]): Promise<void> {
+  private async writeChunks(p: IncomingSnapshot, chunks: readonly Uint8Array[]): Promise<void> {
     if (p.failed !== null) return
     try {
       p.writer ??= await this.options.log.createSnapshot(p.record, false)
@@ -244,40 +258,40 @@ export class TransferReceiver {
    */
   private throwIfFailed(p: IncomingSnapshot): void {
     if (p.failed === null) return
-    this.drop(p)
+    this.discardSnapshot(p)
     throw p.failed
   }
 
-  private async end(p: IncomingSnapshot, message: Uint8Array): Promise<void> {
+  private async finishSnapshot(p: IncomingSnapshot, message: Uint8Array): Promise<void> {
     const { record } = p
     await p.disk
     this.throwIfFailed(p)
     if (p.chunks < record.chunks)
       throw new Error(`the snapshot stream ended after ${p.chunks} of ${record.chunks} chunks`)
     if (p.writer === null || p.chunks !== record.chunks || p.bytes !== record.bytes) {
-      this.drop(p)
+      this.discardSnapshot(p)
       throw new Error('the received snapshot does not match its record')
     }
     if (record.index <= this.options.commit()) {
-      this.drop(p)
+      this.discardSnapshot(p)
       return this.options.install(message, null)
     }
     const { writer } = p
-    this.partial = null
+    this.partialSnapshot = null
     this.pool = new BufferPool()
     const written = await writer.commit().catch(async (error: unknown) => {
       await writer.abort().catch(() => {})
       throw error
     })
     // No record refers to the file. The next attempt overwrites it, or the next start deletes it.
-    if (!sameSnapshot(written, record)) throw new Error('the received snapshot does not match its record')
+    if (!isSameSnapshot(written, record)) throw new Error('the received snapshot does not match its record')
     this.received++
     this.lastError = ''
     this.options.install(message, written)
   }
 
-  private drop(p: IncomingSnapshot): void {
-    if (this.partial === p) this.partial = null
+  private discardSnapshot(p: IncomingSnapshot): void {
+    if (this.partialSnapshot === p) this.partialSnapshot = null
     // Wait for pending writes, because one of them may still create the file.
     const abort = async (): Promise<void> => {
       p.failed ??= new Error('the snapshot transfer was aborted')
@@ -285,6 +299,6 @@ export class TransferReceiver {
       await p.writer?.abort()
       p.writer = null
     }
-    this.tail = this.tail.then(abort).catch(() => {})
+    this.diskQueueTail = this.diskQueueTail.then(abort).catch(() => {})
   }
 }

@@ -8,12 +8,12 @@ import type { ClusterTransport, StreamOut } from '../transport/frames/types.ts'
 import { StreamFailed } from '../transport/frames/types.ts'
 import {
   encodeHead,
+  isSameSnapshot,
   NO_PARTS_NEEDED,
   type OutgoingSnapshot,
+  parseSnapshotMessage,
   partsOf,
   SendSchedule,
-  sameSnapshot,
-  snapshotOf,
   type TransferStatus,
 } from './transfer.ts'
 
@@ -21,7 +21,7 @@ import {
  * How long a delivered snapshot stays pinned, so that the receiver can restore it and fetch the following
  * entries.
  */
-const PIN_AFTER_MS = 30_000
+const PIN_AFTER_DELIVERY_MS = 30_000
 
 export type TransferSenderOptions = {
   readonly group: number
@@ -40,12 +40,12 @@ export type TransferSenderOptions = {
   readonly partBytes?: number
 }
 
-type Pinned = { readonly release: () => void; untilMs: number }
+type SnapshotPin = { readonly release: () => void; untilMs: number }
 
 export class TransferSender {
   private readonly options: TransferSenderOptions
   private readonly schedule = new SendSchedule()
-  private readonly pins = new Map<number, Pinned>()
+  private readonly pins = new Map<number, SnapshotPin>()
   /** Counts of malformed MsgSnaps, completed transfers and failed attempts. */
   malformed = 0
   sent = 0
@@ -62,7 +62,7 @@ export class TransferSender {
    */
   offer(to: number, message: Uint8Array): void {
     const copy = Uint8Array.from(message)
-    const named = snapshotOf(copy)
+    const named = parseSnapshotMessage(copy)
     if (named === null) {
       this.malformed++
       return
@@ -78,7 +78,7 @@ export class TransferSender {
    */
   runOnce(nowMs: number): void {
     for (const [to, pinned] of this.pins) if (pinned.untilMs <= nowMs) this.unpin(to)
-    for (const s of this.schedule.startDue(nowMs)) void this.attempt(s)
+    for (const s of this.schedule.startDue(nowMs)) void this.attemptTransfer(s)
   }
 
   /** Returns the time at which `runOnce` next has work, or Infinity if it has none. */
@@ -101,23 +101,23 @@ export class TransferSender {
     return this.schedule.status(nowMs)
   }
 
-  private async attempt(s: OutgoingSnapshot): Promise<void> {
+  private async attemptTransfer(s: OutgoingSnapshot): Promise<void> {
     const { log, transport, group } = this.options
-    if (log.snapshot === null || !sameSnapshot(log.snapshot, s.record)) {
+    if (log.snapshot === null || !isSameSnapshot(log.snapshot, s.record)) {
       if (this.schedule.dropReplaced(s)) this.abandon(s.to)
       return
     }
     let out: StreamOut | null = null
     try {
       out = transport.openStream(group, s.to, encodeHead(s.record, s.message), s.record.bytes)
-      if (!(await this.stream(s, out))) {
+      if (!(await this.streamParts(s, out))) {
         out.abort()
         return
       }
       this.sent++
-      this.schedule.done(s)
+      this.schedule.recordSuccess(s)
       const pinned = this.pins.get(s.to)
-      if (pinned !== undefined) pinned.untilMs = this.options.now() + PIN_AFTER_MS
+      if (pinned !== undefined) pinned.untilMs = this.options.now() + PIN_AFTER_DELIVERY_MS
       this.options.report(s.to, true)
     } catch (error) {
       out?.abort()
@@ -126,7 +126,7 @@ export class TransferSender {
   }
 
   /** Streams the snapshot. Returns false if the transfer was canceled or superseded. */
-  private async stream(s: OutgoingSnapshot, out: StreamOut): Promise<boolean> {
+  private async streamParts(s: OutgoingSnapshot, out: StreamOut): Promise<boolean> {
     const first = await out.first
     let number = 0
     if (first !== NO_PARTS_NEEDED)
@@ -151,7 +151,7 @@ export class TransferSender {
     const retryable = error instanceof StreamFailed && !error.rejected
     this.failures++
     if (error instanceof LogDamaged) this.options.retakeSnapshot(error)
-    if (this.schedule.failed(s, !retryable, message, this.options.now())) this.abandon(s.to)
+    if (this.schedule.recordFailure(s, !retryable, message, this.options.now())) this.abandon(s.to)
   }
 
   private abandon(to: number): void {

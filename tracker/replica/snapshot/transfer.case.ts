@@ -9,7 +9,7 @@ import { TransferReceiver } from './receive.ts'
 import { TransferSender } from './send.ts'
 import { encodeHead } from './transfer.ts'
 
-const OF_ONE: ConfState = {
+const SINGLE_VOTER_CONF_STATE: ConfState = {
   voters: [1],
   learners: [2],
   votersOutgoing: [],
@@ -26,31 +26,39 @@ export const withSnapshot = async (
   index: number,
   chunks: readonly Uint8Array[],
 ): Promise<SnapshotRecord> => {
-  const writer = await log.createSnapshot({ index, term: 1, confState: OF_ONE }, true)
+  const writer = await log.createSnapshot({ index, term: 1, confState: SINGLE_VOTER_CONF_STATE }, true)
   for (const chunk of chunks) await writer.write(chunk)
   return writer.commit()
 }
 
-const number = (field: number, n: number): number[] => [field << 3, ...varint(n)]
-const bytes = (field: number, b: Uint8Array | number[]): number[] => [
+const protoVarintField = (field: number, n: number): number[] => [field << 3, ...encodeVarint(n)]
+const protoBytesField = (field: number, b: Uint8Array | number[]): number[] => [
   (field << 3) | 2,
-  ...varint(b.length),
+  ...encodeVarint(b.length),
   ...b,
 ]
-const varint = (n: number): number[] => (n < 128 ? [n] : [(n % 128) | 128, ...varint(Math.floor(n / 128))])
+const encodeVarint = (n: number): number[] =>
+  n < 128 ? [n] : [(n % 128) | 128, ...encodeVarint(Math.floor(n / 128))]
 
 /** Encodes a raftpb.Message of type MsgSnap. */
-export const msgSnap = (record: SnapshotRecord, term: number): Uint8Array => {
+export const encodeMsgSnap = (record: SnapshotRecord, term: number): Uint8Array => {
   const c = record.confState
-  const conf = [...c.voters.flatMap((id) => number(1, id)), ...c.learners.flatMap((id) => number(2, id))]
-  const meta = [...bytes(1, conf), ...number(2, record.index), ...number(3, record.term)]
-  const snapshot = [...bytes(1, Buffer.from(JSON.stringify(record))), ...bytes(2, meta)]
+  const conf = [
+    ...c.voters.flatMap((id) => protoVarintField(1, id)),
+    ...c.learners.flatMap((id) => protoVarintField(2, id)),
+  ]
+  const meta = [
+    ...protoBytesField(1, conf),
+    ...protoVarintField(2, record.index),
+    ...protoVarintField(3, record.term),
+  ]
+  const snapshot = [...protoBytesField(1, Buffer.from(JSON.stringify(record))), ...protoBytesField(2, meta)]
   return Uint8Array.from([
-    ...number(1, 7),
-    ...number(2, 2),
-    ...number(3, 1),
-    ...number(4, term),
-    ...bytes(9, snapshot),
+    ...protoVarintField(1, 7),
+    ...protoVarintField(2, 2),
+    ...protoVarintField(3, 1),
+    ...protoVarintField(4, term),
+    ...protoBytesField(9, snapshot),
   ])
 }
 
@@ -60,7 +68,7 @@ export const msgSnap = (record: SnapshotRecord, term: number): Uint8Array => {
  */
 export type PartFault = 'ok' | 'break' | 'delay' | 'repeat' | 'corrupt' | 'swap'
 
-export type World = {
+export type TransferFixture = {
   readonly sender: TransferSender
   receiver: TransferReceiver
   readonly log: LogStore
@@ -81,8 +89,8 @@ export type World = {
   parts: number
 }
 
-export const newWorld = (log: LogStore, to: LogStore): World => {
-  const w: World = {
+export const newTransferFixture = (log: LogStore, to: LogStore): TransferFixture => {
+  const w: TransferFixture = {
     sender: new TransferSender({
       group: 0,
       log,
@@ -116,7 +124,7 @@ export const newWorld = (log: LogStore, to: LogStore): World => {
 }
 
 /** Replaces the receiver, as a restart would, dropping any unfinished transfer. */
-export const startReceiver = (w: World): void => {
+export const startReceiver = (w: TransferFixture): void => {
   w.receiver = new TransferReceiver({
     log: w.to,
     now: () => w.nowMs,
@@ -126,7 +134,7 @@ export const startReceiver = (w: World): void => {
   })
 }
 
-const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): StreamOut => {
+const openFaultyStream = (w: TransferFixture, head: Uint8Array, totalBytes: number): StreamOut => {
   const broken = (): StreamFailed => new StreamFailed('the connection broke')
   const refused = (error: unknown): StreamFailed => new StreamFailed((error as Error).message, true)
   let open = true
@@ -189,7 +197,7 @@ const openFaultyStream = (w: World, head: Uint8Array, totalBytes: number): Strea
 }
 
 /** Advances time and runs attempts until no transfer is left, up to a maximum number. */
-export const run = async (w: World, maxAttempts = 100): Promise<void> => {
+export const runTransfer = async (w: TransferFixture, maxAttempts = 100): Promise<void> => {
   for (let i = 0; i < maxAttempts && w.sender.status(w.nowMs).length > 0; i++) {
     const [s] = w.sender.status(w.nowMs)
     if (s?.state === 'waiting') w.nowMs = Math.max(w.nowMs, w.sender.nextDueMs())
@@ -200,7 +208,7 @@ export const run = async (w: World, maxAttempts = 100): Promise<void> => {
 }
 
 export const headOf = (record: SnapshotRecord, term: number): Uint8Array =>
-  encodeHead(record, msgSnap(record, term))
+  encodeHead(record, encodeMsgSnap(record, term))
 
 export const readAll = async (log: LogStore, record: SnapshotRecord): Promise<Buffer> => {
   const out: Uint8Array[] = []

@@ -15,17 +15,17 @@ import { memoryDisk } from '../log/memory.ts'
 import { openLog } from '../log/store.ts'
 import type { PartFault } from './transfer.case.ts'
 import {
+  encodeMsgSnap,
   headOf,
-  msgSnap,
-  newWorld,
+  newTransferFixture,
   readAll,
-  run,
+  runTransfer,
   SMALL_PART_BYTES,
   startReceiver,
-  type World,
+  type TransferFixture,
   withSnapshot,
 } from './transfer.case.ts'
-import { decodeHead, openPart, PART_BYTES, transferProgress, partsOf, SendSchedule } from './transfer.ts'
+import { decodeHead, openPart, PART_BYTES, partsOf, SendSchedule, transferProgress } from './transfer.ts'
 
 const memoryLog = (): Promise<LogStore> => openLog(memoryDisk(), OPTIONS)
 
@@ -33,15 +33,15 @@ const memoryLog = (): Promise<LogStore> => openLog(memoryDisk(), OPTIONS)
 const chunksOf = (count: number, bytes: number): Uint8Array[] =>
   Array.from({ length: count }, (_, i) => new Uint8Array(bytes).fill(i + 1))
 
-const offered = async (chunks: readonly Uint8Array[], term = 1): Promise<World> => {
-  const w = newWorld(await memoryLog(), await memoryLog())
+const offerSnapshot = async (chunks: readonly Uint8Array[], term = 1): Promise<TransferFixture> => {
+  const w = newTransferFixture(await memoryLog(), await memoryLog())
   const record = await withSnapshot(w.log, 9, chunks)
-  w.sender.offer(2, msgSnap(record, term))
+  w.sender.offer(2, encodeMsgSnap(record, term))
   return w
 }
 
 /** Asserts that the last installed snapshot equals the sender's, byte for byte. */
-const assertArrived = async (w: World): Promise<void> => {
+const assertArrived = async (w: TransferFixture): Promise<void> => {
   const record = w.installed.at(-1)?.record
   assert.ok(record)
   assert.deepEqual(record, w.log.snapshot)
@@ -49,11 +49,11 @@ const assertArrived = async (w: World): Promise<void> => {
 }
 
 test('a snapshot arrives complete with its MsgSnap, and success is reported to Raft', async () => {
-  const w = await offered(chunksOf(20, 200))
-  await run(w)
+  const w = await offerSnapshot(chunksOf(20, 200))
+  await runTransfer(w)
   await assertArrived(w)
   assert.deepEqual(w.reports, [true])
-  assert.deepEqual(Buffer.from(w.installed[0]!.message), Buffer.from(msgSnap(w.log.snapshot!, 1)))
+  assert.deepEqual(Buffer.from(w.installed[0]!.message), Buffer.from(encodeMsgSnap(w.log.snapshot!, 1)))
   // Each part holds four 200-byte chunks.
   assert.equal(w.parts, 5)
   // The log adopts the snapshot only when a Ready carries it.
@@ -64,9 +64,9 @@ test('a snapshot arrives complete with its MsgSnap, and success is reported to R
 })
 
 test('a broken stream resumes at the next part', async () => {
-  const w = await offered(chunksOf(20, 200))
+  const w = await offerSnapshot(chunksOf(20, 200))
   w.faults.push('ok', 'ok', 'ok', 'break')
-  await run(w)
+  await runTransfer(w)
   await assertArrived(w)
   assert.equal(w.parts, 5)
   assert.deepEqual(w.reports, [true])
@@ -77,12 +77,12 @@ test('under any connection faults, only a complete snapshot is installed', async
   const sizes = fc.array(fc.integer({ min: 1, max: 1500 }), { minLength: 1, maxLength: 12 })
   await fc.assert(
     fc.asyncProperty(sizes, fc.array(fault, { maxLength: 14 }), async (lengths, faults) => {
-      const w = await offered(lengths.map((n, i) => new Uint8Array(n).fill(i + 1)))
+      const w = await offerSnapshot(lengths.map((n, i) => new Uint8Array(n).fill(i + 1)))
       w.faults.push(...faults)
       for (let again = 0; again < 20 && !w.reports.includes(true); again++) {
-        await run(w)
+        await runTransfer(w)
         // Raft offers the snapshot again after a reported failure.
-        if (w.reports.at(-1) === false) w.sender.offer(2, msgSnap(w.log.snapshot!, 1))
+        if (w.reports.at(-1) === false) w.sender.offer(2, encodeMsgSnap(w.log.snapshot!, 1))
       }
       await assertArrived(w)
       assert.equal(w.reports.filter((ok) => ok).length, 1)
@@ -95,10 +95,10 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
   test(`a receiver that stops after ${stop} parts keeps its old log and later gets the whole snapshot`, async () => {
     const dir = await mkdtemp(join(tmpdir(), 'skep-transfer-'))
     try {
-      const w = newWorld(await memoryLog(), await openLog(levelDisk(dir), OPTIONS))
+      const w = newTransferFixture(await memoryLog(), await openLog(levelDisk(dir), OPTIONS))
       await w.to.append({ hardState: { term: 1, vote: 1, commit: 0 }, entries: [], sync: true })
       const record = await withSnapshot(w.log, 9, chunksOf(20, 200))
-      w.sender.offer(2, msgSnap(record, 1))
+      w.sender.offer(2, encodeMsgSnap(record, 1))
       w.faults.push(...Array.from({ length: 1 + stop }, (): PartFault => 'ok'), 'break')
       w.sender.runOnce(0)
       while (w.sender.status(0)[0]?.state !== 'waiting' && w.reports.length === 0)
@@ -109,8 +109,8 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
       assert.deepEqual(w.to.hardState, { term: 1, vote: 1, commit: 0 })
       assert.equal(w.to.snapshot, null)
       startReceiver(w)
-      if (w.reports.length > 0) w.sender.offer(2, msgSnap(record, 1))
-      await run(w)
+      if (w.reports.length > 0) w.sender.offer(2, encodeMsgSnap(record, 1))
+      await runTransfer(w)
       await assertArrived(w)
       // Adopt the snapshot, as the Ready that carries it would.
       const snapshot = w.installed.at(-1)!.record!
@@ -126,70 +126,70 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
   })
 
 test('six attempts without progress, with growing backoff, are reported to Raft as a failure', async () => {
-  const w = await offered(chunksOf(3, 400))
+  const w = await offerSnapshot(chunksOf(3, 400))
   w.faults.push(...Array.from({ length: 6 }, (): PartFault => 'break'))
   const began: number[] = []
   for (let i = 0; i < 6; i++) {
     began.push(w.nowMs)
-    await run(w, 1)
+    await runTransfer(w, 1)
     w.nowMs = Math.max(w.nowMs, w.sender.nextDueMs())
   }
   assert.deepEqual(w.reports, [false])
   for (let i = 2; i < 6; i++) assert.ok(began[i]! - began[i - 1]! > began[i - 1]! - began[i - 2]!)
   // The backoff still applies if Raft offers again immediately.
-  w.sender.offer(2, msgSnap(w.log.snapshot!, 1))
+  w.sender.offer(2, encodeMsgSnap(w.log.snapshot!, 1))
   assert.ok(w.sender.nextDueMs() > began[5]!)
-  await run(w)
+  await runTransfer(w)
   await assertArrived(w)
 })
 
 test('a replaced snapshot is not sent, and a corrupt one is retaken', async () => {
-  const w = await offered(chunksOf(3, 400))
+  const w = await offerSnapshot(chunksOf(3, 400))
   await withSnapshot(w.log, 12, chunksOf(4, 400))
-  await run(w)
+  await runTransfer(w)
   assert.deepEqual(w.reports, [false])
   // Replacement is not a failure, so there is no backoff.
-  w.sender.offer(2, msgSnap(w.log.snapshot!, 1))
+  w.sender.offer(2, encodeMsgSnap(w.log.snapshot!, 1))
   assert.ok(w.sender.nextDueMs() <= w.nowMs)
   const disk = memoryDisk()
-  const damaged = newWorld(await openLog(disk, OPTIONS), await memoryLog())
+  const damaged = newTransferFixture(await openLog(disk, OPTIONS), await memoryLog())
   const record = await withSnapshot(damaged.log, 9, chunksOf(3, 400))
   for (const blob of disk.blobs.values()) blob[300]! ^= 1
-  damaged.sender.offer(2, msgSnap(record, 1))
-  await run(damaged)
+  damaged.sender.offer(2, encodeMsgSnap(record, 1))
+  await runTransfer(damaged)
   assert.deepEqual([damaged.reports, damaged.retakes, damaged.installed.length], [[false], 1, 0])
 })
 
 test('a full disk at the receiver is reported and leaves no partial file', async () => {
   const disk = memoryDisk()
-  const w = newWorld(await memoryLog(), await openLog(disk, OPTIONS))
+  const w = newTransferFixture(await memoryLog(), await openLog(disk, OPTIONS))
   const record = await withSnapshot(w.log, 9, chunksOf(20, 200))
-  w.sender.offer(2, msgSnap(record, 1))
+  w.sender.offer(2, encodeMsgSnap(record, 1))
   w.gate = async () => void (disk.fault = w.parts === 2 ? 'full' : 'none')
-  await run(w)
+  await runTransfer(w)
   assert.deepEqual(w.reports, [false])
   assert.match(w.receiver.lastError, /ENOSPC/)
   disk.fault = 'none'
   w.gate = null
   assert.deepEqual([...disk.blobs.keys()], [])
-  w.sender.offer(2, msgSnap(record, 1))
+  w.sender.offer(2, encodeMsgSnap(record, 1))
   assert.match(w.sender.status(w.nowMs)[0]!.lastError, /ENOSPC/)
-  await run(w)
+  await runTransfer(w)
   await assertArrived(w)
 })
 
 test('a receiver that is up to date transfers no data but still responds to the leader', async () => {
-  const w = await offered(chunksOf(3, 400))
+  const w = await offerSnapshot(chunksOf(3, 400))
   w.commit = 9
-  await run(w)
+  await runTransfer(w)
   assert.deepEqual([w.reports, w.parts], [[true], 0])
   assert.equal(w.installed[0]!.record, null)
 })
 
 test('a leader of an older term is rejected, and a newer one resumes the transfer', async () => {
-  const w = await offered(chunksOf(20, 200), 3)
+  const w = await offerSnapshot(chunksOf(20, 200), 3)
   w.term = 4
-  await run(w)
+  await runTransfer(w)
   assert.deepEqual([w.reports, w.parts], [[false], 0])
   w.term = 3
   const record = w.log.snapshot!
@@ -212,11 +212,11 @@ test('a leader of an older term is rejected, and a newer one resumes the transfe
 })
 
 test('removing the member cancels the transfer without a report or a remaining pin', async () => {
-  const w = await offered(chunksOf(20, 200))
+  const w = await offerSnapshot(chunksOf(20, 200))
   w.gate = async () => {
     if (w.parts === 2) w.sender.retainOnly(new Set([3]))
   }
-  await run(w)
+  await runTransfer(w)
   for (let i = 0; i < 20; i++) await new Promise((resolve) => setImmediate(resolve))
   assert.deepEqual([w.reports, w.installed.length, w.pins], [[], 0, 0])
   assert.ok(w.parts < 5)
@@ -224,10 +224,10 @@ test('removing the member cancels the transfer without a report or a remaining p
 
 test('an abandoned partial snapshot is deleted', async () => {
   const disk = memoryDisk()
-  const w = newWorld(await memoryLog(), await openLog(disk, OPTIONS))
-  w.sender.offer(2, msgSnap(await withSnapshot(w.log, 9, chunksOf(20, 200)), 1))
+  const w = newTransferFixture(await memoryLog(), await openLog(disk, OPTIONS))
+  w.sender.offer(2, encodeMsgSnap(await withSnapshot(w.log, 9, chunksOf(20, 200)), 1))
   w.faults.push('ok', 'ok', 'ok', 'break')
-  await run(w, 1)
+  await runTransfer(w, 1)
   assert.equal(disk.blobs.size, 1)
   assert.equal(w.receiver.status(w.nowMs)[0]!.state, 'waiting')
   w.nowMs = w.receiver.nextDueMs()
@@ -237,7 +237,7 @@ test('an abandoned partial snapshot is deleted', async () => {
 })
 
 test('a corrupt part is rejected, and an early end keeps the received parts', async () => {
-  const w = await offered(chunksOf(20, 200))
+  const w = await offerSnapshot(chunksOf(20, 200))
   const record = w.log.snapshot!
   const parts: Uint8Array[] = []
   for await (const part of partsOf(w.log.readSnapshot(record), SMALL_PART_BYTES))
@@ -260,7 +260,7 @@ test('a corrupt part is rejected, and an early end keeps the received parts', as
 })
 
 test('at most two transfers run concurrently', async () => {
-  const { log } = await offered(chunksOf(1, 10))
+  const { log } = await offerSnapshot(chunksOf(1, 10))
   const schedule = new SendSchedule()
   for (const to of [2, 3, 4, 5]) schedule.schedule(to, log.snapshot!, new Uint8Array())
   const first = schedule.startDue(0)
@@ -269,7 +269,7 @@ test('at most two transfers run concurrently', async () => {
     [2, 3],
   )
   assert.deepEqual([schedule.startDue(0), schedule.nextDueMs()], [[], Number.POSITIVE_INFINITY])
-  schedule.done(first[0]!)
+  schedule.recordSuccess(first[0]!)
   assert.ok(schedule.nextDueMs() <= 0)
   assert.deepEqual(
     schedule.startDue(0).map((s) => s.to),
@@ -302,8 +302,16 @@ test('a pinned snapshot keeps the following entries in the log, up to a limit', 
 })
 
 test('pace computes percentage, rate and remaining time', () => {
-  assert.deepEqual(transferProgress(50, 200, 50, 1000, 2000), { percent: 25, bytesPerSecond: 50, secondsLeft: 3 })
-  assert.deepEqual(transferProgress(50, 200, 0, 1000, 1000), { percent: 25, bytesPerSecond: 0, secondsLeft: null })
+  assert.deepEqual(transferProgress(50, 200, 50, 1000, 2000), {
+    percent: 25,
+    bytesPerSecond: 50,
+    secondsLeft: 3,
+  })
+  assert.deepEqual(transferProgress(50, 200, 0, 1000, 1000), {
+    percent: 25,
+    bytesPerSecond: 0,
+    secondsLeft: null,
+  })
   assert.equal(transferProgress(0, 0, 0, 0, 0).percent, 100)
 })
 

@@ -51,9 +51,9 @@ export const decodeHead = (bytes: Uint8Array): StreamHead | string => {
   if (value.version !== 1)
     return `unsupported snapshot stream version ${value.version}: upgrade this replica first`
   const message = typeof value.message === 'string' ? Buffer.from(value.message, 'base64') : Buffer.alloc(0)
-  const named = snapshotOf(message)
+  const named = parseSnapshotMessage(message)
   const { record } = value
-  if (named === null || record === undefined || !sameSnapshot(named.record, record))
+  if (named === null || record === undefined || !isSameSnapshot(named.record, record))
     return 'the snapshot stream does not match its MsgSnap message'
   return { record: named.record, message, term: named.term }
 }
@@ -62,7 +62,9 @@ export const decodeHead = (bytes: Uint8Array): StreamHead | string => {
  * Returns the snapshot record in a MsgSnap's descriptor, with the message's term. Returns null if it is not a
  * valid MsgSnap.
  */
-export const snapshotOf = (message: Uint8Array): { record: SnapshotRecord; term: number } | null => {
+export const parseSnapshotMessage = (
+  message: Uint8Array,
+): { record: SnapshotRecord; term: number } | null => {
   const info = messageInfo(message)
   if (info?.type !== MSG_SNAP || info.snapshot === null) return null
   const { index, term, confState, data } = info.snapshot
@@ -75,7 +77,7 @@ export const snapshotOf = (message: Uint8Array): { record: SnapshotRecord; term:
   }
 }
 
-export const sameSnapshot = (a: SnapshotRecord, b: SnapshotRecord): boolean =>
+export const isSameSnapshot = (a: SnapshotRecord, b: SnapshotRecord): boolean =>
   a.index === b.index && a.term === b.term && a.crc === b.crc && a.bytes === b.bytes && a.chunks === b.chunks
 
 /**
@@ -197,7 +199,7 @@ export type OutgoingSnapshot = {
  * twice.
  */
 export class SendSchedule {
-  private readonly active = new Map<number, OutgoingSnapshot>()
+  private readonly activeTransfers = new Map<number, OutgoingSnapshot>()
   /** Backoff state by member. It outlives an offer, because Raft offers again at the next heartbeat. */
   private readonly backoffs = new Map<number, { failures: number; untilMs: number; lastError: string }>()
 
@@ -215,21 +217,21 @@ export class SendSchedule {
       attemptBytes: 0,
       sinceMs: 0,
     }
-    this.active.set(to, transfer)
+    this.activeTransfers.set(to, transfer)
     return transfer
   }
 
   /** Returns true if the transfer has not been superseded or canceled. */
   isCurrent(s: OutgoingSnapshot): boolean {
-    return this.active.get(s.to) === s
+    return this.activeTransfers.get(s.to) === s
   }
 
   /** Returns the transfers to start now and marks them as running. */
   startDue(nowMs: number): OutgoingSnapshot[] {
     let moving = 0
-    for (const s of this.active.values()) if (s.state !== 'waiting') moving++
+    for (const s of this.activeTransfers.values()) if (s.state !== 'waiting') moving++
     const started: OutgoingSnapshot[] = []
-    for (const s of this.active.values()) {
+    for (const s of this.activeTransfers.values()) {
       if (moving >= MAX_CONCURRENT_SENDS || s.state !== 'waiting' || s.notBeforeMs > nowMs) continue
       moving++
       s.state = 'moving'
@@ -244,7 +246,7 @@ export class SendSchedule {
   nextDueMs(): number {
     let dueMs = Number.POSITIVE_INFINITY
     let moving = 0
-    for (const s of this.active.values())
+    for (const s of this.activeTransfers.values())
       if (s.state === 'waiting') dueMs = Math.min(dueMs, s.notBeforeMs)
       else moving++
     return moving >= MAX_CONCURRENT_SENDS ? Number.POSITIVE_INFINITY : dueMs
@@ -257,8 +259,8 @@ export class SendSchedule {
   }
 
   /** Records that the receiver has stored the whole snapshot. The caller reports success. */
-  done(s: OutgoingSnapshot): void {
-    if (this.isCurrent(s)) this.active.delete(s.to)
+  recordSuccess(s: OutgoingSnapshot): void {
+    if (this.isCurrent(s)) this.activeTransfers.delete(s.to)
     this.backoffs.delete(s.to)
   }
 
@@ -267,7 +269,7 @@ export class SendSchedule {
    * retried here. `final` means that a retry is pointless, because the stream was rejected or the file is
    * gone.
    */
-  failed(s: OutgoingSnapshot, final: boolean, error: string, nowMs: number): boolean {
+  recordFailure(s: OutgoingSnapshot, final: boolean, error: string, nowMs: number): boolean {
     const old = this.backoffs.get(s.to)
     // Progress resets the backoff, because an unreliable connection can still complete the transfer.
     const failures = s.attemptBytes > 0 && !final ? 1 : (old?.failures ?? 0) + 1
@@ -278,7 +280,7 @@ export class SendSchedule {
     s.notBeforeMs = untilMs
     s.state = 'waiting'
     if (!final && s.attempts < MAX_ATTEMPTS) return false
-    this.active.delete(s.to)
+    this.activeTransfers.delete(s.to)
     return true
   }
 
@@ -288,20 +290,20 @@ export class SendSchedule {
    * snapshot during the wait.
    */
   dropReplaced(s: OutgoingSnapshot): boolean {
-    return this.isCurrent(s) && this.active.delete(s.to)
+    return this.isCurrent(s) && this.activeTransfers.delete(s.to)
   }
 
   /** Drops the transfers to all but `members`. Null drops all, for when leadership is lost. */
   retainOnly(members: ReadonlySet<number> | null): void {
-    for (const to of [...this.active.keys(), ...this.backoffs.keys()])
+    for (const to of [...this.activeTransfers.keys(), ...this.backoffs.keys()])
       if (members === null || !members.has(to)) {
-        this.active.delete(to)
+        this.activeTransfers.delete(to)
         this.backoffs.delete(to)
       }
   }
 
   status(nowMs: number): TransferStatus[] {
-    return [...this.active.values()].map((s) => ({
+    return [...this.activeTransfers.values()].map((s) => ({
       member: s.to,
       direction: 'to',
       index: s.record.index,

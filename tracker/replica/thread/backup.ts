@@ -19,11 +19,11 @@ const CHUNK_BYTES = 256 * 1024
 type OpenBackup = { readonly pieces: AsyncGenerator<Uint8Array>; readonly unpin: () => void; atMs: number }
 
 export class BackupStreams {
-  private readonly parts: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>
+  private readonly components: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>
   private readonly backups = new Map<string, OpenBackup>()
 
   constructor(parts: Pick<ReplicaComponents, 'log' | 'identity' | 'member'>) {
-    this.parts = parts
+    this.components = parts
   }
 
   /**
@@ -31,12 +31,12 @@ export class BackupStreams {
    * or too many backups are running.
    */
   async begin(): Promise<StartedBackup> {
-    this.sweep()
+    this.closeIdleBackups()
     if (this.backups.size >= MAX_CONCURRENT_BACKUPS)
       throw new Error(
         `the maximum of ${MAX_CONCURRENT_BACKUPS} backups is already in progress: try again later`,
       )
-    const { log, identity, member } = this.parts
+    const { log, identity, member } = this.components
     const { replica } = member
     await replica.snapshots.take(replica.applied, replica.confState)
     const record = log.snapshot
@@ -70,7 +70,7 @@ export class BackupStreams {
   }
 
   /** Ends backups that have been idle for too long. */
-  sweep(): void {
+  closeIdleBackups(): void {
     for (const [id, { atMs }] of this.backups) if (monotonicMs() - atMs > IDLE_TIMEOUT_MS) this.end(id)
   }
 

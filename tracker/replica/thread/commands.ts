@@ -5,7 +5,7 @@ import { PUBLICATIONS_MIN_VERSION } from '../../swarm/table/publications.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { BackupStreams } from './backup.ts'
 import { recordAuditEvent } from './changes/audit.ts'
-import type { LocalFault, ReplicaCommand, ReplicaResponses, DisplayEvent } from './common/messages.ts'
+import type { DisplayEvent, LocalFault, ReplicaCommand, ReplicaResponses } from './common/messages.ts'
 import { DEFAULT_COMMIT_TIMEOUT_MS, type ReplicaComponents } from './components.ts'
 import { drain } from './drain.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
@@ -27,7 +27,7 @@ export function createCommandHandler(options: CommandHandlerOptions): (command: 
     if (command.kind === 'stop') return options.shutdown.begin(command)
     const { number } = command
     // Send synchronous results immediately, before any other work runs.
-    const result = execute(options, command)
+    const result = executeCommand(options, command)
     const respond = (value: unknown): void => emit({ kind: 'response', number, value })
     if (!(result instanceof Promise)) respond(result)
     else result.then(respond, (error: Error) => emit({ kind: 'error', number, message: error.message }))
@@ -36,7 +36,7 @@ export function createCommandHandler(options: CommandHandlerOptions): (command: 
 
 type CommandResult = ReplicaResponses[keyof ReplicaResponses]
 
-function execute(
+function executeCommand(
   o: CommandHandlerOptions,
   command: Exclude<ReplicaCommand, { kind: 'stop' | 'keys' | 'seedAddresses' | 'certificates' }>,
 ): CommandResult | Promise<CommandResult> {
@@ -45,23 +45,23 @@ function execute(
     case 'status':
       return statusOf(parts, o.loopState())
     case 'snapshot':
-      return snapshot(parts)
+      return takeSnapshotNow(parts)
     case 'propose':
-      return propose(o, command.entry)
+      return proposeEntry(o, command.entry)
     case 'publish':
-      return publish(o, command.record)
+      return publishTorrent(o, command.record)
     case 'members':
       return parts.controller.request(command.request)
     case 'events':
-      return events(parts, command.since)
+      return listDisplayEvents(parts, command.since)
     case 'note':
       return recordAuditEvent(
         parts.member,
         command.detail,
-        command.replicate ? (entry) => propose(o, entry) : null,
+        command.replicate ? (entry) => proposeEntry(o, entry) : null,
       )
     case 'fault':
-      return parts.network?.fault(command.member, command.fault) ?? false
+      return parts.network?.injectFault(command.member, command.fault) ?? false
     case 'localFault':
       return injectLocalFault(parts, command.fault)
     case 'drain':
@@ -85,9 +85,9 @@ function injectLocalFault({ options, control, diskDelay }: ReplicaComponents, fa
 }
 
 /** Returns the events after `since`, with monotonic times converted to wall-clock times for display. */
-function events({ member, roster }: ReplicaComponents, since: number): readonly DisplayEvent[] {
+function listDisplayEvents({ member, roster }: ReplicaComponents, since: number): readonly DisplayEvent[] {
   const offsetMs = Date.now() - monotonicMs()
-  return member.events.after(since).map(({ atMs, ...e }) => ({
+  return member.events.eventsAfter(since).map(({ atMs, ...e }) => ({
     ...e,
     at: new Date(atMs + offsetMs).toISOString(),
     name: e.member === 0 ? '' : roster.nameOf(e.member),
@@ -95,7 +95,7 @@ function events({ member, roster }: ReplicaComponents, since: number): readonly 
   }))
 }
 
-async function propose(
+async function proposeEntry(
   { parts, shutdown }: CommandHandlerOptions,
   entry: Uint8Array,
 ): Promise<ReplicaResponses['propose']> {
@@ -108,7 +108,7 @@ async function propose(
   return outcome
 }
 
-async function publish(
+async function publishTorrent(
   { parts, shutdown }: CommandHandlerOptions,
   record: Int32Array,
 ): Promise<ReplicaResponses['publish']> {
@@ -118,7 +118,7 @@ async function publish(
   return await feed.publications.add(record, monotonicMs())
 }
 
-async function snapshot({ member, log }: ReplicaComponents): Promise<number> {
+async function takeSnapshotNow({ member, log }: ReplicaComponents): Promise<number> {
   const { replica } = member
   await replica.snapshots.take(replica.applied, replica.confState)
   return log.snapshot!.index

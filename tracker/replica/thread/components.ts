@@ -10,7 +10,7 @@ import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { Control, monotonicMs } from '../../threads/state.ts'
-import { checkAdmission, type Directory, idsOf, REMOVED_MESSAGE } from '../directory/directory.ts'
+import { checkAdmission, type Directory, memberIdsOf, REMOVED_MESSAGE } from '../directory/directory.ts'
 import { admitIncarnation, IncarnationRegistry, type KnownIncarnation } from '../directory/incarnations.ts'
 import { MembersMachine } from '../directory/members-machine.ts'
 import type { DiskDelay } from '../log/disk-delay.ts'
@@ -106,7 +106,7 @@ export async function createComponents(
       onPart: (...applied) => feed.onPartApplied(...applied),
       onBatch: (from, incarnation, number, taken) => {
         if (taken) feed.onBatchApplied(from, incarnation)
-        member.forwarder.applied(from, incarnation, number)
+        member.forwarder.onBatchApplied(from, incarnation, number)
       },
       onAuditEvent: (note) => applyAuditEvent(member, note),
     },
@@ -145,7 +145,7 @@ export async function createComponents(
   const control = new Control(options.control)
   const relay = new WebSocketRelay(options.relays, network, { id: identity.memberId, incarnation })
   const parts: ReplicaComponents = { ...base, control, member, controller, transfers, relay, isBootstrapped }
-  if (network !== null) connect(parts, network)
+  if (network !== null) attachNetwork(parts, network)
   return parts
 }
 
@@ -192,7 +192,7 @@ function newMember(
         )
         if (!isLeader) parts().transfers?.retainOnly(null)
       },
-      onConfState: (confState, entry) => configured(parts(), confState, entry),
+      onConfState: (confState, entry) => handleConfigurationChange(parts(), confState, entry),
     },
     monotonicMs(),
   )
@@ -240,8 +240,8 @@ const newMemberReports = (
       control: options.controlAddress ?? '',
       agrees: agreedClusterVersion(options),
       number: options.id ?? 0,
-      met: (network?.moved() ?? []).slice(0, MAX_OBSERVED_ADDRESSES),
-      lives: incarnations.toReport(log.syncedBatch),
+      met: (network?.movedMembers() ?? []).slice(0, MAX_OBSERVED_ADDRESSES),
+      lives: incarnations.incarnationsToReport(log.syncedBatch),
     }),
   })
 
@@ -253,7 +253,7 @@ const newRoster = (
 ): Roster =>
   new Roster({
     members,
-    draining: (id) => reports.of(id)?.draining === true,
+    draining: (id) => reports.reportOf(id)?.draining === true,
     clusterVersion: () => store.clusterVersion,
     standaloneNumber: network === null ? (options.id ?? 0) : 0,
   })
@@ -306,7 +306,7 @@ const newTransfers = (
 }
 
 /** Routes network events to the member from now on. */
-function connect(parts: ReplicaComponents, network: Network): void {
+function attachNetwork(parts: ReplicaComponents, network: Network): void {
   const { identity, incarnations, member, members, reports, transfers, controller, loop, store } = parts
   const { replica } = member
   const { lastIndex } = parts.log
@@ -360,13 +360,17 @@ function applyReportedIncarnations(
     network.transport.disconnectIncoming(id)
 }
 
-function configured(parts: ReplicaComponents, confState: ConfState, entry: Entry | null): void {
+function handleConfigurationChange(
+  parts: ReplicaComponents,
+  confState: ConfState,
+  entry: Entry | null,
+): void {
   const { network, identity, members, roster, transfers, loop } = parts
   members.onConfigurationChange(confState, entry)
   roster.refresh()
-  transfers?.retainOnly(new Set(idsOf(confState)))
+  transfers?.retainOnly(new Set(memberIdsOf(confState)))
   network?.setDirectory(members.directory, identity.memberId)
-  if (entry !== null && !idsOf(confState).includes(identity.memberId)) loop.removed(REMOVED_MESSAGE)
+  if (entry !== null && !memberIdsOf(confState).includes(identity.memberId)) loop.removed(REMOVED_MESSAGE)
 }
 
 /** No-op transport for a standalone replica. */

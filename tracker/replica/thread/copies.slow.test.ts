@@ -7,17 +7,17 @@ import { cp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { COPY } from '@skep/cli/exit-codes.ts'
-import { seeders } from './front-end.case.ts'
-import { applied, type Group, type TestReplica, withGroup } from './group.case.ts'
+import { countSeeders } from './front-end.case.ts'
+import { type Group, type TestReplica, waitForSeeders, withGroup } from './group.case.ts'
 import { ReplicaFailed } from './handle.ts'
 
-const TIMES = { keepaliveMs: 1000 }
+const TIMING_OPTIONS = { keepaliveMs: 1000 }
 /** These tests wait for a rejection, so they must time out if it never comes. */
-const TIMEOUT = { timeout: 120_000 }
-const all = [0, 1, 2]
+const TEST_OPTIONS = { timeout: 120_000 }
+const ALL_INDEXES = [0, 1, 2]
 
 const startAll = async (group: Group): Promise<TestReplica[]> => {
-  const some = await Promise.all(all.map((i) => group.start(i, 3, TIMES)))
+  const some = await Promise.all(ALL_INDEXES.map((i) => group.start(i, 3, TIMING_OPTIONS)))
   await Promise.all(some.map((one) => one.handle.serving))
   return some
 }
@@ -60,11 +60,11 @@ const indexOf = (one: TestReplica): number => Number(one.name.slice(1))
 for (const moved of [false, true])
   test(
     `a member with a rolled-back data directory is rejected ${moved ? 'by another leader' : 'by its leader'}, and no peers are lost`,
-    TIMEOUT,
+    TEST_OPTIONS,
     () =>
       withGroup(3, async (group, dir) => {
         const some = await startAll(group)
-        await Promise.all(some.map((one, i) => applied(one, 7, i * 20, 20)))
+        await Promise.all(some.map((one, i) => waitForSeeders(one, 7, i * 20, 20)))
         const leader = await leaderOf(some)
         const victim = some.find((one) => one !== leader)!
         const others = some.filter((one) => one !== victim)
@@ -72,10 +72,12 @@ for (const moved of [false, true])
         const folder = join(dir, victim.name)
         await victim.handle.stop({ purge: false })
         await cp(folder, join(dir, 'older'), { recursive: true, preserveTimestamps: true })
-        const again = await group.start(i, 3, TIMES)
+        const again = await group.start(i, 3, TIMING_OPTIONS)
         await again.handle.serving
         for (let round = 0; round < 5; round++)
-          await Promise.all([again, ...others].map((one, n) => applied(one, 8, (round * 3 + n) * 20, 20)))
+          await Promise.all(
+            [again, ...others].map((one, n) => waitForSeeders(one, 8, (round * 3 + n) * 20, 20)),
+          )
         await again.handle.stop({ purge: false })
         const other = others.find((one) => one !== leader)!
         if (moved) {
@@ -84,9 +86,12 @@ for (const moved of [false, true])
         }
         await rm(folder, { recursive: true })
         await cp(join(dir, 'older'), folder, { recursive: true, preserveTimestamps: true })
-        await assertRejected(() => group.start(i, 3, TIMES), /an outdated copy of its data directory/)
-        await Promise.all(others.map((one, n) => applied(one, 9, n * 20, 20)))
-        for (const one of others) assert.equal(seeders(one.handle, 8), 300)
+        await assertRejected(
+          () => group.start(i, 3, TIMING_OPTIONS),
+          /an outdated copy of its data directory/,
+        )
+        await Promise.all(others.map((one, n) => waitForSeeders(one, 9, n * 20, 20)))
+        for (const one of others) assert.equal(countSeeders(one.handle, 8), 300)
         const rejections = await Promise.all(
           others.map(async (one) => (await one.handle.status()).lastIncarnationRejection),
         )
@@ -97,45 +102,52 @@ for (const moved of [false, true])
       }),
   )
 
-test('a stale data directory is still rejected after a full cluster restart', TIMEOUT, () =>
+test('a stale data directory is still rejected after a full cluster restart', TEST_OPTIONS, () =>
   withGroup(3, async (group, dir) => {
     const some = await startAll(group)
-    await Promise.all(some.map((one, i) => applied(one, 7, i * 20, 20)))
+    await Promise.all(some.map((one, i) => waitForSeeders(one, 7, i * 20, 20)))
     await some[2]!.handle.stop({ purge: false })
     await cp(join(dir, 'r2'), join(dir, 'older'), { recursive: true, preserveTimestamps: true })
-    const again = await group.start(2, 3, TIMES)
+    const again = await group.start(2, 3, TIMING_OPTIONS)
     await again.handle.serving
     const now = [some[0]!, some[1]!, again]
     await Promise.all([some[0]!, some[1]!].map((one) => waitForIncarnation(one, again)))
-    await Promise.all(now.map((one, i) => applied(one, 8, i * 20, 20)))
+    await Promise.all(now.map((one, i) => waitForSeeders(one, 8, i * 20, 20)))
     await Promise.all(now.map((one) => one.handle.stop({ purge: false })))
     await rm(join(dir, 'r2'), { recursive: true })
     await cp(join(dir, 'older'), join(dir, 'r2'), { recursive: true, preserveTimestamps: true })
     const [others] = await Promise.all([
-      Promise.all([0, 1].map((i) => group.start(i, 3, TIMES))),
-      assertRejected(() => group.start(2, 3, TIMES), /an outdated copy of its data directory/),
+      Promise.all([0, 1].map((i) => group.start(i, 3, TIMING_OPTIONS))),
+      assertRejected(() => group.start(2, 3, TIMING_OPTIONS), /an outdated copy of its data directory/),
     ])
     await Promise.all(others.map((one) => one.handle.serving))
-    for (const one of others) assert.equal(seeders(one.handle, 8), 60)
+    for (const one of others) assert.equal(countSeeders(one.handle, 8), 60)
     await Promise.all(others.map((one) => one.handle.stop({ purge: false })))
   }),
 )
 
 for (const who of ['follower', 'leader'] as const)
-  test(`a copy started alongside a running ${who} is rejected, and the original keeps serving`, TIMEOUT, () =>
-    withGroup(4, async (group, dir) => {
-      const some = await startAll(group)
-      await Promise.all(some.map((one, i) => applied(one, 7, i * 20, 20)))
-      const leader = await leaderOf(some)
-      const original = who === 'leader' ? leader : some.find((one) => one !== leader)!
-      const i = indexOf(original)
-      const copy = join(dir, 'copy')
-      await cp(join(dir, original.name), copy, { recursive: true, preserveTimestamps: true })
-      const endpoint = { ...TIMES, address: `127.0.0.1:${group.ports[3]}`, replicaPort: group.ports[3]! }
-      await assertRejected(() => group.start(i, 3, endpoint, copy), /twice|an outdated copy/)
-      await Promise.all(some.map((one, n) => applied(one, 8, n * 20, 20)))
-      for (const one of some) assert.equal(seeders(one.handle, 7), 60)
-      assert.ok((await original.handle.status()).serving)
-      await Promise.all(some.map((one) => one.handle.stop({ purge: false })))
-    }),
+  test(
+    `a copy started alongside a running ${who} is rejected, and the original keeps serving`,
+    TEST_OPTIONS,
+    () =>
+      withGroup(4, async (group, dir) => {
+        const some = await startAll(group)
+        await Promise.all(some.map((one, i) => waitForSeeders(one, 7, i * 20, 20)))
+        const leader = await leaderOf(some)
+        const original = who === 'leader' ? leader : some.find((one) => one !== leader)!
+        const i = indexOf(original)
+        const copy = join(dir, 'copy')
+        await cp(join(dir, original.name), copy, { recursive: true, preserveTimestamps: true })
+        const endpoint = {
+          ...TIMING_OPTIONS,
+          address: `127.0.0.1:${group.ports[3]}`,
+          replicaPort: group.ports[3]!,
+        }
+        await assertRejected(() => group.start(i, 3, endpoint, copy), /twice|an outdated copy/)
+        await Promise.all(some.map((one, n) => waitForSeeders(one, 8, n * 20, 20)))
+        for (const one of some) assert.equal(countSeeders(one.handle, 7), 60)
+        assert.ok((await original.handle.status()).serving)
+        await Promise.all(some.map((one) => one.handle.stop({ purge: false })))
+      }),
   )

@@ -7,10 +7,10 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { APPLIED, REFUSED } from '../../threads/outcome.ts'
-import { seeders, started } from './front-end.case.ts'
+import { countSeeders, startTestReplica } from './front-end.case.ts'
 
 /** Mounts a 4 MiB tmpfs. Returns null if mounting is not permitted. */
-const smallDisk = (): { dir: string; remove(): void } | null => {
+const mountSmallDisk = (): { dir: string; remove(): void } | null => {
   const dir = mkdtempSync(join(tmpdir(), 'skep-small-'))
   try {
     execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=4m', 'tmpfs', dir], { stdio: 'ignore' })
@@ -27,24 +27,24 @@ const smallDisk = (): { dir: string; remove(): void } | null => {
   }
 }
 
-const fill = (ballast: string): void => {
+const fillDisk = (ballast: string): void => {
   const { bavail, bsize } = statfsSync(dirname(ballast))
   writeFileSync(ballast, Buffer.alloc(bavail * bsize))
 }
 
 test('on a full disk the replica rejects changes, keeps serving, and recovers when space is freed', async (t) => {
-  const disk = smallDisk()
+  const disk = mountSmallDisk()
   if (disk === null) return t.skip('root: needed to mount a small file system')
   try {
-    const { handle, front, control } = await started(disk.dir)
-    for (const [, , outcome] of await front.join(1, 0, 100)) assert.equal(outcome, APPLIED)
+    const { handle, front, control } = await startTestReplica(disk.dir)
+    for (const [, , outcome] of await front.addPeers(1, 0, 100)) assert.equal(outcome, APPLIED)
     const ballast = join(disk.dir, 'ballast')
-    fill(ballast)
+    fillDisk(ballast)
     let refused = 0
     let submitted = 100
     // Changes are accepted while they fit. After that, all are rejected promptly.
     for (; refused < 200; submitted += 100)
-      for (const [, count, outcome] of await front.join(1, submitted, 100))
+      for (const [, count, outcome] of await front.addPeers(1, submitted, 100))
         if (outcome !== APPLIED) {
           // The batch that hit the full disk was already appended, so its outcome is unknown until space is
           // freed.
@@ -58,13 +58,13 @@ test('on a full disk the replica rejects changes, keeps serving, and recovers wh
     assert.equal(await handle.propose(new Uint8Array(16)), 'refused')
     rmSync(ballast)
     while ((await handle.status()).diskFull) await new Promise((resolve) => setImmediate(resolve))
-    for (const [, , outcome] of await front.join(2, 0, 100)) assert.equal(outcome, APPLIED)
-    const one = seeders(handle, 1)
+    for (const [, , outcome] of await front.addPeers(2, 0, 100)) assert.equal(outcome, APPLIED)
+    const one = countSeeders(handle, 1)
     await handle.stop({ purge: false })
-    const again = await started(disk.dir)
-    assert.deepEqual([seeders(again.handle, 1), seeders(again.handle, 2)], [one, 100])
+    const again = await startTestReplica(disk.dir)
+    assert.deepEqual([countSeeders(again.handle, 1), countSeeders(again.handle, 2)], [one, 100])
     // Stopping with a full disk must succeed too.
-    fill(ballast)
+    fillDisk(ballast)
     await again.handle.stop({ purge: false })
   } finally {
     disk.remove()

@@ -1,9 +1,9 @@
 // Draining: a member that is about to stop gives up leadership, so that stopping it causes no outage. It
 // keeps serving. If no other member can take over, it remains the leader and reports why.
 
+import { monotonicMs } from '../../threads/state.ts'
 import { nameOf } from '../directory/directory.ts'
 import { isCaughtUp, isVoter } from '../membership/view.ts'
-import { monotonicMs } from '../../threads/state.ts'
 import type { ReplicaComponents } from './components.ts'
 import { viewOf } from './view.ts'
 
@@ -20,7 +20,8 @@ export async function drain(parts: ReplicaComponents, on: boolean): Promise<stri
   reports.draining = on
   reports.send(monotonicMs(), true)
   if (!on) return 'the drain was canceled, and the replica can become the leader again'
-  if (member.others.length === 0) return 'this replica is the only member, so leadership cannot be transferred'
+  if (member.others.length === 0)
+    return 'this replica is the only member, so leadership cannot be transferred'
   const untilMs = monotonicMs() + TRANSFER_TIMEOUT_MS
   let reason = ''
   for (;;) {
@@ -56,7 +57,7 @@ function pickTransferee(parts: ReplicaComponents): number {
   return (
     confState.voters
       .filter((id) => id !== self && isVoter(view, id) && isCaughtUp(view, id))
-      .filter((id) => reports.of(id)?.draining !== true)
+      .filter((id) => reports.reportOf(id)?.draining !== true)
       .sort((a, b) => roster.preference(b) - roster.preference(a))[0] ?? 0
   )
 }

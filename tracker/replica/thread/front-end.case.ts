@@ -11,10 +11,10 @@ import { OutcomeRing } from '../../threads/outcome.ts'
 import { type ProducerBuffers, producerBuffers } from '../../threads/producer.ts'
 import { ChangeRing } from '../../threads/ring.ts'
 import { Control, controlBuffer } from '../../threads/state.ts'
-import { openReplica, type ReplicaHandle } from './handle.ts'
 import type { ReplicaOptions } from './common/messages.ts'
+import { openReplica, type ReplicaHandle } from './handle.ts'
 
-export const MEMORY = 32 * 1024 * 1024
+export const MEMORY_BYTES = 32 * 1024 * 1024
 
 /** A fake front end that writes changes directly into its ring buffer. */
 export class FrontEnd {
@@ -28,7 +28,7 @@ export class FrontEnd {
     this.control = new Control(control)
   }
   /** Adds peers first..first+count-1 to swarm `hash`. Returns their outcomes as [first, count, outcome]. */
-  async join(hash: number, first: number, count: number): Promise<number[][]> {
+  async addPeers(hash: number, first: number, count: number): Promise<number[][]> {
     const from = this.changes.tail
     for (let i = 0; i < count; i++) {
       const w = this.changes.words
@@ -57,13 +57,13 @@ export class FrontEnd {
   }
 }
 
-export const seeders = (handle: ReplicaHandle, hash: number): number => {
+export const countSeeders = (handle: ReplicaHandle, hash: number): number => {
   const announcer = new Announcer(new Store(handle.store), 1)
   announcer.scrape(new Int32Array(5).fill(hash), 0)
   return announcer.seeders
 }
 
-export const started = async (
+export const startTestReplica = async (
   dir: string,
   change: Partial<ReplicaOptions> = {},
 ): Promise<{ handle: ReplicaHandle; front: FrontEnd; control: Control }> => {
@@ -73,7 +73,7 @@ export const started = async (
     dataDir: dir,
     name: 'r0',
     fsync: 'always',
-    memoryBytes: MEMORY,
+    memoryBytes: MEMORY_BYTES,
     peerDetails: false,
     bootstrapSettings: DEFAULT_SETTINGS,
     control: buffer,

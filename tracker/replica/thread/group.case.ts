@@ -7,12 +7,12 @@ import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { controlBuffer } from '../../threads/state.ts'
 import type { ReplicaOptions } from './common/messages.ts'
-import { FrontEnd, MEMORY, withDir } from './front-end.case.ts'
+import { FrontEnd, MEMORY_BYTES, withDir } from './front-end.case.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
 
 export type TestReplica = { readonly name: string; readonly handle: ReplicaHandle; readonly front: FrontEnd }
 
-const KEY = 'a network key that is long enough for tests'
+const NETWORK_KEY = 'a network key that is long enough for tests'
 
 export class Group {
   readonly dir: string
@@ -23,7 +23,7 @@ export class Group {
     this.dir = dir
     this.ports = ports
   }
-  static async in(dir: string, ports: number): Promise<Group> {
+  static async createIn(dir: string, ports: number): Promise<Group> {
     return new Group(dir, await freePorts(ports))
   }
   /** Stops all replicas after a failed test, so that the process can exit. */
@@ -43,7 +43,7 @@ export class Group {
       dataDir,
       name: `r${i}`,
       fsync: 'always',
-      memoryBytes: MEMORY,
+      memoryBytes: MEMORY_BYTES,
       peerDetails: false,
       bootstrapSettings: DEFAULT_SETTINGS,
       control,
@@ -62,7 +62,7 @@ export class Group {
         initialMembers: Array.from({ length: voters }, (_, n) => ({ name: `r${n}`, address: address(n) })),
         join: null,
         learner: false,
-        networkKeys: [KEY],
+        networkKeys: [NETWORK_KEY],
         keepaliveMs: 300,
         maxMissedKeepalives: 2,
         maxVoters: 5,
@@ -82,18 +82,18 @@ export class Group {
 
 export const withGroup = (ports: number, run: (group: Group, dir: string) => Promise<void>): Promise<void> =>
   withDir(async (dir) => {
-    const group = await Group.in(dir, ports)
+    const group = await Group.createIn(dir, ports)
     await run(group, dir).catch((error: unknown) => {
       group.abandon()
       throw error
     })
   })
 
-export const applied = async (
+export const waitForSeeders = async (
   one: TestReplica,
   hash: number,
   first: number,
   count: number,
 ): Promise<void> => {
-  for (const [, , outcome] of await one.front.join(hash, first, count)) assert.equal(outcome, APPLIED)
+  for (const [, , outcome] of await one.front.addPeers(hash, first, count)) assert.equal(outcome, APPLIED)
 }

@@ -9,36 +9,36 @@ import { DEFAULT_SETTINGS, readSettings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { controlBuffer, SERVING } from '../../threads/state.ts'
-import { FrontEnd, MEMORY, seeders, started, withDir } from './front-end.case.ts'
-import { ReplicaFailed } from './handle.ts'
 import type { ReplicaOptions } from './common/messages.ts'
+import { countSeeders, FrontEnd, MEMORY_BYTES, startTestReplica, withDir } from './front-end.case.ts'
+import { ReplicaFailed } from './handle.ts'
 
 test('acknowledged changes survive restarts and a snapshot', () =>
   withDir(async (dir) => {
-    let { handle, front, control } = await started(dir)
+    let { handle, front, control } = await startTestReplica(dir)
     assert.equal(control.state, SERVING)
     assert.ok(control.canServeReads(1e15))
     for (let i = 0; i < 10; i++)
-      for (const [, , outcome] of await front.join(7, i * 20, 20)) assert.equal(outcome, APPLIED)
-    assert.equal(seeders(handle, 7), 200)
+      for (const [, , outcome] of await front.addPeers(7, i * 20, 20)) assert.equal(outcome, APPLIED)
+    assert.equal(countSeeders(handle, 7), 200)
     const status = await handle.status()
     assert.equal(status.role, 'leader')
     assert.equal(status.changes, 200)
     assert.equal(status.members.length, 1)
     await handle.stop({ purge: false })
 
-    ;({ handle, front } = await started(dir))
-    assert.equal(seeders(handle, 7), 200)
+    ;({ handle, front } = await startTestReplica(dir))
+    assert.equal(countSeeders(handle, 7), 200)
     const index = await handle.snapshot()
     assert.equal((await handle.status()).snapshotIndex, index)
-    await front.join(8, 0, 5)
+    await front.addPeers(8, 0, 5)
     const before = await handle.status()
     assert.equal(before.clusterId, status.clusterId)
     assert.equal(before.incarnation, status.incarnation + 1)
     await handle.stop({ purge: false })
 
-    ;({ handle, front } = await started(dir))
-    assert.deepEqual([seeders(handle, 7), seeders(handle, 8)], [200, 5])
+    ;({ handle, front } = await startTestReplica(dir))
+    assert.deepEqual([countSeeders(handle, 7), countSeeders(handle, 8)], [200, 5])
     await handle.stop({ purge: true })
     assert.deepEqual(await readdir(join(dir, 'replica')), [])
   }))
@@ -47,12 +47,15 @@ test('each of several front ends receives its outcomes exactly once and in order
   withDir(async (dir) => {
     const buffer = controlBuffer()
     const fronts = [new FrontEnd(buffer), new FrontEnd(buffer), new FrontEnd(buffer)]
-    const { handle } = await started(dir, { control: buffer, producers: fronts.map((f) => f.buffers) })
+    const { handle } = await startTestReplica(dir, {
+      control: buffer,
+      producers: fronts.map((f) => f.buffers),
+    })
     await Promise.all(
       fronts.map(async (front, f) => {
         for (let round = 0; round < 20; round++) {
           let next = 0
-          for (const [first, count] of await front.join(100 + f, round * 30, 30)) {
+          for (const [first, count] of await front.addPeers(100 + f, round * 30, 30)) {
             assert.equal(first, next)
             next += count!
           }
@@ -60,14 +63,14 @@ test('each of several front ends receives its outcomes exactly once and in order
         }
       }),
     )
-    for (let f = 0; f < 3; f++) assert.equal(seeders(handle, 100 + f), 600)
+    for (let f = 0; f < 3; f++) assert.equal(countSeeders(handle, 100 + f), 600)
     await handle.stop({ purge: false })
   }))
 
 test('the log is compacted under load, and an idle leader advances the cluster time', () =>
   withDir(async (dir) => {
-    let { handle, front } = await started(dir, { snapshotLogBytes: 64 * 1024 })
-    for (let i = 0; i < 60; i++) await front.join(i, 0, 100)
+    let { handle, front } = await startTestReplica(dir, { snapshotLogBytes: 64 * 1024 })
+    for (let i = 0; i < 60; i++) await front.addPeers(i, 0, 100)
     let status = await handle.status()
     while (status.snapshotRunning) status = await handle.status()
     assert.ok(status.snapshotsTaken > 0)
@@ -75,25 +78,27 @@ test('the log is compacted under load, and an idle leader advances the cluster t
     const { timeMs } = status
     while ((await handle.status()).timeMs === timeMs);
     await handle.stop({ purge: false })
-    ;({ handle, front } = await started(dir))
-    for (let i = 0; i < 60; i++) assert.equal(seeders(handle, i), 100)
+    ;({ handle, front } = await startTestReplica(dir))
+    for (let i = 0; i < 60; i++) assert.equal(countSeeders(handle, i), 100)
     await handle.stop({ purge: false })
   }))
 
 test('proposed settings survive a restart', () =>
   withDir(async (dir) => {
-    let { handle } = await started(dir)
+    let { handle } = await startTestReplica(dir)
     assert.equal(await handle.propose(settingsEntry({ numwantDefault: 33 })), 'committed')
     assert.equal(readSettings(new Store(handle.store).control).numwantDefault, 33)
     await handle.stop({ purge: false })
-    ;({ handle } = await started(dir, { bootstrapSettings: { ...DEFAULT_SETTINGS, numwantDefault: 1 } }))
+    ;({ handle } = await startTestReplica(dir, {
+      bootstrapSettings: { ...DEFAULT_SETTINGS, numwantDefault: 1 },
+    }))
     assert.equal(readSettings(new Store(handle.store).control).numwantDefault, 33)
     await handle.stop({ purge: false })
   }))
 
 const startupError = async (dir: string, change: Partial<ReplicaOptions>): Promise<ReplicaFailed> => {
   try {
-    const { handle } = await started(dir, change)
+    const { handle } = await startTestReplica(dir, change)
     await handle.stop({ purge: false })
   } catch (error) {
     assert.ok(error instanceof ReplicaFailed, String(error))
@@ -104,20 +109,20 @@ const startupError = async (dir: string, change: Partial<ReplicaOptions>): Promi
 
 test('startup fails with a reason on a locked directory, a different name, or too little memory', () =>
   withDir(async (dir) => {
-    const { handle } = await started(dir)
+    const { handle } = await startTestReplica(dir)
     const locked = await startupError(dir, {})
     assert.deepEqual([locked.kind, locked.exitCode], ['locked', 74])
     assert.match(locked.message, /in use/)
     await handle.stop({ purge: false })
     assert.match((await startupError(dir, { name: 'r1' })).message, /belongs to "r0"/)
-    assert.match((await startupError(dir, { memoryBytes: MEMORY / 2 })).message, /--memory/)
-    await (await started(dir)).handle.stop({ purge: false })
+    assert.match((await startupError(dir, { memoryBytes: MEMORY_BYTES / 2 })).message, /--memory/)
+    await (await startTestReplica(dir)).handle.stop({ purge: false })
   }))
 
 test('startup fails on a corrupt log and says how to recover', () =>
   withDir(async (dir) => {
-    const { handle, front } = await started(dir)
-    for (let i = 0; i < 5; i++) await front.join(1, i * 50, 50)
+    const { handle, front } = await startTestReplica(dir)
+    for (let i = 0; i < 5; i++) await front.addPeers(1, i * 50, 50)
     // Copy the live store, as a kill would leave it, and flip four bytes in the middle of its write-ahead
     // log.
     const copy = `${dir}-copy`
@@ -136,7 +141,7 @@ test('startup fails on a corrupt log and says how to recover', () =>
 
 test('a thread crash resolves `failed` and rejects pending and later requests', () =>
   withDir(async (dir) => {
-    const { handle } = await started(dir)
+    const { handle } = await startTestReplica(dir)
     // A settings entry with invalid JSON. No real code proposes one, so applying it is treated as a bug.
     const proposal = handle.propose(
       new Uint8Array(new Int32Array([2 | (1 << 8), 0, 0, 4, 0x78787878]).buffer),

@@ -145,10 +145,10 @@ export const openReplica = ({
   let stopping = false
   let failure: ReplicaFailed | null = null
   const lastMessages = { note: '', removed: '', incarnationRejected: '' }
-  const failed = deferred<ReplicaFailed>()
-  const serving = deferred<void>()
-  const opened = deferred<ReplicaHandle>()
-  const ended = deferred<void>()
+  const failed = createDeferred<ReplicaFailed>()
+  const serving = createDeferred<void>()
+  const opened = createDeferred<ReplicaHandle>()
+  const ended = createDeferred<void>()
   const send: SendCommand = (command) =>
     new Promise((resolve, reject) => {
       if (failure !== null) return reject(failure)
@@ -205,7 +205,7 @@ export const openReplica = ({
       fail(new ReplicaFailed('bug', `the replica thread exited unexpectedly (exit code ${code})`))
     ended.resolve()
   })
-  return opened.promise.then((replica) => inHugePages(replica, ended.promise))
+  return opened.promise.then((replica) => moveToHugePages(replica, ended.promise))
 }
 
 /** Returns the handle's methods that each send one command to the replica thread. */
@@ -230,7 +230,7 @@ const commandMethods = (
 })
 
 /** Keeps the used parts of the swarm table in huge pages, if available, until the replica ends. */
-async function inHugePages(replica: ReplicaHandle, ended: Promise<void>): Promise<ReplicaHandle> {
+async function moveToHugePages(replica: ReplicaHandle, ended: Promise<void>): Promise<ReplicaHandle> {
   const native = await import('../../native/huge-pages.ts').catch(() => null)
   const store = new Store(replica.store)
   if (native !== null) void ended.then(native.keepInHugePages(() => filledParts(store)))
@@ -259,7 +259,7 @@ async function* chunksOf(
   }
 }
 
-const deferred = <T>(): {
+const createDeferred = <T>(): {
   promise: Promise<T>
   resolve: (value: T) => void
   reject: (error: Error) => void

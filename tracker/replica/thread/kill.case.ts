@@ -5,16 +5,16 @@
 
 import { writeSync } from 'node:fs'
 import { APPLIED } from '../../threads/outcome.ts'
-import { seeders, started } from './front-end.case.ts'
+import { countSeeders, startTestReplica } from './front-end.case.ts'
 
 const HASH = 77
-const { handle, front } = await started(process.argv[2]!, { snapshotLogBytes: 32 * 1024 })
-let next = seeders(handle, HASH)
-writeSync(1, `found ${next}\n`)
+const { handle, front } = await startTestReplica(process.argv[2]!, { snapshotLogBytes: 32 * 1024 })
+let nextPeerNumber = countSeeders(handle, HASH)
+writeSync(1, `found ${nextPeerNumber}\n`)
 for (;;) {
-  for (const [, count, outcome] of await front.join(HASH, next, 40)) {
+  for (const [, count, outcome] of await front.addPeers(HASH, nextPeerNumber, 40)) {
     if (outcome !== APPLIED) throw new Error(`outcome ${outcome}`)
-    next += count!
+    nextPeerNumber += count!
   }
-  writeSync(1, `answered ${next}\n`)
+  writeSync(1, `answered ${nextPeerNumber}\n`)
 }

@@ -2,25 +2,25 @@
 // publishes the serving state to the front ends.
 
 import type { MessagePort } from 'node:worker_threads'
-import { type EventLoopStats, runEventLoop, newEventLoopStats } from '../event-loop.ts'
-import { encodeIdentity } from '../membership/bootstrap/decide.ts'
-import { IncarnationRejected } from '../directory/incarnations.ts'
 import { outgrownIndex } from '../../swarm/peers/torrent-index.ts'
 import { monotonicMs, SERVING, STOPPING, WAITING } from '../../threads/state.ts'
-import { transferLeadershipForDrain } from './drain.ts'
-import { ReplicaShutdown } from './shutdown.ts'
+import { IncarnationRejected } from '../directory/incarnations.ts'
+import { type EventLoopStats, newEventLoopStats, runEventLoop } from '../event-loop.ts'
+import { encodeIdentity } from '../membership/bootstrap/decide.ts'
+import { BackupStreams } from './backup.ts'
 import { createCommandHandler } from './commands.ts'
 import { createComponents, type OpenedReplica, type ReplicaComponents } from './components.ts'
-import { BackupStreams } from './backup.ts'
+import { transferLeadershipForDrain } from './drain.ts'
+import { ReplicaShutdown } from './shutdown.ts'
 import { Sleeper } from './sleeper.ts'
 import type { LoopState } from './status.ts'
 
 /** Interval between syncs of the log's mark and, with `--fsync interval`, of the log itself. */
-const FLUSH_MS = 1000
+const FLUSH_INTERVAL_MS = 1000
 /** Interval between checks for timed-out changes. */
-const HOUSEKEEPING_MS = 100
+const HOUSEKEEPING_INTERVAL_MS = 100
 /** Interval between rounds of membership and network maintenance. */
-const MAINTENANCE_MS = 200
+const MAINTENANCE_INTERVAL_MS = 200
 /** Minimum size of outgrown index memory that is worth returning to the OS. */
 const MIN_RELEASE_BYTES = 512 * 1024
 
@@ -33,8 +33,8 @@ export async function runMember(opened: OpenedReplica, port: MessagePort): Promi
   const sleeper = new Sleeper()
   const parts = await createComponents(opened, {
     wake: (what) => sleeper.wake(what),
-    received: () => running?.publish(),
-    removed: (message) => running?.remove(message),
+    received: () => running?.publishServingState(),
+    removed: (message) => running?.onRemovedFromCluster(message),
     incarnationRejected: (message) => running?.onIncarnationRejected(message),
   })
   running = new MainLoop(parts, sleeper)
@@ -42,7 +42,7 @@ export async function runMember(opened: OpenedReplica, port: MessagePort): Promi
 }
 
 class MainLoop {
-  private readonly parts: ReplicaComponents
+  private readonly components: ReplicaComponents
   private readonly sleeper: Sleeper
   private readonly loopStats: EventLoopStats = newEventLoopStats()
   private readonly backups: BackupStreams
@@ -59,7 +59,7 @@ class MainLoop {
   private nextMaintenanceMs = Number.NEGATIVE_INFINITY
 
   constructor(parts: ReplicaComponents, sleeper: Sleeper) {
-    this.parts = parts
+    this.components = parts
     this.storedClusterVersion = parts.identity.version
     this.sleeper = sleeper
     this.backups = new BackupStreams(parts)
@@ -67,23 +67,28 @@ class MainLoop {
   }
 
   async run(port: MessagePort): Promise<void> {
-    const { parts, shutdown, backups } = this
-    const { member, log, emit, store, incarnations, feed, control } = parts
-    const handleCommand = createCommandHandler({ parts, backups, shutdown, loopState: () => this.loopState() })
+    const { components, shutdown, backups } = this
+    const { member, log, emit, store, incarnations, feed, control } = components
+    const handleCommand = createCommandHandler({
+      parts: components,
+      backups,
+      shutdown,
+      loopState: () => this.loopState(),
+    })
     port.on('message', (command) => {
       this.sleeper.wake(() => handleCommand(command))
-      if (shutdown.isStarted) this.publish()
+      if (shutdown.isStarted) this.publishServingState()
     })
     emit({ kind: 'open', store: store.buffers })
-    const flushing = setInterval(() => this.flush(), FLUSH_MS)
-    const housekeeping = setInterval(() => member.abandonTimedOut(monotonicMs()), HOUSEKEEPING_MS)
+    const flushing = setInterval(() => this.flush(), FLUSH_INTERVAL_MS)
+    const housekeeping = setInterval(() => member.abandonTimedOut(monotonicMs()), HOUSEKEEPING_INTERVAL_MS)
     await runEventLoop(
       {
         member,
         log,
         now: monotonicMs,
         beforeIteration: (nowMs) => this.beforeIteration(nowMs),
-        publishState: () => this.publish(),
+        publishState: () => this.publishServingState(),
         sleep: () =>
           this.sleeper.sleep(
             feed,
@@ -112,7 +117,7 @@ class MainLoop {
    * this data directory fail too.
    */
   private async onLoopError(error: unknown): Promise<never> {
-    const { control, incarnations, log } = this.parts
+    const { control, incarnations, log } = this.components
     if (error instanceof IncarnationRejected) {
       control.setState(STOPPING)
       incarnations.markRejected(error.message)
@@ -129,45 +134,49 @@ class MainLoop {
   onIncarnationRejected(message: string): void {
     if (message === this.rejectionReason) return
     this.rejectionReason = message
-    this.parts.emit({ kind: 'incarnationRejected', message })
+    this.components.emit({ kind: 'incarnationRejected', message })
   }
 
-  remove(message: string): void {
+  onRemovedFromCluster(message: string): void {
     if (this.removalReason !== '') return
     this.removalReason = message
-    this.parts.member.leave(monotonicMs())
-    this.parts.emit({ kind: 'removed', message })
-    this.publish()
+    this.components.member.leave(monotonicMs())
+    this.components.emit({ kind: 'removed', message })
+    this.publishServingState()
   }
 
   /** Advances snapshot transfers, status reports and automatic membership changes between loop iterations. */
   private beforeIteration(nowMs: number): void {
-    const { transfers, controller, reports, member, incarnations, log } = this.parts
+    const { transfers, controller, reports, member, incarnations, log } = this.components
     if (transfers === null) return
-    this.parts.network?.reportMoves()
+    this.components.network?.reportMoves()
     if (transfers.nextDueMs() <= nowMs) transfers.runOnce(nowMs)
     if (nowMs < this.nextMaintenanceMs) return
-    this.nextMaintenanceMs = nowMs + MAINTENANCE_MS
-    this.parts.network?.checkForChanges()
-    void this.parts.network?.searchForMembers(nowMs)
-    this.parts.relay.checkForChanges()
+    this.nextMaintenanceMs = nowMs + MAINTENANCE_INTERVAL_MS
+    this.components.network?.checkForChanges()
+    void this.components.network?.searchForMembers(nowMs)
+    this.components.relay.checkForChanges()
     // Report a newly accepted incarnation immediately, so that every member can detect a stale copy.
     reports.send(nowMs, incarnations.saveUrgency === 'now')
     void incarnations.save(log)
     if (!member.replica.isLeader) return
     // If reelected while draining, transfer leadership again.
-    if (reports.draining && !member.isTransferring) void transferLeadershipForDrain(this.parts)
+    if (reports.draining && !member.isTransferring) void transferLeadershipForDrain(this.components)
     if (controller.nextDueMs <= nowMs) void controller.runOnce(nowMs).catch(() => {})
   }
 
   private nextDueMs(nowMs: number): number {
-    const { member, transfers } = this.parts
-    return Math.min(member.nextDueMs(nowMs), transfers?.nextDueMs() ?? Number.POSITIVE_INFINITY, this.shutdown.deadlineMs)
+    const { member, transfers } = this.components
+    return Math.min(
+      member.nextDueMs(nowMs),
+      transfers?.nextDueMs() ?? Number.POSITIVE_INFINITY,
+      this.shutdown.deadlineMs,
+    )
   }
 
   /** Writes the lease and serving state that front ends check before responding. */
-  publish(): void {
-    const { control, member, isBootstrapped, emit } = this.parts
+  publishServingState(): void {
+    const { control, member, isBootstrapped, emit } = this.components
     control.setTenure(member.leases.tenure.sinceMs, member.leaseUntilMs)
     control.setLeaseUntil(member.leaseUntilMs)
     const full = member.rejectingChanges || this.diskError !== ''
@@ -186,7 +195,7 @@ class MainLoop {
    * Returns outgrown index memory to the OS. This must run on this thread, which is the table's only writer.
    */
   private async releaseMemory(): Promise<void> {
-    const { store } = this.parts
+    const { store } = this.components
     if (outgrownIndex(store).byteLength <= this.releasedBytes) return
     const native = await import('../../native/release-memory.ts').catch(() => null)
     const zeros = outgrownIndex(store)
@@ -195,7 +204,7 @@ class MainLoop {
   }
 
   private flush(): void {
-    const { log, store, identity } = this.parts
+    const { log, store, identity } = this.components
     void this.releaseMemory()
     if (log.failed !== null) return
     void log.flush().catch(() => {})

@@ -7,7 +7,7 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { controlBuffer } from '../../threads/state.ts'
-import { FrontEnd, MEMORY, withDir } from './front-end.case.ts'
+import { FrontEnd, MEMORY_BYTES, withDir } from './front-end.case.ts'
 import { openReplica, type ReplicaHandle } from './handle.ts'
 
 type TestReplica = {
@@ -18,9 +18,13 @@ type TestReplica = {
   readonly statusMessages: string[]
 }
 
-const KEY = 'a network key that is long enough for tests'
+const NETWORK_KEY = 'a network key that is long enough for tests'
 
-const start = async (dir: string, name: string, named: ReadonlyMap<string, number>): Promise<TestReplica> => {
+const startNamedReplica = async (
+  dir: string,
+  name: string,
+  named: ReadonlyMap<string, number>,
+): Promise<TestReplica> => {
   const control = controlBuffer()
   const front = new FrontEnd(control)
   const statusMessages: string[] = []
@@ -29,7 +33,7 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
     dataDir: join(dir, name),
     name,
     fsync: 'always',
-    memoryBytes: MEMORY,
+    memoryBytes: MEMORY_BYTES,
     peerDetails: false,
     bootstrapSettings: DEFAULT_SETTINGS,
     control,
@@ -44,7 +48,7 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
       initialMembers: [...named].map(([n, port]) => ({ name: n, address: `127.0.0.1:${port}` })),
       join: null,
       learner: false,
-      networkKeys: [KEY],
+      networkKeys: [NETWORK_KEY],
       keepaliveMs: 1000,
       maxMissedKeepalives: 2,
       maxVoters: 5,
@@ -60,7 +64,7 @@ const start = async (dir: string, name: string, named: ReadonlyMap<string, numbe
 }
 
 /** Runs `run` with three replicas. It may replace the entries of `all`. */
-const withThree = (
+const withThreeReplicas = (
   run: (all: Map<string, TestReplica>, dir: string, ports: Map<string, number>) => Promise<void>,
 ) =>
   withDir(async (dir) => {
@@ -68,7 +72,9 @@ const withThree = (
     for (const name of ['r0', 'r1', 'r2']) ports.set(name, await freePort())
     const all = new Map<string, TestReplica>()
     try {
-      await Promise.all([...ports.keys()].map(async (name) => all.set(name, await start(dir, name, ports))))
+      await Promise.all(
+        [...ports.keys()].map(async (name) => all.set(name, await startNamedReplica(dir, name, ports))),
+      )
       await Promise.all([...all.values()].map((one) => one.handle.serving))
       await run(all, dir, ports)
     } finally {
@@ -80,14 +86,14 @@ const leaderOf = async (all: ReadonlyMap<string, TestReplica>): Promise<TestRepl
   for (;;) for (const one of all.values()) if ((await one.handle.status()).role === 'leader') return one
 }
 
-let hash = 1
+let nextInfoHash = 1
 /** Waits until every replica commits changes and is connected to all members at their current addresses. */
 const waitUntilHealthy = async (all: ReadonlyMap<string, TestReplica>): Promise<void> => {
   await Promise.all([...all.values()].map((one) => one.handle.serving))
-  const h = ++hash
+  const h = ++nextInfoHash
   await Promise.all(
     [...all.values()].map(async (one, i) => {
-      for (const [, , outcome] of await one.front.join(h, i * 10, 5)) assert.equal(outcome, APPLIED)
+      for (const [, , outcome] of await one.front.addPeers(h, i * 10, 5)) assert.equal(outcome, APPLIED)
     }),
   )
   const expected = new Map([...all.values()].map((one) => [one.name, one.address]))
@@ -109,14 +115,14 @@ for (const [what, select] of [
   ],
 ] as const)
   test(`the cluster recovers after restarting ${what} with a new port`, () =>
-    withThree(async (all, dir, ports) => {
+    withThreeReplicas(async (all, dir, ports) => {
       const leader = await leaderOf(all)
       const names = select(leader.name, [...all.keys()])
       await Promise.all(names.map((name) => all.get(name)!.handle.stop({ purge: false })))
       for (const name of names) {
         const port = await freePort()
         // The other replicas' options still have the old port.
-        all.set(name, await start(dir, name, new Map([...ports, [name, port]])))
+        all.set(name, await startNamedReplica(dir, name, new Map([...ports, [name, port]])))
       }
       await waitUntilHealthy(all)
       for (const name of names) {
@@ -138,7 +144,11 @@ for (const [what, select] of [
       await all.get(back)!.handle.stop({ purge: false })
       all.set(
         back,
-        await start(dir, back, new Map([...ports, [back, Number(all.get(back)!.address.split(':')[1])]])),
+        await startNamedReplica(
+          dir,
+          back,
+          new Map([...ports, [back, Number(all.get(back)!.address.split(':')[1])]]),
+        ),
       )
       await waitUntilHealthy(all)
       assert.deepEqual(
@@ -148,10 +158,12 @@ for (const [what, select] of [
     }))
 
 test('all come back on other ports, and find each other by the new --initial-members', () =>
-  withThree(async (all, dir) => {
+  withThreeReplicas(async (all, dir) => {
     await Promise.all([...all.values()].map((one) => one.handle.stop({ purge: false })))
     const ports = new Map<string, number>()
     for (const name of all.keys()) ports.set(name, await freePort())
-    await Promise.all([...ports.keys()].map(async (name) => all.set(name, await start(dir, name, ports))))
+    await Promise.all(
+      [...ports.keys()].map(async (name) => all.set(name, await startNamedReplica(dir, name, ports))),
+    )
     await waitUntilHealthy(all)
   }))

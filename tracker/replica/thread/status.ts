@@ -1,12 +1,12 @@
 // Collects a replica's status, and its view of the other members, as plain data. Callers format it for
 // display.
 
-import type { EventLoopStats } from '../event-loop.ts'
-import { nextVersionUpgrade, type VersionUpgrade } from '../membership/cluster-version.ts'
-import { MEMBER_NUMBERS_MIN_VERSION } from '../directory/numbers.ts'
-import { numberTakenMessage } from '../membership/renumber.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { monotonicMs, SERVING } from '../../threads/state.ts'
+import { MEMBER_NUMBERS_MIN_VERSION } from '../directory/numbers.ts'
+import type { EventLoopStats } from '../event-loop.ts'
+import { nextVersionUpgrade, type VersionUpgrade } from '../membership/cluster-version.ts'
+import { numberTakenMessage } from '../membership/renumber.ts'
 import type { MemberStatus, ReplicaStatus } from './common/messages.ts'
 import type { ReplicaComponents } from './components.ts'
 
@@ -30,7 +30,7 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
     role: replica.status.role,
     term: replica.status.term,
     leader: replica.status.leader,
-    members: membersOf(parts, diskError, nowMs),
+    members: memberStatusesOf(parts, diskError, nowMs),
     clusterVersion: parts.store.clusterVersion,
     versionUpgrade: pendingVersionUpgrade(parts, nowMs),
     joint: replica.confState.votersOutgoing.length > 0,
@@ -38,7 +38,7 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
     draining: reports.draining,
     removed: removalReason,
     transfers: parts.transfers?.status(nowMs) ?? [],
-    moved: (parts.network?.moved() ?? []).map(({ id, address }) => ({
+    moved: (parts.network?.movedMembers() ?? []).map(({ id, address }) => ({
       name: parts.roster.nameOf(id),
       address,
     })),
@@ -81,7 +81,7 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
     rejectedSections: batcher.rejected,
     earlySections: batcher.earlySectionCount,
     malformedSections: batcher.malformedSections,
-    campaigns: member.campaigns,
+    campaigns: member.campaignCount,
     ignoredVoteRequests: member.ignoredVoteRequests,
     badMessages: member.badMessages,
     mergedCommitNotifications: member.mergedCommitNotifications,
@@ -113,18 +113,18 @@ const pendingVersionUpgrade = (
 ): VersionUpgrade => {
   const { peers } = member
   const others = member.others.map((id) => {
-    const peerState = peers.of(id)
+    const peerState = peers.contactOf(id)
     const msSinceContact = peerState === null ? null : nowMs - peerState.lastContactMs
     return {
       id,
       supportedVersion: peers.maxClusterVersionOf(id),
-      agreedVersion: reports.of(id)?.agrees ?? 0,
+      agreedVersion: reports.reportOf(id)?.agrees ?? 0,
       msSinceContact,
     }
   })
   const own = {
     supportedVersion: MAX_CLUSTER_VERSION,
-    agreedVersion: reports.of(identity.memberId)?.agrees ?? 0,
+    agreedVersion: reports.reportOf(identity.memberId)?.agrees ?? 0,
   }
   return nextVersionUpgrade(
     store.clusterVersion,
@@ -135,7 +135,7 @@ const pendingVersionUpgrade = (
   )
 }
 
-const membersOf = (parts: ReplicaComponents, diskError: string, nowMs: number): MemberStatus[] => {
+const memberStatusesOf = (parts: ReplicaComponents, diskError: string, nowMs: number): MemberStatus[] => {
   const { identity, network, reports, roster, members } = parts
   const { replica, peers } = parts.member
   const { voters, votersOutgoing, learners, learnersNext } = replica.confState
@@ -144,8 +144,8 @@ const membersOf = (parts: ReplicaComponents, diskError: string, nowMs: number): 
   const connections = new Map(network?.transport.status().map((w) => [w.id, w]) ?? [])
   return [...new Set([...voters, ...votersOutgoing, ...learners, ...learnersNext])].map((id) => {
     const self = id === identity.memberId
-    const peerState = peers.of(id)
-    const report = reports.of(id)
+    const peerState = peers.contactOf(id)
+    const report = reports.reportOf(id)
     const connection = connections.get(id)
     const known = progress.get(id)
     const match = self ? status.lastIndex : (known?.match ?? null)
@@ -162,13 +162,13 @@ const membersOf = (parts: ReplicaComponents, diskError: string, nowMs: number): 
       msSinceContact: self ? 0 : peerState === null ? null : nowMs - peerState.lastContactMs,
       diskFailing: self ? diskError !== '' : (peerState?.diskFailing ?? false),
       clusterVersion: self ? MAX_CLUSTER_VERSION : (connection?.maxClusterVersion ?? 0),
-      incarnation: self ? parts.incarnation : (parts.incarnations.of(id)?.incarnation ?? 0),
+      incarnation: self ? parts.incarnation : (parts.incarnations.knownIncarnationOf(id)?.incarnation ?? 0),
       applied: report?.applied ?? null,
       version: report?.version ?? '',
       diskBytes: report?.diskBytes ?? null,
       controlAddress: report?.control ?? '',
       draining: report?.draining ?? false,
-      replaces: replacedBy(parts, id),
+      replaces: voterReplacedBy(parts, id),
       queuedBytes: connection?.queuedBytes ?? 0,
       connectionState: self ? '' : (connection?.state ?? ''),
       connectionDetail: connection?.detail ?? '',
@@ -184,7 +184,7 @@ const membersOf = (parts: ReplicaComponents, diskError: string, nowMs: number): 
  * Returns the voter with the same name as learner `id`, or 0 if there is none. A joint configuration change
  * swaps the two once the learner has caught up.
  */
-const replacedBy = ({ member, members: { directory } }: ReplicaComponents, id: number): number => {
+const voterReplacedBy = ({ member, members: { directory } }: ReplicaComponents, id: number): number => {
   const { confState } = member.replica
   const { members } = directory
   if (confState.voters.includes(id)) return 0

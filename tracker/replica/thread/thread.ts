@@ -18,7 +18,12 @@ import { levelDisk } from '../log/leveldb.ts'
 import { LogDamaged, LogFormatUnsupported, LogLocked, type LogStore, LogWriteFailed } from '../log/log.ts'
 import { openLog } from '../log/store.ts'
 import { type Identity, IdentityTooNew } from '../membership/bootstrap/decide.ts'
-import { Bootstrap, BootstrapError, BootstrapStopped, firstDirectory } from '../membership/bootstrap/flow.ts'
+import {
+  Bootstrap,
+  BootstrapError,
+  BootstrapStopped,
+  initialDirectory,
+} from '../membership/bootstrap/flow.ts'
 import { pskOf } from '../transport/auth/psk.ts'
 import type { Certificates } from '../transport/auth/security.ts'
 import { createRestoreStep } from './changes/restore.ts'
@@ -37,7 +42,7 @@ const port = parentPort!
 const emit = (event: ReplicaThreadEvent): void => port.postMessage(event)
 
 /** Memory limit of the Raft core, at which Go collects garbage. The core caches 4 MiB of the log. */
-const CORE_BYTES = 32 * 1024 * 1024
+const RAFT_CORE_MEMORY_BYTES = 32 * 1024 * 1024
 
 const main = async (): Promise<void> => {
   try {
@@ -53,16 +58,16 @@ const main = async (): Promise<void> => {
   })
   throwIfStopped()
   const { identity, network } = await establishIdentity(log)
-  const core = await loadCore({ memoryLimitBytes: CORE_BYTES, touch: true })
+  const core = await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_BYTES, touch: true })
   core.warmUp()
   throwIfStopped()
   const buffers = allocate((identity.birth as BootstrapRecord).limits, process.arch === 'x64')
-  const directory = firstDirectory(identity)
+  const directory = initialDirectory(identity)
   await runMember({ options, emit, log, diskDelay, core, identity, directory, buffers, network }, port)
 }
 
 /** The active network keys. */
-let keys = (options.cluster?.networkKeys ?? []).map(pskOf)
+let networkKeys = (options.cluster?.networkKeys ?? []).map(pskOf)
 
 /** The active replica certificate and trusted CAs. */
 let pem = options.cluster?.certificates?.pem
@@ -71,15 +76,15 @@ let pem = options.cluster?.certificates?.pem
 let seedAddresses = options.cluster?.seedAddresses ?? null
 
 /** Aborted by a stop command during startup. The current step ends and the remaining ones are skipped. */
-const stopped = new AbortController()
+const stopController = new AbortController()
 const handleEarlyCommand = (command: ReplicaCommand): void => {
-  if (command.kind === 'stop') stopped.abort()
-  if (command.kind === 'keys') keys = command.keys.map(pskOf)
+  if (command.kind === 'stop') stopController.abort()
+  if (command.kind === 'keys') networkKeys = command.keys.map(pskOf)
   if (command.kind === 'certificates') pem = command.pem
   if (command.kind === 'seedAddresses') seedAddresses = command.seedAddresses
 }
 const throwIfStopped = (): void => {
-  if (stopped.signal.aborted) throw new BootstrapStopped('the replica was stopped during startup')
+  if (stopController.signal.aborted) throw new BootstrapStopped('the replica was stopped during startup')
 }
 
 /**
@@ -110,7 +115,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
   if (cluster !== undefined && cluster !== null) {
     network = new Network(
       cluster,
-      { keys: () => keys, certificates: certificatesOf(cluster) },
+      { keys: () => networkKeys, certificates: certificatesOf(cluster) },
       options.name,
       MAX_CLUSTER_VERSION,
       (query) => bootstrap.handleQuery(query),
@@ -118,7 +123,7 @@ const establishIdentity = async (log: LogStore): Promise<{ identity: Identity; n
     )
     await network.transport.listen()
   }
-  stopped.signal.addEventListener('abort', () => bootstrap.stop())
+  stopController.signal.addEventListener('abort', () => bootstrap.stop())
   const identity = await bootstrap.run()
   emit({ kind: 'note', message: '' })
   return { identity, network }
@@ -161,7 +166,7 @@ const capacityError = (required: Limits): string | null => {
 const dataDirError = (error: unknown): DataDirError =>
   describeDataDirError(options.dataDir, join(options.dataDir, 'replica'), error)
 
-const kindOf = (error: unknown): FailureKind => {
+const failureKindOf = (error: unknown): FailureKind => {
   if (error instanceof LogDamaged) return 'damaged'
   if (error instanceof LogLocked) return 'locked'
   if (error instanceof LogFormatUnsupported) return 'format'
@@ -181,9 +186,9 @@ const kindOf = (error: unknown): FailureKind => {
   return exitCode === TEMPORARY ? 'full' : exitCode === NO_PERMISSION ? 'forbidden' : 'disk'
 }
 
-const failed = (error: unknown): void => {
+const reportFailure = (error: unknown): void => {
   const { message: originalMessage, stack } = error instanceof Error ? error : new Error(String(error))
-  const failure = kindOf(error)
+  const failure = failureKindOf(error)
   const message =
     failure === 'full' || failure === 'forbidden' ? dataDirError(error).message : originalMessage
   emit({ kind: 'failed', failure, message, ...(stack === undefined ? {} : { stack }) })
@@ -192,6 +197,6 @@ const failed = (error: unknown): void => {
   setImmediate(() => process.exit(1))
 }
 
-process.on('uncaughtException', failed)
-process.on('unhandledRejection', failed)
-main().catch(failed)
+process.on('uncaughtException', reportFailure)
+process.on('unhandledRejection', reportFailure)
+main().catch(reportFailure)

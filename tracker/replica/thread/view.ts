@@ -1,9 +1,9 @@
 // Builds this member's current view of the cluster, which is the input to membership decisions.
 
+import { monotonicMs } from '../../threads/state.ts'
 import type { Directory } from '../directory/directory.ts'
 import { MEMBER_NUMBERS_MIN_VERSION } from '../directory/numbers.ts'
 import { type ClusterView, viewFromMember } from '../membership/view.ts'
-import { monotonicMs } from '../../threads/state.ts'
 import type { MemberReports } from './common/status-report.ts'
 import type { ReplicaComponents } from './components.ts'
 
@@ -17,9 +17,9 @@ export function viewOf(parts: ReplicaComponents): ClusterView {
     maxVoters: options.cluster?.maxVoters ?? 1,
     autoPromote: options.cluster?.autoPromote ?? false,
     // Without a lease the directory may be stale, and the move may already be in the log.
-    movedMembers: parts.member.canServeReads(nowMs) ? (parts.network?.moved() ?? []) : [],
+    movedMembers: parts.member.canServeReads(nowMs) ? (parts.network?.movedMembers() ?? []) : [],
     ...desiredNumbersOf(parts.store.clusterVersion, parts.members.directory, reports),
-    controlAddressOf: (id) => reports.of(id)?.control ?? '',
+    controlAddressOf: (id) => reports.reportOf(id)?.control ?? '',
   }
 }
 
@@ -27,6 +27,8 @@ export function viewOf(parts: ReplicaComponents): ClusterView {
 export const desiredNumbersOf = (
   clusterVersion: number,
   { members }: Directory,
-  reports: Pick<MemberReports, 'of'>,
+  reports: Pick<MemberReports, 'reportOf'>,
 ): Pick<ClusterView, 'desiredNumbers'> =>
-  clusterVersion < MEMBER_NUMBERS_MIN_VERSION ? {} : { desiredNumbers: new Map(members.map(({ id }) => [id, reports.of(id)?.number ?? 0])) }
+  clusterVersion < MEMBER_NUMBERS_MIN_VERSION
+    ? {}
+    : { desiredNumbers: new Map(members.map(({ id }) => [id, reports.reportOf(id)?.number ?? 0])) }

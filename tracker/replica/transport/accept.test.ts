@@ -12,30 +12,30 @@ import { HELLO, PING, PONG, RAFT, REJECTED, WELCOME } from './frames/frame.ts'
 import { encodeHello, type Hello } from './frames/frame-body.ts'
 import { APPENDS, CONTROL } from './frames/types.ts'
 import {
-  CLUSTER,
+  CLUSTER_ID,
+  credentialsWithKeys,
   KEY,
-  message,
   OTHER_KEY,
+  raftMessageOf,
   rawConnection,
-  ring,
   type TestMember,
   withMembers,
 } from './tcp.case.ts'
 
-const dials = (a: TestMember, b: TestMember, change = {}): void =>
+const setDialTarget = (a: TestMember, b: TestMember, change = {}): void =>
   a.transport.setPeers([{ ...b.peer, ...change }])
 
 test('a wrong network key is rejected and reported on both sides', () =>
   withMembers(
-    [{}, { security: ring(OTHER_KEY) }],
+    [{}, { security: credentialsWithKeys(OTHER_KEY) }],
     async (a, b) => {
-      dials(a!, b!)
-      await a!.until(() => a!.stateOf(2)!.state === 'refused')
+      setDialTarget(a!, b!)
+      await a!.waitUntil(() => a!.stateOf(2)!.state === 'refused')
       assert.equal(
         a!.stateOf(2)!.detail,
         'refused: wrong network key; give both replicas the same --network-key-file',
       )
-      await b!.until(() => b!.events.length > 0)
+      await b!.waitUntil(() => b!.events.length > 0)
       assert.equal(b!.events[0], 'rejected incoming: wrong network key')
       assert.equal(b!.transport.rejectedConnections[0]!.message, 'wrong network key')
       assert.equal(b!.transport.rejectedConnections[0]!.from, '127.0.0.1')
@@ -44,7 +44,12 @@ test('a wrong network key is rejected and reported on both sides', () =>
   ))
 
 test('during a key rotation, members connect if they share at least one key', async () => {
-  const rings = [ring(KEY), ring(KEY, OTHER_KEY), ring(OTHER_KEY, KEY), ring(OTHER_KEY)]
+  const rings = [
+    credentialsWithKeys(KEY),
+    credentialsWithKeys(KEY, OTHER_KEY),
+    credentialsWithKeys(OTHER_KEY, KEY),
+    credentialsWithKeys(OTHER_KEY),
+  ]
   const meet = [
     [0, 1],
     [1, 2],
@@ -54,8 +59,8 @@ test('during a key rotation, members connect if they share at least one key', as
   ] as const
   for (const [i, j] of meet)
     await withMembers([{ security: rings[i]! }, { security: rings[j]! }], async (a, b) => {
-      a!.transport.send(0, 2, message(MSG_APP, 1))
-      await b!.until(() => b!.receivedFrames.length === 1)
+      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+      await b!.waitUntil(() => b!.receivedFrames.length === 1)
     })
 })
 
@@ -64,10 +69,10 @@ test('a changed key takes effect at the next dial', async () => {
   await withMembers(
     [{ security: { keys: () => keys }, random: () => 0.999 }, {}],
     async (a, b) => {
-      dials(a!, b!)
-      await b!.until(() => b!.events.includes('rejected incoming: wrong network key'))
+      setDialTarget(a!, b!)
+      await b!.waitUntil(() => b!.events.includes('rejected incoming: wrong network key'))
       keys = parseKeyFile(KEY)
-      await a!.connected(2)
+      await a!.waitForConnection(2)
     },
     true,
   )
@@ -82,9 +87,9 @@ test('removing a key closes its connections, which reconnect with the remaining 
     const before = a!.stateOf(2)!.connectCount
     its = parseKeyFile(KEY)
     mine = parseKeyFile(KEY)
-    await a!.until(() => a!.stateOf(2)!.connectCount >= before + 3)
-    a!.transport.send(0, 2, message(MSG_APP, 1))
-    await b!.until(() => b!.receivedFrames.length === 1)
+    await a!.waitUntil(() => a!.stateOf(2)!.connectCount >= before + 3)
+    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+    await b!.waitUntil(() => b!.receivedFrames.length === 1)
   })
 })
 
@@ -94,11 +99,11 @@ test('plain TCP and TLS without the key are rejected', () =>
     const plain = connect(port, '127.0.0.1')
     plain.on('error', () => {})
     plain.write('GET / HTTP/1.1\r\n\r\n')
-    await a!.until(() => a!.events.length === 1)
+    await a!.waitUntil(() => a!.events.length === 1)
     assert.match(a!.events[0]!, /^rejected incoming: the TLS handshake with a network key failed/)
     const certificate = tlsConnect({ port, host: '127.0.0.1', rejectUnauthorized: false })
     await new Promise<void>((resolve) => certificate.on('error', () => resolve()))
-    await a!.until(() => a!.events.length === 2)
+    await a!.waitUntil(() => a!.events.length === 2)
     const older = tlsConnect({
       port,
       host: '127.0.0.1',
@@ -111,13 +116,13 @@ test('plain TCP and TLS without the key are rejected', () =>
 
 test('a wrong cluster, a wrong member and a removed member are each rejected with a specific message', async () => {
   const other = 'f'.repeat(32)
-  const self = { clusterId: CLUSTER, id: 1, name: 'r1', maxClusterVersion: 1, incarnation: 1 }
+  const self = { clusterId: CLUSTER_ID, id: 1, name: 'r1', maxClusterVersion: 1, incarnation: 1 }
   await withMembers(
     [{ self: { ...self, clusterId: other } }, {}],
     async (a, b) => {
-      dials(a!, b!)
-      await a!.until(() => a!.stateOf(2)!.state === 'refused')
-      const reason = `"r2" belongs to cluster ${CLUSTER}, not to ${other}`
+      setDialTarget(a!, b!)
+      await a!.waitUntil(() => a!.stateOf(2)!.state === 'refused')
+      const reason = `"r2" belongs to cluster ${CLUSTER_ID}, not to ${other}`
       assert.equal(a!.stateOf(2)!.detail, `refused: ${reason}`)
       assert.deepEqual(a!.events[0], `refused by 2: wrong cluster: ${reason}`)
       assert.equal(b!.events[0], `rejected incoming: "r1" (member 1): ${reason}`)
@@ -127,15 +132,15 @@ test('a wrong cluster, a wrong member and a removed member are each rejected wit
   await withMembers(
     [{}, {}],
     async (a, b) => {
-      dials(a!, b!, { id: 7 })
-      await a!.until(() => a!.stateOf(7)!.state === 'refused')
+      setDialTarget(a!, b!, { id: 7 })
+      await a!.waitUntil(() => a!.stateOf(7)!.state === 'refused')
       assert.equal(
         a!.stateOf(7)!.detail,
         'refused: expected member 7 at this address, but found "r2" (member 2)',
       )
       b!.admitted = (hello) => ({ code: 'removed member', message: `member ${hello.from} was removed` })
-      dials(a!, b!)
-      await a!.until(() => a!.events.at(-1) === 'refused by 2: removed member: member 1 was removed')
+      setDialTarget(a!, b!)
+      await a!.waitUntil(() => a!.events.at(-1) === 'refused by 2: removed member: member 1 was removed')
       assert.equal(a!.stateOf(2)!.detail, 'refused: member 1 was removed')
     },
     true,
@@ -146,10 +151,16 @@ test('a replica rejects all connections until it has bootstrapped, and does not 
   withMembers(
     [{}, { self: { clusterId: '', id: 2, name: 'r2', maxClusterVersion: 1, incarnation: 1 } }],
     async (a, b) => {
-      dials(a!, b!)
-      await a!.until(() => a!.events.some((e) => e.startsWith('refused by 2: no cluster yet')))
-      b!.transport.identify({ clusterId: CLUSTER, id: 2, name: 'r2', maxClusterVersion: 1, incarnation: 1 })
-      await a!.connected(2)
+      setDialTarget(a!, b!)
+      await a!.waitUntil(() => a!.events.some((e) => e.startsWith('refused by 2: no cluster yet')))
+      b!.transport.identify({
+        clusterId: CLUSTER_ID,
+        id: 2,
+        name: 'r2',
+        maxClusterVersion: 1,
+        incarnation: 1,
+      })
+      await a!.waitForConnection(2)
       assert.deepEqual(b!.transport.rejectedConnections, [])
     },
     true,
@@ -164,8 +175,8 @@ test('a client that disconnects during the handshake causes no warning', () =>
       // Send part of a TLS record, so that the server waits for the rest.
       await new Promise((resolve) => socket.write(new Uint8Array([22, 3, 1, 2, 0, 1]), resolve))
       socket.resetAndDestroy()
-      dials(a!, b!)
-      await a!.connected(2)
+      setDialTarget(a!, b!)
+      await a!.waitForConnection(2)
       assert.deepEqual(b!.transport.rejectedConnections, [])
     },
     true,
@@ -175,16 +186,16 @@ test('dialing a port that does not speak TLS reports an error', () =>
   withMembers(
     [{}, { security: 'plain' }],
     async (a, b) => {
-      dials(a!, b!)
-      await a!.until(() => a!.stateOf(2)!.lastError !== '')
+      setDialTarget(a!, b!)
+      await a!.waitUntil(() => a!.stateOf(2)!.lastError !== '')
       assert.notEqual(a!.stateOf(2)!.state, 'connected')
     },
     true,
   ))
 
-const hello = (change: Partial<Hello> = {}): Uint8Array =>
+const encodeTestHello = (change: Partial<Hello> = {}): Uint8Array =>
   encodeHello({
-    clusterId: CLUSTER,
+    clusterId: CLUSTER_ID,
     from: 1,
     to: 2,
     name: 'r1',
@@ -201,16 +212,16 @@ test('a frame before the hello, a wrong sender or an oversized hello closes the 
     async (_a, b) => {
       const { port } = b!.address
       const early = await rawConnection(port)
-      early.send(RAFT, 1, 2, message(MSG_APP, 1))
+      early.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 1))
       assert.deepEqual([await early.next(), await early.next()], [`${REJECTED} malformed`, 'closed'])
       const usesTrustedCertificate = await rawConnection(port)
-      usesTrustedCertificate.send(HELLO, 1, 2, hello())
+      usesTrustedCertificate.send(HELLO, 1, 2, encodeTestHello())
       assert.equal(await usesTrustedCertificate.next(), `${WELCOME}`)
-      usesTrustedCertificate.send(RAFT, 1, 2, message(MSG_APP, 2))
-      await b!.until(() => b!.receivedFrames.length === 1)
+      usesTrustedCertificate.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 2))
+      await b!.waitUntil(() => b!.receivedFrames.length === 1)
       usesTrustedCertificate.send(PING, 1, 2)
       assert.equal(await usesTrustedCertificate.next(), `${PONG}`)
-      usesTrustedCertificate.send(RAFT, 3, 2, message(MSG_APP, 3))
+      usesTrustedCertificate.send(RAFT, 3, 2, raftMessageOf(MSG_APP, 3))
       assert.equal(await usesTrustedCertificate.next(), 'closed')
       const long = await rawConnection(port)
       long.send(HELLO, 1, 2, new Uint8Array(70_000))
@@ -226,23 +237,23 @@ test("a member's newest connection closes older ones, whose frames are ignored",
     async (_a, b) => {
       const { port } = b!.address
       const old = await rawConnection(port)
-      old.send(HELLO, 1, 2, hello())
+      old.send(HELLO, 1, 2, encodeTestHello())
       assert.equal(await old.next(), `${WELCOME}`)
       for (const older of [{ dial: 4 }, { incarnation: 4, dial: 9 }, {}]) {
         const late = await rawConnection(port)
-        late.send(HELLO, 1, 2, hello(older))
-        late.send(RAFT, 1, 2, message(MSG_APP, 1))
+        late.send(HELLO, 1, 2, encodeTestHello(older))
+        late.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 1))
         assert.equal(await late.next(), `${REJECTED} superseded`)
       }
       const other = await rawConnection(port)
-      other.send(HELLO, 1, 2, hello({ channel: CONTROL }))
+      other.send(HELLO, 1, 2, encodeTestHello({ channel: CONTROL }))
       assert.equal(await other.next(), `${WELCOME}`)
       const restarted = await rawConnection(port)
-      restarted.send(HELLO, 1, 2, hello({ incarnation: 6, dial: 1 }))
+      restarted.send(HELLO, 1, 2, encodeTestHello({ incarnation: 6, dial: 1 }))
       assert.equal(await restarted.next(), `${WELCOME}`)
       assert.equal(await old.next(), 'closed')
-      restarted.send(RAFT, 1, 2, message(MSG_APP, 2))
-      await b!.until(() => b!.receivedFrames.length === 1)
+      restarted.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 2))
+      await b!.waitUntil(() => b!.receivedFrames.length === 1)
       assert.deepEqual(b!.receivedFrames, ['1: raft 0 3/2'])
       assert.deepEqual(b!.events, ['started 1 5', 'started 1 6'])
     },
@@ -258,11 +269,11 @@ test('a second incarnation is held while the first is pinged, rejected if that r
         rival === null ? null : { code: rival.alive ? 'doubled' : 'held', message: 'two' }
       const incarnationInfo = (nonce: string) => ({ nonce, incarnation: 5, began: 9, lastIndex: 3 })
       const original = await rawConnection(port)
-      original.send(HELLO, 1, 2, hello({ life: incarnationInfo('aa') }))
+      original.send(HELLO, 1, 2, encodeTestHello({ life: incarnationInfo('aa') }))
       assert.equal(await original.next(), `${WELCOME}`)
       const connectCopy = async (): Promise<string> => {
         const copy = await rawConnection(port)
-        copy.send(HELLO, 1, 2, hello({ life: incarnationInfo('bb'), incarnation: 6 }))
+        copy.send(HELLO, 1, 2, encodeTestHello({ life: incarnationInfo('bb'), incarnation: 6 }))
         return copy.next()
       }
       assert.equal(await connectCopy(), `${REJECTED} held`)
@@ -273,11 +284,11 @@ test('a second incarnation is held while the first is pinged, rejected if that r
       assert.equal(await connectCopy(), `${REJECTED} doubled`)
       // A pong counts only for the copy that triggered the ping.
       const another = await rawConnection(port)
-      another.send(HELLO, 1, 2, hello({ life: incarnationInfo('cc'), incarnation: 6 }))
+      another.send(HELLO, 1, 2, encodeTestHello({ life: incarnationInfo('cc'), incarnation: 6 }))
       assert.equal(await another.next(), `${REJECTED} held`)
       // The original's frames are still delivered. Once it disconnects, the copy is admitted.
-      original.send(RAFT, 1, 2, message(MSG_APP, 2))
-      await b!.until(() => b!.receivedFrames.length === 1)
+      original.send(RAFT, 1, 2, raftMessageOf(MSG_APP, 2))
+      await b!.waitUntil(() => b!.receivedFrames.length === 1)
       original.close()
       for (let response = ''; response !== `${WELCOME}`; ) response = await connectCopy()
       assert.deepEqual(
@@ -298,7 +309,7 @@ test('a server that presents a certificate instead of the key is not trusted', a
       [{}],
       async (a) => {
         a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
-        await a!.until(() => a!.stateOf(2)!.lastError !== '')
+        await a!.waitUntil(() => a!.stateOf(2)!.lastError !== '')
         assert.equal(a!.stateOf(2)!.connectCount, 0)
       },
       true,

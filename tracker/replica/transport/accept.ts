@@ -71,7 +71,7 @@ export type AcceptOptions = {
   readonly onQuery: (query: Uint8Array) => Promise<Uint8Array>
 }
 
-type Accepted = {
+type AcceptedConnection = {
   readonly connection: FramedConnection
   readonly auth: ConnectionAuth
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
@@ -90,9 +90,9 @@ export class Acceptor {
   /** The replica port's server, and a second one for certificates if they are configured. */
   readonly servers: readonly Server[]
   private readonly options: AcceptOptions
-  private readonly all = new Set<Accepted>()
+  private readonly acceptedConnections = new Set<AcceptedConnection>()
   /** The latest admitted connection, by member and channel. */
-  private readonly newest = new Map<string, { hello: Hello; accepted: Accepted }>()
+  private readonly newestConnections = new Map<string, { hello: Hello; accepted: AcceptedConnection }>()
 
   private closing = false
   /**
@@ -129,15 +129,17 @@ export class Acceptor {
 
   /** Closes all connections accepted from `member`. */
   drop(member: number, reason: string): void {
-    for (const a of [...this.all]) if (a.hello?.from === member) a.connection.close(reason)
+    for (const a of [...this.acceptedConnections]) if (a.hello?.from === member) a.connection.close(reason)
   }
 
   isConnected(member: number, nonce: string): boolean {
-    return [...this.all].some(({ hello }) => hello?.from === member && hello.life?.nonce === nonce)
+    return [...this.acceptedConnections].some(
+      ({ hello }) => hello?.from === member && hello.life?.nonce === nonce,
+    )
   }
 
   sweep(nowMs: number): void {
-    for (const a of [...this.all]) {
+    for (const a of [...this.acceptedConnections]) {
       a.untrustedSinceMs = isCredentialActive(this.options.security, a.auth.credential)
         ? Number.POSITIVE_INFINITY
         : Math.min(a.untrustedSinceMs, nowMs)
@@ -154,7 +156,7 @@ export class Acceptor {
   async close(): Promise<void> {
     this.closing = true
     const closed = this.servers.map((s) => new Promise((resolve) => s.close(resolve)))
-    for (const a of [...this.all]) a.connection.close('this replica is shutting down')
+    for (const a of [...this.acceptedConnections]) a.connection.close('this replica is shutting down')
     await Promise.all(closed)
   }
 
@@ -170,11 +172,11 @@ export class Acceptor {
       },
       closed: (reason) => {
         clearTimeout(timer)
-        this.all.delete(accepted)
-        accepted.streams?.broken(reason)
+        this.acceptedConnections.delete(accepted)
+        accepted.streams?.onConnectionLost(reason)
       },
     })
-    const accepted: Accepted = {
+    const accepted: AcceptedConnection = {
       connection,
       auth,
       untrustedSinceMs: Number.POSITIVE_INFINITY,
@@ -186,10 +188,10 @@ export class Acceptor {
     const timer = setTimeout(() => {
       if (accepted.hello === null) connection.close('timed out waiting for the HELLO frame')
     }, HANDSHAKE_TIMEOUT_MS)
-    this.all.add(accepted)
+    this.acceptedConnections.add(accepted)
   }
 
-  private receive(a: Accepted, frame: Frame, from: string): Promise<void> | undefined {
+  private receive(a: AcceptedConnection, frame: Frame, from: string): Promise<void> | undefined {
     if (a.hello === null) {
       if (frame.kind === QUERY) return this.handleQuery(a, frame)
       this.handleHello(a, frame, from)
@@ -217,7 +219,7 @@ export class Acceptor {
     }
   }
 
-  private handleStreamFrame(a: Accepted, frame: Frame): Promise<void> | undefined {
+  private handleStreamFrame(a: AcceptedConnection, frame: Frame): Promise<void> | undefined {
     const { writer, stream } = this.options
     a.streams ??= new IncomingStreams(writer, () => a.connection, a.hello!.from, stream)
     try {
@@ -228,7 +230,7 @@ export class Acceptor {
     }
   }
 
-  private async handleQuery(a: Accepted, frame: Frame): Promise<void> {
+  private async handleQuery(a: AcceptedConnection, frame: Frame): Promise<void> {
     const response = await this.options.onQuery(Uint8Array.from(frame.body))
     this.options.writer.writeUnstamped(
       a.connection,
@@ -239,7 +241,7 @@ export class Acceptor {
     a.connection.finish('answered')
   }
 
-  private handleHello(a: Accepted, frame: Frame, from: string): void {
+  private handleHello(a: AcceptedConnection, frame: Frame, from: string): void {
     if (frame.kind === REJECTED) {
       this.handleCertificateRejected(a, frame, from)
       return
@@ -259,15 +261,15 @@ export class Acceptor {
       return
     }
     const key = `${hello.from} ${hello.channel}`
-    const last = this.newest.get(key)
+    const last = this.newestConnections.get(key)
     last?.accepted.connection.close('superseded by a newer connection')
-    for (const rival of this.rivals(hello))
+    for (const rival of this.competingConnections(hello))
       rival.connection.close('superseded by another incarnation of this member')
     const isNewIncarnation = !CHANNELS.some((c) => {
-      const known = this.newest.get(`${hello.from} ${c}`)?.hello
-      return known?.incarnation === hello.incarnation && sameIncarnation(known, hello)
+      const known = this.newestConnections.get(`${hello.from} ${c}`)?.hello
+      return known?.incarnation === hello.incarnation && isSameIncarnation(known, hello)
     })
-    this.newest.set(key, { hello, accepted: a })
+    this.newestConnections.set(key, { hello, accepted: a })
     this.options.rejections.clearFor(from, hello.name, a.auth.names === null ? 'key' : 'certificate')
     a.hello = hello
     a.connection.counters = this.options.countersOf(hello.from) ?? a.connection.counters
@@ -280,7 +282,7 @@ export class Acceptor {
   /**
    * Handles a client that rejects this replica's certificate: records its reason and closes the connection.
    */
-  private handleCertificateRejected(a: Accepted, frame: Frame, from: string): void {
+  private handleCertificateRejected(a: AcceptedConnection, frame: Frame, from: string): void {
     const { message = 'no reason given' } = decodeRejection(frame.body) ?? {}
     this.recordRejection({ from, name: a.auth.names?.[0]?.split('.')[0], message, certificate: true })
     a.connection.close('the peer rejected the certificate of this replica')
@@ -303,15 +305,15 @@ export class Acceptor {
         code: 'wrong member',
         message: `expected member ${hello.to} at this address, but found "${self.name}" (member ${self.id})`,
       }
-    const last = this.newest.get(`${hello.from} ${hello.channel}`)?.hello
+    const last = this.newestConnections.get(`${hello.from} ${hello.channel}`)?.hello
     const older =
       last !== undefined &&
-      sameIncarnation(last, hello) &&
+      isSameIncarnation(last, hello) &&
       (hello.incarnation < last.incarnation ||
         (hello.incarnation === last.incarnation && hello.dial <= last.dial))
     if (older) return { code: 'superseded', message: 'a newer connection already exists' }
     const nowMs = this.options.now()
-    const rivals = this.rivals(hello).filter(
+    const rivals = this.competingConnections(hello).filter(
       (r) => nowMs - r.connection.lastContactMs <= this.options.deadAfterMs,
     )
     const nonce = hello.life?.nonce ?? ''
@@ -326,9 +328,11 @@ export class Acceptor {
   }
 
   /** Returns the connections of other incarnations of the same member. */
-  private rivals(hello: Hello): Accepted[] {
+  private competingConnections(hello: Hello): AcceptedConnection[] {
     if (hello.life === undefined) return []
-    return [...this.all].filter((a) => a.hello?.from === hello.from && !sameIncarnation(a.hello, hello))
+    return [...this.acceptedConnections].filter(
+      (a) => a.hello?.from === hello.from && !isSameIncarnation(a.hello, hello),
+    )
   }
 
   private recordRejection(dial: Parameters<RejectionLog['add']>[0]): void {
@@ -340,7 +344,7 @@ export class Acceptor {
 /**
  * Returns true if two hellos may come from the same incarnation. One without incarnation details matches any.
  */
-const sameIncarnation = (a: Hello, b: Hello): boolean =>
+const isSameIncarnation = (a: Hello, b: Hello): boolean =>
   a.life === undefined || b.life === undefined || a.life.nonce === b.life.nonce
 
 /** Codes of transient rejections, which are not recorded. */

@@ -1,20 +1,22 @@
 // Exponential backoff with jitter for redialing a member. Dialing continues until the member is removed from
 // the peer list.
 
-const INITIAL_MS = 50
+const INITIAL_BACKOFF_MS = 50
 /**
  * Maximum delay. It is half the usual election timeout, so that a restarted member is reconnected before an
  * election starts.
  */
-const MAX_MS = 1000
+const MAX_BACKOFF_MS = 1000
 /** Delay after a rejection, which usually needs an administrator to resolve. */
-const REJECTED_MS = 2000
+const BACKOFF_AFTER_REJECTION_MS = 2000
 
 /**
  * Returns the delay before the next dial. `failures` is the number of consecutive failures, at least 1.
  * `random`, in [0, 1), shortens the delay by up to half.
  */
 export const backoffMs = (failures: number, refused: boolean, random: number): number => {
-  const baseMs = refused ? REJECTED_MS : Math.min(MAX_MS, INITIAL_MS * 2 ** Math.min(failures - 1, 20))
+  const baseMs = refused
+    ? BACKOFF_AFTER_REJECTION_MS
+    : Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures - 1, 20))
   return baseMs * (1 - random / 2)
 }

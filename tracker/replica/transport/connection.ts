@@ -38,7 +38,7 @@ export type ConnectionEvents = {
   readonly closed: (reason: string) => void
 }
 
-type Waiter = {
+type DrainWaiter = {
   readonly thresholdBytes: number
   readonly resolve: () => void
   readonly reject: (e: Error) => void
@@ -56,12 +56,12 @@ export class FramedConnection {
   private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)
   private readonly events: ConnectionEvents
   private readonly now: () => number
-  private readonly delayed: CoalescedWrite[] = []
-  private readonly waiters: Waiter[] = []
-  private open = true
+  private readonly delayedWrites: CoalescedWrite[] = []
+  private readonly drainWaiters: DrainWaiter[] = []
+  private isOpen = true
   private finishing = false
   private paused = false
-  private reason = ''
+  private closeReason = ''
 
   constructor(
     socket: Socket,
@@ -99,45 +99,47 @@ export class FramedConnection {
 
   /** Queues a frame for the next `flush`. Returns false if the connection is closed or the queue is full. */
   push(head: Head, stamp: Stamp, body: Uint8Array, prefix?: Uint8Array): boolean {
-    return this.open && this.outbox.push(head, stamp, body, prefix)
+    return this.isOpen && this.outbox.push(head, stamp, body, prefix)
   }
 
   flush(): void {
-    if (!this.open) return
+    if (!this.isOpen) return
     const batch = this.outbox.take()
     if (batch === null) return
-    if (this.delayMs === 0 && this.delayed.length === 0) this.write(batch)
+    if (this.delayMs === 0 && this.delayedWrites.length === 0) this.write(batch)
     else this.writeDelayed(batch)
   }
 
   private writeDelayed(batch: CoalescedWrite): void {
-    this.delayed.push(batch)
+    this.delayedWrites.push(batch)
     setTimeout(() => {
-      const due = this.delayed.shift()
-      if (due !== undefined && this.open) this.write(due)
+      const due = this.delayedWrites.shift()
+      if (due !== undefined && this.isOpen) this.write(due)
     }, this.delayMs)
   }
 
   /** Resolves when fewer than `bytes` are queued. Rejects if the connection closes. */
   waitUntilBelow(bytes: number): Promise<void> {
-    if (!this.open) return Promise.reject(new Error(this.reason))
+    if (!this.isOpen) return Promise.reject(new Error(this.closeReason))
     if (this.queuedBytes < bytes) return Promise.resolve()
-    return new Promise((resolve, reject) => this.waiters.push({ thresholdBytes: bytes, resolve, reject }))
+    return new Promise((resolve, reject) =>
+      this.drainWaiters.push({ thresholdBytes: bytes, resolve, reject }),
+    )
   }
 
   /** Closes the connection and discards queued frames. */
   close(reason: string): void {
-    if (!this.open) return
-    this.open = false
-    this.reason = reason
+    if (!this.isOpen) return
+    this.isOpen = false
+    this.closeReason = reason
     this.socket.destroy()
-    for (const w of this.waiters.splice(0)) w.reject(new Error(reason))
+    for (const w of this.drainWaiters.splice(0)) w.reject(new Error(reason))
     this.events.closed(reason)
   }
 
   /** Sends the queued frames, then closes. Further input is ignored. */
   finish(reason: string): void {
-    if (!this.open) return
+    if (!this.isOpen) return
     this.finishing = true
     this.flush()
     this.socket.end(() => this.close(reason))
@@ -148,12 +150,13 @@ export class FramedConnection {
     this.counters.sentFrames += batch.frames
     this.counters.sentBytes += batch.bytes.length
     this.socket.write(batch.bytes, () => {
-      this.outbox.written(batch)
+      this.outbox.onWriteFinished(batch)
       this.lastWriteMs = this.now()
-      if (!this.open) return
+      if (!this.isOpen) return
       this.flush()
-      for (let i = this.waiters.length - 1; i >= 0; i--)
-        if (this.queuedBytes < this.waiters[i]!.thresholdBytes) this.waiters.splice(i, 1)[0]!.resolve()
+      for (let i = this.drainWaiters.length - 1; i >= 0; i--)
+        if (this.queuedBytes < this.drainWaiters[i]!.thresholdBytes)
+          this.drainWaiters.splice(i, 1)[0]!.resolve()
     })
   }
 
@@ -162,11 +165,11 @@ export class FramedConnection {
     this.lastContactMs = this.now()
     if (this.finishing) return
     this.decoder.push(piece)
-    this.drain()
+    this.dispatchFrames()
     this.decoder.free()
   }
 
-  private drain(): void {
+  private dispatchFrames(): void {
     const { decoder } = this
     for (let f = decoder.next(); f !== null; f = decoder.next()) {
       this.counters.receivedFrames++
@@ -175,7 +178,7 @@ export class FramedConnection {
         void this.pauseDuring(work)
         return
       }
-      if (!this.open || this.finishing) return
+      if (!this.isOpen || this.finishing) return
     }
     if (decoder.error !== null) this.close(`received a malformed frame: ${decoder.error}`)
     else this.events.read?.()
@@ -191,9 +194,9 @@ export class FramedConnection {
       this.close(error instanceof Error ? error.message : String(error))
     }
     this.paused = false
-    if (!this.open || this.finishing) return
+    if (!this.isOpen || this.finishing) return
     this.lastContactMs = this.now()
-    this.drain()
+    this.dispatchFrames()
     if (!this.paused) this.socket.resume()
   }
 }

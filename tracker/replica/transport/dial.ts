@@ -9,9 +9,9 @@ import {
   rootOf,
   verifyPeerCertificate,
 } from './auth/certificates.ts'
+import { isWrongKey, pskClientOptions, usedPsk } from './auth/psk.ts'
+import type { CredentialId, DialFailure, DialRoute, Security } from './auth/security.ts'
 import { rejectionFrame } from './frames/frame-body.ts'
-import { pskClientOptions, isWrongKey, usedPsk } from './auth/psk.ts'
-import type { DialFailure, DialRoute, CredentialId, Security } from './auth/security.ts'
 import type { Address } from './frames/types.ts'
 
 /** Time limit for a new connection to authenticate and identify itself. */
@@ -79,10 +79,10 @@ const openSocket = ({ route, security, lookup, name }: DialOptions): Socket => {
   return tlsConnect({ ...to, ...certificateClientOptions(security.certificates!.pem()) })
 }
 
-export const codeOf = (error: Error): string => (error as NodeJS.ErrnoException).code ?? error.message
+export const errorCodeOf = (error: Error): string => (error as NodeJS.ErrnoException).code ?? error.message
 
 const failureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
-  const at = addressText(address)
+  const at = formatAddress(address)
   if (auth === 'certificate' && isWrongKey(error))
     return {
       wrongKey: false,
@@ -91,13 +91,13 @@ const failureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
       message: `${at} accepts only the network key, not certificates`,
     }
   if (isWrongKey(error)) return { wrongKey: true, message: 'wrong network key' }
-  if (UNTRUSTED_CODES.test(codeOf(error)))
+  if (UNTRUSTED_CODES.test(errorCodeOf(error)))
     return {
       wrongKey: false,
       certificate: true,
       message: `${at} accepts only certificates, not the network key: set --replica-tls-cert, --replica-tls-key and --replica-tls-ca`,
     }
-  return { wrongKey: false, message: describeDialError(codeOf(error), address) }
+  return { wrongKey: false, message: describeDialError(errorCodeOf(error), address) }
 }
 
 /**
@@ -108,11 +108,11 @@ const UNTRUSTED_CODES = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO|CERT_|INVALID_|HOSTN
 
 const describeDialError = (code: string, { host, port }: Address): string => {
   if (code === 'ENOTFOUND') return `cannot resolve the host name ${host}`
-  if (code === 'ECONNREFUSED') return `connection refused by ${addressText({ host, port })}`
+  if (code === 'ECONNREFUSED') return `connection refused by ${formatAddress({ host, port })}`
   if (code === 'ERR_SSL_WRONG_VERSION_NUMBER' || code === 'ERR_SSL_PACKET_LENGTH_TOO_LONG')
-    return `${addressText({ host, port })} does not use TLS: check that it is a replica port`
-  return `${addressText({ host, port })}: ${code}`
+    return `${formatAddress({ host, port })} does not use TLS: check that it is a replica port`
+  return `${formatAddress({ host, port })}: ${code}`
 }
 
-export const addressText = ({ host, port }: Address): string =>
+export const formatAddress = ({ host, port }: Address): string =>
   host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`

@@ -1,17 +1,17 @@
 // Writes this replica's frames. Fills in the header's identity, timestamp and Raft state, and flushes the
 // frames of one loop iteration together.
 
+import type { FramedConnection } from './connection.ts'
 import type { WireClock } from './frames/echo.ts'
 import { clusterDigest, type Head, newStamp } from './frames/frame.ts'
-import type { Receiver, LocalIdentity } from './frames/types.ts'
-import type { FramedConnection } from './connection.ts'
+import type { LocalIdentity, Receiver } from './frames/types.ts'
 
 /** The part of a connection that the writer uses. */
 export type FrameSink = Pick<FramedConnection, 'push' | 'flush'>
 
 const EMPTY: Uint8Array = new Uint8Array(0)
 /** The stamp of frames that do not belong to a Raft group. */
-const BLANK = newStamp()
+const BLANK_STAMP = newStamp()
 
 export class FrameWriter {
   private readonly clock: WireClock
@@ -28,8 +28,8 @@ export class FrameWriter {
     sentUs: 0,
   }
   private readonly stamp = newStamp()
-  private readonly pong = newStamp()
-  private readonly written = new Set<FrameSink>()
+  private readonly pongStamp = newStamp()
+  private readonly unflushedSinks = new Set<FrameSink>()
   private flushing = false
   self: LocalIdentity
   /** Number of dials so far, to all members. It orders this incarnation's connections. */
@@ -55,26 +55,40 @@ export class FrameWriter {
   }
 
   /** Writes a frame with the group's current Raft state. Returns false if the queue is full. */
-  writeStamped(connection: FrameSink, kind: number, group: number, to: number, body = EMPTY, prefix = EMPTY): boolean {
+  writeStamped(
+    connection: FrameSink,
+    kind: number,
+    group: number,
+    to: number,
+    body = EMPTY,
+    prefix = EMPTY,
+  ): boolean {
     this.receiver.stamp(group, to, this.stamp)
     return this.push(connection, kind, group, to, this.stamp, body, prefix)
   }
 
   /** Writes a frame without Raft state, for connection control or streams. */
-  writeUnstamped(connection: FrameSink, kind: number, to: number, body = EMPTY, prefix = EMPTY, group = 0): boolean {
-    return this.push(connection, kind, group, to, BLANK, body, prefix)
+  writeUnstamped(
+    connection: FrameSink,
+    kind: number,
+    to: number,
+    body = EMPTY,
+    prefix = EMPTY,
+    group = 0,
+  ): boolean {
+    return this.push(connection, kind, group, to, BLANK_STAMP, body, prefix)
   }
 
   /** Writes a frame that echoes the recipient's timestamp. */
   writeEcho(connection: FrameSink, kind: number, to: number, sentUs: number): boolean {
-    this.pong.echoUs = sentUs
-    return this.push(connection, kind, 0, to, this.pong, EMPTY, EMPTY)
+    this.pongStamp.echoUs = sentUs
+    return this.push(connection, kind, 0, to, this.pongStamp, EMPTY, EMPTY)
   }
 
   /** Flushes all frames written since the last flush, with one write per connection. */
   flush(): void {
-    for (const connection of this.written) connection.flush()
-    this.written.clear()
+    for (const connection of this.unflushedSinks) connection.flush()
+    this.unflushedSinks.clear()
   }
 
   private push(
@@ -82,7 +96,7 @@ export class FrameWriter {
     kind: number,
     group: number,
     to: number,
-    stamp: typeof BLANK,
+    stamp: typeof BLANK_STAMP,
     body: Uint8Array,
     prefix: Uint8Array,
   ): boolean {
@@ -92,7 +106,7 @@ export class FrameWriter {
     head.to = to
     head.sentUs = this.clock.toWire(this.now())
     if (!connection.push(head, stamp, body, prefix)) return false
-    this.written.add(connection)
+    this.unflushedSinks.add(connection)
     if (!this.flushing) {
       // Flush in a microtask, in case the caller does not.
       this.flushing = true

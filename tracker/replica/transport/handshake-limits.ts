@@ -25,7 +25,7 @@ export class HandshakeLimiter<T> {
   private readonly onEvict: EvictConnection<T>
   private readonly isKnown: (network: string) => boolean
   /** In insertion order, oldest first. */
-  private readonly pending = new Map<T, PendingHandshake>()
+  private readonly pendingHandshakes = new Map<T, PendingHandshake>()
 
   /** `isKnown` receives a network in the format of `networkOf`. */
   constructor(limits: HandshakeLimits, onEvict: EvictConnection<T>, isKnown: (network: string) => boolean) {
@@ -35,7 +35,7 @@ export class HandshakeLimiter<T> {
   }
 
   get count(): number {
-    return this.pending.size
+    return this.pendingHandshakes.size
   }
 
   add(connection: T, address: string): void {
@@ -43,11 +43,11 @@ export class HandshakeLimiter<T> {
     const known = this.isKnown(network)
     const timer = setTimeout(() => this.evict(connection, 'timeout'), this.limits.timeoutMs)
     timer.unref()
-    this.pending.set(connection, { network, known, timer })
+    this.pendingHandshakes.set(connection, { network, known, timer })
     const { countByNetwork, total } = this.countByNetwork(known)
     const busiest = total > this.limits.max ? busiestNetwork(countByNetwork) : network
     if (total <= this.limits.max && countByNetwork.get(network)! <= this.limits.maxPerNetwork) return
-    for (const [oldest, k] of this.pending)
+    for (const [oldest, k] of this.pendingHandshakes)
       if (k.known === known && k.network === busiest) {
         this.evict(oldest, 'limit')
         return
@@ -56,14 +56,14 @@ export class HandshakeLimiter<T> {
 
   /** Stops tracking a connection that has authenticated or closed. */
   remove(connection: T): void {
-    clearTimeout(this.pending.get(connection)?.timer)
-    this.pending.delete(connection)
+    clearTimeout(this.pendingHandshakes.get(connection)?.timer)
+    this.pendingHandshakes.delete(connection)
   }
 
   private countByNetwork(known: boolean): { countByNetwork: Map<string, number>; total: number } {
     const countByNetwork = new Map<string, number>()
     let total = 0
-    for (const k of this.pending.values())
+    for (const k of this.pendingHandshakes.values())
       if (k.known === known) {
         countByNetwork.set(k.network, (countByNetwork.get(k.network) ?? 0) + 1)
         total++
@@ -100,21 +100,22 @@ export const networkOf = (address: string): string => {
 
 /** An LRU set of the networks from which a client has recently authenticated. */
 export class KnownNetworks {
-  private readonly max: number
-  private readonly seen = new Set<string>()
+  private readonly maxNetworks: number
+  private readonly seenNetworks = new Set<string>()
 
   constructor(max: number) {
-    this.max = max
+    this.maxNetworks = max
   }
 
   add(address: string): void {
     const network = networkOf(address)
-    this.seen.delete(network)
-    this.seen.add(network)
-    for (const first of this.seen) if (this.seen.size > this.max) this.seen.delete(first)
+    this.seenNetworks.delete(network)
+    this.seenNetworks.add(network)
+    for (const first of this.seenNetworks)
+      if (this.seenNetworks.size > this.maxNetworks) this.seenNetworks.delete(first)
   }
 
   has(network: string): boolean {
-    return this.seen.has(network)
+    return this.seenNetworks.has(network)
   }
 }

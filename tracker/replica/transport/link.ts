@@ -87,18 +87,18 @@ export class Link {
   private socket: Socket | null = null
   private timer: ReturnType<typeof setTimeout> | undefined
   /** Number of the current dial attempt. Callbacks of older attempts are ignored. */
-  private attempt = 0
-  private failures = 0
+  private attemptNumber = 0
+  private failureCount = 0
   /** The routes of this round of dials. `routeIndex` is the index of the current one. */
   private routes: readonly DialRoute[] = []
   private routeIndex = 0
-  private failed: DialFailure | null = null
+  private bestDialFailure: DialFailure | null = null
   private credential: CredentialId = ''
   /** Certificates are not tried before this time if another route exists. */
-  private certificatesFromMs = Number.NEGATIVE_INFINITY
+  private certificatesNotBeforeMs = Number.NEGATIVE_INFINITY
   /** Time since which this connection's credentials are no longer trusted, or Infinity. */
   private untrustedSinceMs = Number.POSITIVE_INFINITY
-  private delay = 0
+  private faultDelayMs = 0
   /** An address at which the peer was just seen, or null. It is dialed once. */
   private observedAddress: Address | null = null
   /** An alternative address, which every second dial uses. */
@@ -152,7 +152,7 @@ export class Link {
    * Allows certificates to be tried again, because the peer has restarted or changed its certificate port.
    */
   retryCertificates(): void {
-    this.certificatesFromMs = Number.NEGATIVE_INFINITY
+    this.certificatesNotBeforeMs = Number.NEGATIVE_INFINITY
   }
 
   /** Closes the connection and stops dialing. Queued frames are lost. */
@@ -160,12 +160,12 @@ export class Link {
     this.end(reason)
     this.observedAddress = null
     this.state = 'stopped'
-    this.failures = 0
+    this.failureCount = 0
   }
 
   /** Sets the injected delay. */
   set delayMs(ms: number) {
-    this.delay = ms
+    this.faultDelayMs = ms
     if (this.connection !== null) this.connection.delayMs = ms
   }
 
@@ -215,9 +215,10 @@ export class Link {
     const usesTrustedCertificate =
       this.route?.auth === 'certificate' && this.untrustedSinceMs === Number.POSITIVE_INFINITY
     const route = routesTo(security, this.currentAddress, tlsPort())[0]
-    if (usesTrustedCertificate || route?.auth !== 'certificate' || nowMs < this.certificatesFromMs) return
+    if (usesTrustedCertificate || route?.auth !== 'certificate' || nowMs < this.certificatesNotBeforeMs)
+      return
     // Allow only one such dial at a time.
-    this.certificatesFromMs = Number.POSITIVE_INFINITY
+    this.certificatesNotBeforeMs = Number.POSITIVE_INFINITY
     const socket = dial(
       {
         route,
@@ -234,11 +235,11 @@ export class Link {
         this.state = 'dialing'
         this.routes = [route]
         this.routeIndex = 0
-        this.opened(opened, credential, this.attempt)
+        this.onSocketOpened(opened, credential, this.attemptNumber)
       },
       (failure) => {
         clearTimeout(timeout)
-        this.certificatesFromMs = this.options.now() + certificateRetryMs(failure)
+        this.certificatesNotBeforeMs = this.options.now() + certificateRetryMs(failure)
         if (failure.certificate === true) this.options.onUntrusted(failure, route)
       },
     )
@@ -249,15 +250,15 @@ export class Link {
     const { peer, security, tlsPort, now } = this.options
     if (this.state !== 'refused') this.state = 'dialing'
     const defaultAddress =
-      this.alternativeAddress !== null && this.failures % 2 === 1 ? this.alternativeAddress : peer.address
+      this.alternativeAddress !== null && this.failureCount % 2 === 1 ? this.alternativeAddress : peer.address
     this.currentAddress = this.observedAddress ?? defaultAddress
     const byKey = security === 'plain' || security.certificates?.required !== true
     this.routes = routesTo(
       security,
       this.currentAddress,
-      byKey && now() < this.certificatesFromMs ? 0 : tlsPort(),
+      byKey && now() < this.certificatesNotBeforeMs ? 0 : tlsPort(),
     )
-    this.failed = null
+    this.bestDialFailure = null
     this.tryRoute(0)
   }
 
@@ -269,9 +270,9 @@ export class Link {
       return
     }
     this.routeIndex = number
-    const attempt = ++this.attempt
-    const current = (): boolean => this.attempt === attempt && this.state !== 'stopped'
-    this.limit(attempt)
+    const attempt = ++this.attemptNumber
+    const current = (): boolean => this.attemptNumber === attempt && this.state !== 'stopped'
+    this.startConnectTimeout(attempt)
     this.socket = dial(
       {
         route,
@@ -281,7 +282,7 @@ export class Link {
         expectedMember: { name: peer.name, host: this.currentAddress.host },
       },
       (socket, credential) => {
-        if (current()) this.opened(socket, credential, attempt)
+        if (current()) this.onSocketOpened(socket, credential, attempt)
         else socket.destroy()
       },
       (failure) => {
@@ -290,10 +291,10 @@ export class Link {
     )
   }
 
-  private limit(attempt: number): void {
+  private startConnectTimeout(attempt: number): void {
     clearTimeout(this.timer)
     this.timer = setTimeout(() => {
-      if (this.attempt === attempt && this.state !== 'stopped')
+      if (this.attemptNumber === attempt && this.state !== 'stopped')
         this.onRouteFailed({
           wrongKey: false,
           message: `the handshake timed out after ${CONNECT_TIMEOUT_MS} ms`,
@@ -309,22 +310,22 @@ export class Link {
     const { route } = this
     const next = nextRoute(this.routes, this.routeIndex, failure)
     if (route?.auth === 'certificate')
-      this.certificatesFromMs = this.options.now() + certificateRetryMs(failure)
+      this.certificatesNotBeforeMs = this.options.now() + certificateRetryMs(failure)
     if (route !== undefined && failure.certificate === true) this.options.onUntrusted(failure, route)
-    this.failed = moreInformativeFailure(this.failed, failure)
+    this.bestDialFailure = moreInformativeFailure(this.bestDialFailure, failure)
     if (next < 0) {
-      this.fail(this.failed)
+      this.fail(this.bestDialFailure)
       return
     }
     this.socket?.destroy()
     this.tryRoute(next)
   }
 
-  private opened(socket: Socket, credential: CredentialId, attempt: number): void {
+  private onSocketOpened(socket: Socket, credential: CredentialId, attempt: number): void {
     this.credential = credential
     this.untrustedSinceMs = Number.POSITIVE_INFINITY
     this.socket = socket
-    this.limit(attempt)
+    this.startConnectTimeout(attempt)
     this.sendHello(socket, attempt)
   }
 
@@ -332,15 +333,15 @@ export class Link {
     const { peer, channel, writer, queueBytes, counters, now } = this.options
     const connection: FramedConnection = new FramedConnection(socket, queueBytes, counters, now, {
       frame: (frame) => {
-        if (this.attempt === number) this.receive(connection, frame)
+        if (this.attemptNumber === number) this.receive(connection, frame)
         return undefined
       },
       closed: (reason) => {
-        if (this.attempt === number && this.state !== 'stopped')
+        if (this.attemptNumber === number && this.state !== 'stopped')
           this.fail({ wrongKey: false, message: reason })
       },
     })
-    connection.delayMs = this.delay
+    connection.delayMs = this.faultDelayMs
     const { clusterId, id, name, address = '', maxClusterVersion, incarnation, incarnationInfo } = writer.self
     const hello = encodeHello({
       clusterId,
@@ -369,7 +370,7 @@ export class Link {
       connection.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
       this.connection = connection
       this.state = 'up'
-      this.failures = 0
+      this.failureCount = 0
       this.observedAddress = null
       this.connectCount++
       this.options.changed()
@@ -406,13 +407,13 @@ export class Link {
       failure.certificate === true ||
       (rejection !== null && rejection.code !== 'superseded')
     const transient = refusal !== null && TRANSIENT_CODES.includes(refusal.code)
-    this.failures++
+    this.failureCount++
     this.state = persistent && !transient ? 'refused' : 'dialing'
     this.timer = setTimeout(
       () => {
         if (this.state !== 'stopped') this.dial()
       },
-      backoffMs(this.failures, this.state === 'refused', this.options.random()),
+      backoffMs(this.failureCount, this.state === 'refused', this.options.random()),
     )
     this.options.changed()
   }
@@ -420,7 +421,7 @@ export class Link {
   private end(reason: string): void {
     const { connection, socket } = this
     clearTimeout(this.timer)
-    this.attempt++
+    this.attemptNumber++
     this.lastError = reason
     this.connection = null
     this.socket = null

@@ -10,10 +10,10 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { foreignCa, replicaPem } from './auth/certificates.case.ts'
 import { certificateClientOptions } from './auth/certificates.ts'
 import { parseKeyFile, pskClientOptions, pskOf } from './auth/psk.ts'
-import { KEY, OTHER_KEY, ring, type TestMember, withMembers } from './tcp.case.ts'
+import { credentialsWithKeys, KEY, OTHER_KEY, type TestMember, withMembers } from './tcp.case.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
-function flood(port: number, localAddress: string, count: number) {
+function floodWithConnections(port: number, localAddress: string, count: number) {
   const sockets = new Set<Socket>()
   let ended = false
   let refused = 0
@@ -38,7 +38,7 @@ function flood(port: number, localAddress: string, count: number) {
   }
 }
 
-const restarted = {
+const restartedMemberOptions = {
   self: {
     clusterId: '0123456789abcdef0123456789abcdef',
     id: 2,
@@ -50,15 +50,15 @@ const restarted = {
 
 test('600 idle connections do not lock out a restarted member', { timeout: 60_000 }, () =>
   withMembers(
-    [{}, restarted],
+    [{}, restartedMemberOptions],
     async (a, b) => {
       // The member's address is known in advance.
       a!.transport.setPeers([b!.peer])
-      const others = flood(a!.address.port, '127.0.0.2', 600)
+      const others = floodWithConnections(a!.address.port, '127.0.0.2', 600)
       try {
-        await a!.until(() => a!.events.some((e) => e.startsWith('rejected incoming')))
+        await a!.waitUntil(() => a!.events.some((e) => e.startsWith('rejected incoming')))
         b!.transport.setPeers([a!.peer])
-        await b!.connected(1)
+        await b!.waitForConnection(1)
       } finally {
         others.end()
       }
@@ -107,15 +107,15 @@ test('a saved TLS session is never resumed, before or after its key is removed',
   )
 })
 
-const connects = (a: TestMember): number => a.stateOf(2)!.connectCount
+const connectCountOf = (a: TestMember): number => a.stateOf(2)!.connectCount
 
 test('removing a key locally closes the connections dialed with it, even if the other side still accepts it', async () => {
   let mine = parseKeyFile(`${OTHER_KEY}\n${KEY}`)
   const its = parseKeyFile(`${KEY}\n${OTHER_KEY}`)
   await withMembers([{ security: { keys: () => mine } }, { security: { keys: () => its } }], async (a) => {
-    const before = connects(a!)
+    const before = connectCountOf(a!)
     mine = parseKeyFile(KEY)
-    await a!.until(() => connects(a!) >= before + 3)
+    await a!.waitUntil(() => connectCountOf(a!) >= before + 3)
   })
 })
 
@@ -124,14 +124,17 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
 }, async () => {
   const certificates = (name: string) => {
     const pem = replicaPem(name)
-    return { ...ring(KEY), certificates: { pem: () => pem, port: 0, portOffset: 0, required: true } }
+    return {
+      ...credentialsWithKeys(KEY),
+      certificates: { pem: () => pem, port: 0, portOffset: 0, required: true },
+    }
   }
   await withMembers(
-    [{ security: certificates('r1') }, { ...restarted, security: certificates('r2') }],
+    [{ security: certificates('r1') }, { ...restartedMemberOptions, security: certificates('r2') }],
     async (a, b) => {
       const random = new Random(14)
       const { port } = a!.address
-      const clientHello = await firstBytes(certificateClientOptions(replicaPem('r2')))
+      const clientHello = await captureFirstBytes(certificateClientOptions(replicaPem('r2')))
       const foreignClient = certificateClientOptions(replicaPem('r2', foreignCa))
       const noise = (): Uint8Array => {
         const bytes = Uint8Array.from(clientHello.subarray(0, random.below(clientHello.length) + 1))
@@ -154,7 +157,7 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
       const all = Promise.all(Array.from({ length: 100 }, worker))
       a!.transport.setPeers([b!.peer])
       b!.transport.setPeers([a!.peer])
-      await Promise.all([a!.connected(2), b!.connected(1)])
+      await Promise.all([a!.waitForConnection(2), b!.waitForConnection(1)])
       await all
       assert.deepEqual([a!.stateOf(2)!.state, b!.stateOf(1)!.state], ['connected', 'connected'])
       assert.ok(a!.transport.rejectedConnections.length <= 16)
@@ -165,7 +168,7 @@ test('random bytes, broken handshakes and foreign certificates do not disrupt th
 })
 
 /** Returns the ClientHello of a TLS client with these options. */
-const firstBytes = async (options: object): Promise<Buffer> => {
+const captureFirstBytes = async (options: object): Promise<Buffer> => {
   const server = createServer().listen(0, '127.0.0.1')
   await once(server, 'listening')
   const client = dialTls((server.address() as AddressInfo).port, options)

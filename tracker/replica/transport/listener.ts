@@ -3,18 +3,24 @@
 
 import { createServer, type Server, type Socket } from 'node:net'
 import { createServer as createTlsServer, type TLSSocket, type Server as TlsServer } from 'node:tls'
-import { certificateServerOptions, namesOf, type Pem, rootOf, verifyPeerCertificate } from './auth/certificates.ts'
-import { codeOf, HANDSHAKE_TIMEOUT_MS } from './dial.ts'
-import { rejectionFrame } from './frames/frame-body.ts'
+import {
+  certificateServerOptions,
+  type Pem,
+  peerCertificateNames,
+  rootOf,
+  verifyPeerCertificate,
+} from './auth/certificates.ts'
 import { isWrongKey, type Psk, presentedIdentity, presentedValidKey, pskServerOptions } from './auth/psk.ts'
-import type { DialFailure, CredentialId } from './auth/security.ts'
+import type { CredentialId, DialFailure } from './auth/security.ts'
+import { errorCodeOf, HANDSHAKE_TIMEOUT_MS } from './dial.ts'
+import { rejectionFrame } from './frames/frame-body.ts'
 import { HandshakeLimiter } from './handshake-limits.ts'
 
 /**
  * Maximum number of authenticated connections: three per member, plus queries and old connections that are
  * still closing.
  */
-const MAX_ACCEPTED = 512
+const MAX_ACCEPTED_CONNECTIONS = 512
 /** Limits on unauthenticated connections. Members' addresses get a separate pool of the same size. */
 const HANDSHAKE_LIMITS = { max: 128, maxPerNetwork: 64, timeoutMs: HANDSHAKE_TIMEOUT_MS }
 /** Time for a rejected client to read the reason before the connection is destroyed. */
@@ -50,8 +56,8 @@ export const createListener = (o: ListenerOptions): Server => {
   const server =
     authMethod.kind === 'plain'
       ? createServer({ noDelay: true }, (socket) => opened(socket, { credential: '', names: null }))
-      : tlsServer(o, authMethod)
-  server.maxConnections = MAX_ACCEPTED + 2 * HANDSHAKE_LIMITS.max
+      : createTlsListener(o, authMethod)
+  server.maxConnections = MAX_ACCEPTED_CONNECTIONS + 2 * HANDSHAKE_LIMITS.max
   server.on('drop', (d) => reportRejection(o, d?.remoteAddress, 'too many connections'))
   return server
 }
@@ -59,7 +65,7 @@ export const createListener = (o: ListenerOptions): Server => {
 const reportRejection = ({ rejected }: ListenerOptions, from: string | undefined, message: string): void =>
   rejected(from ?? 'unknown client', { wrongKey: false, message })
 
-const tlsServer = (o: ListenerOptions, authMethod: Exclude<PortAuth, { kind: 'plain' }>): Server => {
+const createTlsListener = (o: ListenerOptions, authMethod: Exclude<PortAuth, { kind: 'plain' }>): Server => {
   // The raw socket and its TLS wrapper are different objects, so both are looked up by remote address and
   // port.
   const waiting = new Map<string, Socket>()
@@ -69,7 +75,10 @@ const tlsServer = (o: ListenerOptions, authMethod: Exclude<PortAuth, { kind: 'pl
     (name, reason) => {
       const socket = waiting.get(name)
       if (socket === undefined) return
-      const message = reason === 'timeout' ? 'the TLS handshake timed out' : 'evicted because too many handshakes are pending'
+      const message =
+        reason === 'timeout'
+          ? 'the TLS handshake timed out'
+          : 'evicted because too many handshakes are pending'
       reportRejection(o, socket.remoteAddress, message)
       socket.destroy()
     },
@@ -80,10 +89,15 @@ const tlsServer = (o: ListenerOptions, authMethod: Exclude<PortAuth, { kind: 'pl
     waiting.delete(name)
   }
   const common = { handshakeTimeout: HANDSHAKE_TIMEOUT_MS, noDelay: true }
-  const tls = authMethod.kind === 'keys' ? pskServerOptions(authMethod.keys) : certificateServerOptions(authMethod.pem())
+  const tls =
+    authMethod.kind === 'keys'
+      ? pskServerOptions(authMethod.keys)
+      : certificateServerOptions(authMethod.pem())
   const server = createTlsServer({ ...tls, ...common }, (socket) => {
     const auth =
-      authMethod.kind === 'keys' ? authenticateByKey(o, authMethod.keys, socket) : authenticateByCertificate(o, socket)
+      authMethod.kind === 'keys'
+        ? authenticateByKey(o, authMethod.keys, socket)
+        : authenticateByCertificate(o, socket)
     if (auth === null) return
     settled(nameOf(socket))
     o.opened(socket, auth)
@@ -98,7 +112,7 @@ const tlsServer = (o: ListenerOptions, authMethod: Exclude<PortAuth, { kind: 'pl
     limiter.add(name, socket.remoteAddress ?? '')
   })
   server.on('tlsClientError', (error: Error, socket: TLSSocket) => {
-    if (!DISCONNECT_CODES.includes(codeOf(error))) reportHandshakeError(o, error, socket)
+    if (!DISCONNECT_CODES.includes(errorCodeOf(error))) reportHandshakeError(o, error, socket)
   })
   return server
 }
@@ -129,7 +143,7 @@ const authenticateByKey = (
  * disconnects.
  */
 const authenticateByCertificate = (o: ListenerOptions, socket: TLSSocket): ConnectionAuth | null => {
-  const names = namesOf(socket)
+  const names = peerCertificateNames(socket)
   const message = verifyPeerCertificate(socket, null)
   if (message === '') return { credential: rootOf(socket), names }
   const name = names[0]?.split('.')[0] ?? ''
@@ -145,7 +159,7 @@ const reportHandshakeError = (o: ListenerOptions, error: Error, socket: TLSSocke
   const wrongKey = o.authMethod.kind === 'keys' && isWrongKey(error)
   const what = o.authMethod.kind === 'keys' ? 'with a network key' : 'with a certificate'
   if (!wrongKey) {
-    reportRejection(o, socket.remoteAddress, `the TLS handshake ${what} failed (${codeOf(error)})`)
+    reportRejection(o, socket.remoteAddress, `the TLS handshake ${what} failed (${errorCodeOf(error)})`)
     return
   }
   // `servername` is false or null if the client sent no SNI.

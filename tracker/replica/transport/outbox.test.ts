@@ -6,22 +6,31 @@ import { HEADER_BYTES, newStamp, RAFT } from './frames/frame.ts'
 import { FrameDecoder } from './frames/frame-decoder.ts'
 import { Outbox } from './outbox.ts'
 
-const head = { kind: RAFT, maxClusterVersion: 1, clusterHigh: 0, clusterLow: 0, from: 1, to: 2, group: 0, sentUs: 0 }
-const push = (box: Outbox, bytes: number, fill = 1): boolean =>
+const head = {
+  kind: RAFT,
+  maxClusterVersion: 1,
+  clusterHigh: 0,
+  clusterLow: 0,
+  from: 1,
+  to: 2,
+  group: 0,
+  sentUs: 0,
+}
+const pushFrame = (box: Outbox, bytes: number, fill = 1): boolean =>
   box.push(head, newStamp(), new Uint8Array(bytes).fill(fill))
 
 test('frames are coalesced while the socket has too much in flight', () => {
   const box = new Outbox(10_000_000)
   assert.equal(box.take(), null)
-  push(box, 300_000, 7)
+  pushFrame(box, 300_000, 7)
   const first = box.take()!
   assert.equal(first.frames, 1)
-  push(box, 10, 8)
-  push(box, 10, 9)
+  pushFrame(box, 10, 8)
+  pushFrame(box, 10, 9)
   assert.equal(box.take(), null)
   assert.equal(box.queuedBytes, 300_020 + 3 * HEADER_BYTES)
   const seen = Uint8Array.from(first.bytes)
-  box.written(first)
+  box.onWriteFinished(first)
   const second = box.take()!
   assert.equal(second.frames, 2)
   const decoder = new FrameDecoder(1_000_000)
@@ -35,25 +44,25 @@ test('frames are coalesced while the socket has too much in flight', () => {
 
 test('a buffer in flight is not overwritten', () => {
   const box = new Outbox(1_000_000)
-  push(box, 100, 1)
+  pushFrame(box, 100, 1)
   const first = box.take()!
-  push(box, 100, 2)
+  pushFrame(box, 100, 2)
   const second = box.take()!
   assert.equal(first.bytes[HEADER_BYTES], 1)
   assert.equal(second.bytes[HEADER_BYTES], 2)
-  box.written(first)
-  push(box, 100, 3)
+  box.onWriteFinished(first)
+  pushFrame(box, 100, 3)
   assert.equal(box.take()!.bytes[HEADER_BYTES], 3)
   assert.equal(second.bytes[HEADER_BYTES], 2)
 })
 
 test('the limit includes bytes in flight, and an empty outbox accepts any frame', () => {
   const box = new Outbox(1000)
-  assert.equal(push(box, 5000), true)
+  assert.equal(pushFrame(box, 5000), true)
   const turn = box.take()!
-  assert.equal(push(box, 1), false)
-  box.written(turn)
-  assert.equal(push(box, 500), true)
-  assert.equal(push(box, 372), true)
-  assert.equal(push(box, 1), false)
+  assert.equal(pushFrame(box, 1), false)
+  box.onWriteFinished(turn)
+  assert.equal(pushFrame(box, 500), true)
+  assert.equal(pushFrame(box, 372), true)
+  assert.equal(pushFrame(box, 1), false)
 })

@@ -3,10 +3,10 @@
 
 import { HEADER_BYTES, type Head, type Stamp, writeHeader } from './frames/frame.ts'
 
-const INITIAL_BYTES = 16 * 1024
+const INITIAL_BUFFER_BYTES = 16 * 1024
 /** Maximum size of a buffer that is reused. A bulk connection regularly fills buffers of this size. */
-const KEEP_BYTES = 2 * 1024 * 1024
-const SPARE_BUFFERS = 4
+const MAX_RETAINED_BUFFER_BYTES = 2 * 1024 * 1024
+const MAX_SPARE_BUFFERS = 4
 /** No further write starts while this much is in flight. Frames are coalesced meanwhile. */
 const IN_FLIGHT_BYTES = 256 * 1024
 const NO_PREFIX = new Uint8Array(0)
@@ -16,23 +16,23 @@ export type CoalescedWrite = { readonly bytes: Uint8Array; readonly frames: numb
 export class Outbox {
   readonly limitBytes: number
   /** Bytes written to the socket and not yet flushed. */
-  private inFlight = 0
-  private buffer: Uint8Array = new Uint8Array(INITIAL_BYTES)
+  private inFlightBytes = 0
+  private buffer: Uint8Array = new Uint8Array(INITIAL_BUFFER_BYTES)
   private view = new DataView(this.buffer.buffer)
-  private used = 0
-  private frames = 0
-  private readonly spare: Uint8Array[] = []
+  private usedBytes = 0
+  private frameCount = 0
+  private readonly spareBuffers: Uint8Array[] = []
 
   constructor(limitBytes: number) {
     this.limitBytes = limitBytes
   }
 
   get queuedBytes(): number {
-    return this.used + this.inFlight
+    return this.usedBytes + this.inFlightBytes
   }
 
   get waitingFrames(): number {
-    return this.frames
+    return this.frameCount
   }
 
   /**
@@ -44,12 +44,12 @@ export class Outbox {
     const whole = HEADER_BYTES + bytes
     // An empty outbox accepts any frame, so that one larger than the limit can still be sent.
     if (this.queuedBytes > 0 && this.queuedBytes + whole > this.limitBytes) return false
-    if (this.used + whole > this.buffer.length) this.grow(this.used + whole)
-    writeHeader(this.view, this.used, head, stamp, bytes)
-    this.buffer.set(prefix, this.used + HEADER_BYTES)
-    this.buffer.set(body, this.used + HEADER_BYTES + prefix.length)
-    this.used += whole
-    this.frames++
+    if (this.usedBytes + whole > this.buffer.length) this.grow(this.usedBytes + whole)
+    writeHeader(this.view, this.usedBytes, head, stamp, bytes)
+    this.buffer.set(prefix, this.usedBytes + HEADER_BYTES)
+    this.buffer.set(body, this.usedBytes + HEADER_BYTES + prefix.length)
+    this.usedBytes += whole
+    this.frameCount++
     return true
   }
 
@@ -58,26 +58,27 @@ export class Outbox {
    * `written` when the write completes.
    */
   take(): CoalescedWrite | null {
-    if (this.frames === 0 || this.inFlight >= IN_FLIGHT_BYTES) return null
-    const write = { bytes: this.buffer.subarray(0, this.used), frames: this.frames }
-    this.inFlight += this.used
-    this.used = 0
-    this.frames = 0
-    this.buffer = this.spare.pop() ?? new Uint8Array(INITIAL_BYTES)
+    if (this.frameCount === 0 || this.inFlightBytes >= IN_FLIGHT_BYTES) return null
+    const write = { bytes: this.buffer.subarray(0, this.usedBytes), frames: this.frameCount }
+    this.inFlightBytes += this.usedBytes
+    this.usedBytes = 0
+    this.frameCount = 0
+    this.buffer = this.spareBuffers.pop() ?? new Uint8Array(INITIAL_BUFFER_BYTES)
     this.view = new DataView(this.buffer.buffer)
     return write
   }
 
   /** Releases a buffer that the socket has flushed. */
-  written(write: CoalescedWrite): void {
-    this.inFlight -= write.bytes.length
+  onWriteFinished(write: CoalescedWrite): void {
+    this.inFlightBytes -= write.bytes.length
     const whole = new Uint8Array(write.bytes.buffer)
-    if (whole.length <= KEEP_BYTES && this.spare.length < SPARE_BUFFERS) this.spare.push(whole)
+    if (whole.length <= MAX_RETAINED_BUFFER_BYTES && this.spareBuffers.length < MAX_SPARE_BUFFERS)
+      this.spareBuffers.push(whole)
   }
 
   private grow(need: number): void {
     const larger = new Uint8Array(Math.max(need, 2 * this.buffer.length))
-    larger.set(this.buffer.subarray(0, this.used))
+    larger.set(this.buffer.subarray(0, this.usedBytes))
     this.buffer = larger
     this.view = new DataView(larger.buffer)
   }

@@ -4,14 +4,23 @@
 
 import type { LookupFunction } from 'node:net'
 import { MSG_APP, MSG_APP_RESP, messageInfo } from '@skep/raft/message.ts'
-import { addressText } from './dial.ts'
-import { raftType, type WireClock } from './frames/echo.ts'
-import { BATCH, type Frame, KEEPALIVE, NOTICE, PONG, RAFT, RELAY, RELAY_MIN_VERSION, STREAM_ACK } from './frames/frame.ts'
-import { encodeBatchHead, type Rejection } from './frames/frame-body.ts'
-import { Link } from './link.ts'
-import type { FrameWriter } from './frame-writer.ts'
 import type { DialFailure, DialRoute, Security } from './auth/security.ts'
-import { OutgoingStreams } from './stream.ts'
+import { newCounters } from './connection.ts'
+import { formatAddress } from './dial.ts'
+import type { FrameWriter } from './frame-writer.ts'
+import { raftType, type WireClock } from './frames/echo.ts'
+import {
+  BATCH,
+  type Frame,
+  KEEPALIVE,
+  NOTICE,
+  PONG,
+  RAFT,
+  RELAY,
+  RELAY_MIN_VERSION,
+  STREAM_ACK,
+} from './frames/frame.ts'
+import { encodeBatchHead, type Rejection } from './frames/frame-body.ts'
 import {
   type Address,
   APPENDS,
@@ -25,7 +34,8 @@ import {
   type PeerState,
   type PeerStatus,
 } from './frames/types.ts'
-import { newCounters } from './connection.ts'
+import { Link } from './link.ts'
+import { OutgoingStreams } from './stream.ts'
 
 /** Queue limit of each channel. Raft keeps at most 8 MiB of appends in flight to a member. */
 const QUEUE_BYTES: Record<Channel, number> = {
@@ -80,7 +90,7 @@ export class PeerConnections {
   constructor(peer: Peer, options: PeerOptions) {
     this.peer = peer
     this.options = options
-    this.links = CHANNELS.map((channel) => this.link(channel))
+    this.links = CHANNELS.map((channel) => this.createLink(channel))
     this.streams = new OutgoingStreams(options.writer, peer.id, () => this.links[BULK]!.connection)
   }
 
@@ -127,7 +137,7 @@ export class PeerConnections {
     for (const link of this.links) link.stop(reason)
   }
 
-  raft(group: number, message: Uint8Array): void {
+  sendRaftMessage(group: number, message: Uint8Array): void {
     const type = raftType(message)
     const append = type === MSG_APP
     const small = append && this.options.emptyAppendDelayMs > 0 && message.length <= MAX_EMPTY_APPEND_BYTES
@@ -141,7 +151,7 @@ export class PeerConnections {
   }
 
   /** Queues a batch. Returns false if it was not accepted. */
-  batch(group: number, incarnation: number, number: number, section: Uint8Array): boolean {
+  sendBatch(group: number, incarnation: number, number: number, section: Uint8Array): boolean {
     const connection = this.links[APPENDS]!.connection
     const prefix = encodeBatchHead(incarnation, number)
     const sent =
@@ -152,13 +162,17 @@ export class PeerConnections {
     return sent
   }
 
-  batchNotice(group: number, incarnation: number, number: number, verdict: number): void {
+  sendBatchNotice(group: number, incarnation: number, number: number, verdict: number): void {
     const connection = this.links[APPENDS]!.connection
     const body = encodeBatchHead(incarnation, number, verdict)
-    if (connection === null || !this.options.writer.writeStamped(connection, NOTICE, group, this.peer.id, body)) this.droppedFrames++
+    if (
+      connection === null ||
+      !this.options.writer.writeStamped(connection, NOTICE, group, this.peer.id, body)
+    )
+      this.droppedFrames++
   }
 
-  keepalive(group: number, body?: Uint8Array): void {
+  sendKeepalive(group: number, body?: Uint8Array): void {
     this.sendUnreliable(CONTROL, KEEPALIVE, group, body)
   }
 
@@ -166,7 +180,7 @@ export class PeerConnections {
    * Queues a relay frame on the bulk channel, so that it never delays Raft messages. Returns false if it was
    * dropped.
    */
-  relay(body: Uint8Array): boolean {
+  sendRelay(body: Uint8Array): boolean {
     const { connection } = this.links[BULK]!
     const lost = this.fault?.loss !== undefined && this.options.random() < this.fault.loss
     if (lost || connection === null || this.maxClusterVersion < RELAY_MIN_VERSION) return false
@@ -177,7 +191,9 @@ export class PeerConnections {
   /** True if the member is connected and supports relay frames. */
   get canRelay(): boolean {
     return (
-      this.links[BULK]!.state === 'up' && this.links[CONTROL]!.state === 'up' && this.maxClusterVersion >= RELAY_MIN_VERSION
+      this.links[BULK]!.state === 'up' &&
+      this.links[CONTROL]!.state === 'up' &&
+      this.maxClusterVersion >= RELAY_MIN_VERSION
     )
   }
 
@@ -208,7 +224,7 @@ export class PeerConnections {
     return {
       id: peer.id,
       name: peer.name,
-      address: addressText(peer.address),
+      address: formatAddress(peer.address),
       state,
       detail: detailOf(state, downLink, usesCertificate),
       lastError: this.links.find((l) => l.lastError !== '')?.lastError ?? '',
@@ -235,27 +251,32 @@ export class PeerConnections {
   private sendUnreliable(channel: Channel, kind: number, group: number, body?: Uint8Array): void {
     const { connection } = this.links[channel]!
     const lost = this.fault?.loss !== undefined && this.options.random() < this.fault.loss
-    if (lost || connection === null || !this.options.writer.writeStamped(connection, kind, group, this.peer.id, body))
+    if (
+      lost ||
+      connection === null ||
+      !this.options.writer.writeStamped(connection, kind, group, this.peer.id, body)
+    )
       this.droppedFrames++
   }
 
   private delayEmptyAppend(group: number, message: Uint8Array): void {
-    if (this.heldAppend !== null && this.heldAppend.group !== group) this.release()
+    if (this.heldAppend !== null && this.heldAppend.group !== group) this.sendHeldAppend()
     const waits = this.heldAppend !== null
     this.heldAppend = { group, message: Uint8Array.from(message) }
     if (waits) return
     clearTimeout(this.heldAppendTimer)
-    this.heldAppendTimer = setTimeout(() => this.release(), this.options.emptyAppendDelayMs)
+    this.heldAppendTimer = setTimeout(() => this.sendHeldAppend(), this.options.emptyAppendDelayMs)
   }
 
-  private release(): void {
+  private sendHeldAppend(): void {
     const { heldAppend: notice } = this
     this.heldAppend = null
     if (notice !== null) this.sendUnreliable(APPENDS, RAFT, notice.group, notice.message)
   }
 
-  private link(channel: Channel): Link {
-    const { writer, security, lookup, now, random, deadAfterMs, up, down, rejected, onUntrusted, changed } = this.options
+  private createLink(channel: Channel): Link {
+    const { writer, security, lookup, now, random, deadAfterMs, up, down, rejected, onUntrusted, changed } =
+      this.options
     return new Link({
       peer: this.peer,
       channel,
@@ -269,7 +290,7 @@ export class PeerConnections {
       deadAfterMs,
       up: () => up(channel),
       down: (reason) => {
-        if (channel === BULK) this.streams.broken(reason)
+        if (channel === BULK) this.streams.onConnectionLost(reason)
         if (channel === CONTROL) this.rttMs = null
         down(channel, reason)
       },
@@ -277,11 +298,11 @@ export class PeerConnections {
       tlsPort: () => this.tlsPort,
       onUntrusted,
       changed,
-      reply: (frame) => this.reply(channel, frame),
+      reply: (frame) => this.handleReply(channel, frame),
     })
   }
 
-  private reply(channel: Channel, frame: Frame): void {
+  private handleReply(channel: Channel, frame: Frame): void {
     const now = this.options.now()
     this.lastContactMs = now
     this.maxClusterVersion = frame.maxClusterVersion

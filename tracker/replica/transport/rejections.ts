@@ -7,8 +7,8 @@ import type { RejectedConnectionRecord } from './frames/types.ts'
 const MAX_RECORDS = 16
 const MAX_PER_ADDRESS = 4
 
-const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
-const KEY = /^skep-([0-9a-f]{24})$/
+const MEMBER_NAME_PATTERN = /^[A-Za-z0-9][A-Za-z0-9._-]{0,62}$/
+const KEY_IDENTITY_PATTERN = /^skep-([0-9a-f]{24})$/
 
 type RejectedConnection = Pick<RejectedConnectionRecord, 'from' | 'message'> &
   Partial<Pick<RejectedConnectionRecord, 'outgoing' | 'wrongKey' | 'certificate'>> & {
@@ -39,15 +39,15 @@ export class RejectionLog {
       outgoing,
       wrongKey,
       certificate,
-      name: NAME.test(name) ? name : '',
-      key: KEY.exec(identity)?.[1] ?? '',
+      name: MEMBER_NAME_PATTERN.test(name) ? name : '',
+      key: KEY_IDENTITY_PATTERN.exec(identity)?.[1] ?? '',
     }
     const same = (r: RejectedConnectionRecord): boolean =>
       (Object.keys(dial) as (keyof typeof dial)[]).every((key) => r[key] === dial[key])
-    const before = this.take(same)
+    const before = this.removeMatching(same)
     this.list.push({ ...dial, count: (before?.count ?? 0) + 1, sinceMs: before?.sinceMs ?? atMs, atMs })
     const matching = this.list.filter((r) => r.from === from)
-    if (matching.length > MAX_PER_ADDRESS) this.take((r) => r === matching[0])
+    if (matching.length > MAX_PER_ADDRESS) this.removeMatching((r) => r === matching[0])
     if (this.list.length > MAX_RECORDS) this.list.shift()
   }
 
@@ -61,10 +61,12 @@ export class RejectionLog {
       r.from === from &&
       r.name === name &&
       r.outgoing === outgoing
-    while (this.take(matching) !== undefined);
+    while (this.removeMatching(matching) !== undefined);
   }
 
-  private take(which: (r: RejectedConnectionRecord) => boolean): RejectedConnectionRecord | undefined {
+  private removeMatching(
+    which: (r: RejectedConnectionRecord) => boolean,
+  ): RejectedConnectionRecord | undefined {
     const at = this.list.findIndex(which)
     return at < 0 ? undefined : this.list.splice(at, 1)[0]
   }

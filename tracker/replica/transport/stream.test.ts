@@ -4,9 +4,9 @@ import assert from 'node:assert/strict'
 import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import type { StreamSink } from './frames/types.ts'
 import { StreamFailed } from './frames/types.ts'
-import { each, message, type TestMember, withMembers } from './tcp.case.ts'
+import { raftMessageOf, type TestMember, testEachAuthMethod, withMembers } from './tcp.case.ts'
 
-const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
+const decodeText = (bytes: Uint8Array): string => Buffer.from(bytes).toString()
 
 /** Returns a sink that collects chunks and asks to start at chunk `first`. */
 const collectingSink = (m: TestMember, first = 0): { sink: StreamSink; chunks: Uint8Array[] } => {
@@ -15,20 +15,20 @@ const collectingSink = (m: TestMember, first = 0): { sink: StreamSink; chunks: U
     first,
     write: async (chunk) => {
       chunks.push(Uint8Array.from(chunk))
-      m.note(`chunk ${chunks.length}`)
+      m.recordEvent(`chunk ${chunks.length}`)
     },
-    end: async () => m.note('whole'),
-    broken: (reason) => m.note(`broken: ${reason}`),
+    end: async () => m.recordEvent('whole'),
+    broken: (reason) => m.recordEvent(`broken: ${reason}`),
   }
   return { sink, chunks }
 }
 
-each('a stream arrives complete, and the receiver confirms its end', () =>
+testEachAuthMethod('a stream arrives complete, and the receiver confirms its end', () =>
   withMembers([{}, {}], async (a, b) => {
     const { sink, chunks } = collectingSink(b!)
     let begun = ''
     b!.sink = (begin) => {
-      begun = `${begin.from} ${begin.group} ${text(begin.head)} ${begin.totalBytes}`
+      begun = `${begin.from} ${begin.group} ${decodeText(begin.head)} ${begin.totalBytes}`
       return sink
     }
     const out = a!.transport.openStream(3, 2, Buffer.from('entry 17'), 6_000_000)
@@ -44,7 +44,7 @@ each('a stream arrives complete, and the receiver confirms its end', () =>
   }),
 )
 
-each('a slow receiver applies backpressure without delaying heartbeats', () =>
+testEachAuthMethod('a slow receiver applies backpressure without delaying heartbeats', () =>
   withMembers([{}, {}], async (a, b) => {
     let release = (): void => {}
     const { sink, chunks } = collectingSink(b!)
@@ -68,13 +68,13 @@ each('a slow receiver applies backpressure without delaying heartbeats', () =>
       }
       await out.end()
     })()
-    await b!.until(() => chunks.length === 1)
+    await b!.waitUntil(() => chunks.length === 1)
     // Heartbeats flow in both directions while the stream is blocked.
     for (let i = 1; i <= 50; i++) {
-      a!.transport.send(0, 2, message(MSG_HEARTBEAT, i))
-      await b!.until(() => b!.receivedFrames.length === i)
-      b!.transport.send(0, 1, message(MSG_HEARTBEAT, i))
-      await a!.until(() => a!.receivedFrames.length === i)
+      a!.transport.send(0, 2, raftMessageOf(MSG_HEARTBEAT, i))
+      await b!.waitUntil(() => b!.receivedFrames.length === i)
+      b!.transport.send(0, 1, raftMessageOf(MSG_HEARTBEAT, i))
+      await a!.waitUntil(() => a!.receivedFrames.length === i)
     }
     stuck = written < 40
     assert.equal(chunks.length, 1)
@@ -85,55 +85,57 @@ each('a slow receiver applies backpressure without delaying heartbeats', () =>
   }),
 )
 
-each('a broken stream resumes at the chunk that the receiver requests', () =>
+testEachAuthMethod('a broken stream resumes at the chunk that the receiver requests', () =>
   withMembers([{}, {}], async (a, b) => {
     const first = collectingSink(b!)
     b!.sink = () => first.sink
     const out = a!.transport.openStream(0, 2, new Uint8Array(0), 3)
     await out.write(Buffer.from('a'))
-    await b!.until(() => first.chunks.length === 1)
+    await b!.waitUntil(() => first.chunks.length === 1)
     const now = performance.now()
     b!.transport.setFault(1, { cut: 'in', untilMs: now + 20 })
     await assert.rejects(out.end(), (e) => e instanceof StreamFailed && !e.rejected)
     await assert.rejects(out.write(Buffer.from('b')), StreamFailed)
     assert.match(b!.events.at(-1)!, /^broken: blocked by an injected fault/)
-    await a!.connected(2)
+    await a!.waitForConnection(2)
     const second = collectingSink(b!, 1)
     b!.sink = () => second.sink
     const again = a!.transport.openStream(0, 2, new Uint8Array(0), 3)
     assert.equal(await again.first, 1)
     await again.write(Buffer.from('b'))
     await again.end()
-    assert.deepEqual([...first.chunks, ...second.chunks].map(text), ['a', 'b'])
+    assert.deepEqual([...first.chunks, ...second.chunks].map(decodeText), ['a', 'b'])
   }),
 )
 
-each('a receiver can reject a stream at its start, at a chunk or at its end, with a reason', () =>
-  withMembers([{}, {}], async (a, b) => {
-    const rejectedWith = (message: string) => (e: unknown) =>
-      e instanceof StreamFailed && e.rejected && e.message === message
-    b!.sink = () => ({ code: 'malformed', message: 'not now' })
-    const at = async (message: string): Promise<void> => {
-      const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
-      await assert.rejects(
-        async () => {
-          for (let i = 0; i < 3; i++) await out.write(new Uint8Array(10))
-          await out.end()
-        },
-        rejectedWith(message),
-        message,
-      )
-    }
-    await at('not now')
-    const { sink } = collectingSink(b!)
-    b!.sink = () => ({ ...sink, write: () => Promise.reject(new Error('checksum of chunk 0')) })
-    await at('checksum of chunk 0')
-    b!.sink = () => ({ ...sink, end: () => Promise.reject(new Error('the last chunk is missing')) })
-    await at('the last chunk is missing')
-  }),
+testEachAuthMethod(
+  'a receiver can reject a stream at its start, at a chunk or at its end, with a reason',
+  () =>
+    withMembers([{}, {}], async (a, b) => {
+      const rejectedWith = (message: string) => (e: unknown) =>
+        e instanceof StreamFailed && e.rejected && e.message === message
+      b!.sink = () => ({ code: 'malformed', message: 'not now' })
+      const at = async (message: string): Promise<void> => {
+        const out = a!.transport.openStream(0, 2, new Uint8Array(0), 1)
+        await assert.rejects(
+          async () => {
+            for (let i = 0; i < 3; i++) await out.write(new Uint8Array(10))
+            await out.end()
+          },
+          rejectedWith(message),
+          message,
+        )
+      }
+      await at('not now')
+      const { sink } = collectingSink(b!)
+      b!.sink = () => ({ ...sink, write: () => Promise.reject(new Error('checksum of chunk 0')) })
+      await at('checksum of chunk 0')
+      b!.sink = () => ({ ...sink, end: () => Promise.reject(new Error('the last chunk is missing')) })
+      await at('the last chunk is missing')
+    }),
 )
 
-each('a sender can abort a stream, and streams to unknown or disconnected members fail', () =>
+testEachAuthMethod('a sender can abort a stream, and streams to unknown or disconnected members fail', () =>
   withMembers([{}, {}], async (a, b) => {
     const { sink } = collectingSink(b!)
     b!.sink = () => sink
@@ -141,15 +143,15 @@ each('a sender can abort a stream, and streams to unknown or disconnected member
     await out.write(new Uint8Array(10))
     out.abort()
     await assert.rejects(out.end(), StreamFailed)
-    await b!.until(() => b!.events.some((e) => e.includes('the stream was aborted')))
+    await b!.waitUntil(() => b!.events.some((e) => e.includes('the stream was aborted')))
     assert.throws(() => a!.transport.openStream(0, 9, new Uint8Array(0), 1), StreamFailed)
     await b!.transport.close()
-    await a!.until(() => a!.events.includes('down 2 bulk'))
+    await a!.waitUntil(() => a!.events.includes('down 2 bulk'))
     await assert.rejects(a!.transport.openStream(0, 2, new Uint8Array(0), 1).first, StreamFailed)
   }),
 )
 
-each('a member can send at most four concurrent streams', () =>
+testEachAuthMethod('a member can send at most four concurrent streams', () =>
   withMembers([{}, {}], async (a, b) => {
     b!.sink = () => collectingSink(b!).sink
     const streams = Array.from({ length: 5 }, () => a!.transport.openStream(0, 2, new Uint8Array(0), 1))

@@ -40,14 +40,14 @@ const HIGH_WATER_BYTES = 1024 * 1024
 const MAX_STREAMS = 4
 
 type Deferred<T> = { promise: Promise<T>; resolve: (value: T) => void; reject: (error: Error) => void }
-const deferred = <T>(): Deferred<T> => {
+const createDeferred = <T>(): Deferred<T> => {
   const s = Promise.withResolvers<T>()
   // Avoid an unhandled rejection. Callers that do not await this promise see the failure elsewhere.
   s.promise.catch(() => {})
   return s
 }
 
-type Sending = {
+type OutgoingStreamState = {
   readonly first: Deferred<number>
   readonly done: Deferred<void>
   failed: StreamFailed | null
@@ -60,8 +60,8 @@ export class OutgoingStreams {
   private readonly writer: FrameWriter
   private readonly member: number
   private readonly connection: () => StreamConnection | null
-  private readonly sending = new Map<number, Sending>()
-  private numbers = 0
+  private readonly openStreams = new Map<number, OutgoingStreamState>()
+  private lastStreamNumber = 0
 
   constructor(writer: FrameWriter, member: number, connection: () => StreamConnection | null) {
     this.writer = writer
@@ -74,10 +74,10 @@ export class OutgoingStreams {
       throw new RangeError(
         `a stream header of ${head.length} bytes exceeds the maximum of ${MAX_STREAM_HEAD_BYTES} bytes`,
       )
-    const stream = ++this.numbers
-    const s: Sending = { first: deferred(), done: deferred(), failed: null }
+    const stream = ++this.lastStreamNumber
+    const s: OutgoingStreamState = { first: createDeferred(), done: createDeferred(), failed: null }
     const connection = this.connection()
-    this.sending.set(stream, s)
+    this.openStreams.set(stream, s)
     const begin = encodeStreamBegin(stream, totalBytes)
     if (
       connection === null ||
@@ -110,7 +110,7 @@ export class OutgoingStreams {
       },
       abort: () => {
         // An end frame with a wrong chunk count signals the abort to the receiver.
-        if (connection !== null && this.sending.has(stream))
+        if (connection !== null && this.openStreams.has(stream))
           this.writer.writeUnstamped(
             connection,
             STREAM_END,
@@ -126,33 +126,33 @@ export class OutgoingStreams {
   /** Handles a STREAM_ACK. */
   handleAck(frame: Frame): void {
     const ack = decodeStreamAck(frame.body)
-    const s = ack === null ? undefined : this.sending.get(ack.stream)
+    const s = ack === null ? undefined : this.openStreams.get(ack.stream)
     if (ack === null || s === undefined) return
     if (ack.status === STREAM_CONTINUE) s.first.resolve(ack.chunk)
     else if (ack.status === STREAM_COMPLETE) {
       s.done.resolve()
-      this.sending.delete(ack.stream)
+      this.openStreams.delete(ack.stream)
     } else {
       this.fail(ack.stream, new StreamFailed(ack.message, true))
     }
   }
 
-  broken(reason: string): void {
-    for (const stream of [...this.sending.keys()]) this.fail(stream, new StreamFailed(reason))
+  onConnectionLost(reason: string): void {
+    for (const stream of [...this.openStreams.keys()]) this.fail(stream, new StreamFailed(reason))
   }
 
   private fail(stream: number, error: StreamFailed): StreamFailed {
-    const s = this.sending.get(stream)
+    const s = this.openStreams.get(stream)
     if (s === undefined) return error
     s.failed = error
     s.first.reject(error)
     s.done.reject(error)
-    this.sending.delete(stream)
+    this.openStreams.delete(stream)
     return error
   }
 }
 
-type Receiving = { readonly sink: StreamSink; next: number }
+type IncomingStreamState = { readonly sink: StreamSink; next: number }
 
 /** The incoming streams of one connection. */
 export class IncomingStreams {
@@ -160,7 +160,7 @@ export class IncomingStreams {
   private readonly connection: () => StreamConnection
   private readonly member: number
   private readonly onBegin: (begin: StreamBegin) => StreamSink | Rejection
-  private readonly receiving = new Map<number, Receiving>()
+  private readonly openStreams = new Map<number, IncomingStreamState>()
 
   constructor(
     writer: FrameWriter,
@@ -185,7 +185,7 @@ export class IncomingStreams {
     }
     const part = decodeStreamPart(frame.body)
     if (part === null) throw new Error('received a malformed stream frame')
-    const r = this.receiving.get(part.stream)
+    const r = this.openStreams.get(part.stream)
     // The stream was rejected, and the sender does not know yet.
     if (r === undefined) return
     if (frame.kind === STREAM_END) return this.end(part.stream, r, part.number)
@@ -197,9 +197,9 @@ export class IncomingStreams {
     return r.sink.write(part.bytes).catch((e: unknown) => this.reject(part.stream, r, messageOf(e)))
   }
 
-  broken(reason: string): void {
-    for (const r of this.receiving.values()) r.sink.broken(reason)
-    this.receiving.clear()
+  onConnectionLost(reason: string): void {
+    for (const r of this.openStreams.values()) r.sink.broken(reason)
+    this.openStreams.clear()
   }
 
   private begin(frame: Frame): void {
@@ -208,7 +208,7 @@ export class IncomingStreams {
     const { stream, totalBytes } = begin
     const head = Uint8Array.from(begin.head)
     const sink: StreamSink | Rejection =
-      this.receiving.size >= MAX_STREAMS
+      this.openStreams.size >= MAX_STREAMS
         ? {
             code: 'too many connections',
             message: `the maximum of ${MAX_STREAMS} concurrent streams is reached`,
@@ -218,25 +218,25 @@ export class IncomingStreams {
       this.sendAck(stream, STREAM_REJECTED, 0, sink.message)
       return
     }
-    this.receiving.set(stream, { sink, next: sink.first })
+    this.openStreams.set(stream, { sink, next: sink.first })
     this.sendAck(stream, STREAM_CONTINUE, sink.first)
   }
 
-  private async end(stream: number, r: Receiving, chunks: number): Promise<void> {
+  private async end(stream: number, r: IncomingStreamState, chunks: number): Promise<void> {
     if (chunks !== r.next)
       return this.reject(stream, r, `the stream was aborted after ${r.next} of ${chunks} chunks`)
     try {
       await r.sink.end()
-      this.receiving.delete(stream)
+      this.openStreams.delete(stream)
       this.sendAck(stream, STREAM_COMPLETE, r.next)
     } catch (error) {
-      this.receiving.delete(stream)
+      this.openStreams.delete(stream)
       this.sendAck(stream, STREAM_REJECTED, 0, messageOf(error))
     }
   }
 
-  private reject(stream: number, r: Receiving, message: string): void {
-    if (!this.receiving.delete(stream)) return
+  private reject(stream: number, r: IncomingStreamState, message: string): void {
+    if (!this.openStreams.delete(stream)) return
     r.sink.broken(message)
     this.sendAck(stream, STREAM_REJECTED, 0, message)
   }

@@ -35,38 +35,41 @@ import {
 } from './frames/types.ts'
 import { type TcpOptions, TcpTransport } from './tcp.ts'
 
-export const CLUSTER = '0123456789abcdef0123456789abcdef'
+export const CLUSTER_ID = '0123456789abcdef0123456789abcdef'
 export const KEY = 'a network key that is long enough, first'
 export const OTHER_KEY = 'a network key that is long enough, second'
 
-export const ring = (...keys: string[]) => {
+export const credentialsWithKeys = (...keys: string[]) => {
   const psks = parseKeyFile(keys.join('\n'))
   return { keys: () => psks }
 }
 
 /** The authentication methods under test. */
-const SECURITIES = {
-  key: () => ring(KEY),
+const SECURITY_BY_AUTH_METHOD = {
+  key: () => credentialsWithKeys(KEY),
   certificate: (name: string): Security => {
     const pem = replicaPem(name)
-    return { ...ring(KEY), certificates: { pem: () => pem, port: 0, portOffset: 0, required: true } }
+    return {
+      ...credentialsWithKeys(KEY),
+      certificates: { pem: () => pem, port: 0, portOffset: 0, required: true },
+    }
   },
   plain: (): Security => 'plain',
 }
 /** The method used by members whose options do not set one. */
-let by: keyof typeof SECURITIES = 'key'
+let currentAuthMethod: keyof typeof SECURITY_BY_AUTH_METHOD = 'key'
 
 /** Registers the test once per authentication method. */
-export const each = (name: string, body: () => Promise<void>): void => {
-  for (const one of Object.keys(SECURITIES) as (typeof by)[])
+export const testEachAuthMethod = (name: string, body: () => Promise<void>): void => {
+  for (const one of Object.keys(SECURITY_BY_AUTH_METHOD) as (typeof currentAuthMethod)[])
     test(`${name} (${one})`, () => {
-      by = one
+      currentAuthMethod = one
       return body()
     })
 }
 
 /** Returns a minimal raftpb.Message: type, to, from, term and a marker. */
-export const message = (type: number, marker: number, term = 1): Uint8Array =>
+export const raftMessageOf = (type: number, marker: number, term = 1): Uint8Array =>
   Uint8Array.of(8, type, 16, 2, 24, 1, 32, term, 0x30, marker & 0x7f)
 
 export class TestMember implements Receiver {
@@ -87,9 +90,9 @@ export class TestMember implements Receiver {
   constructor(id: number, options: Partial<TcpOptions> = {}) {
     this.id = id
     this.transport = new TcpTransport({
-      self: { clusterId: CLUSTER, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 },
+      self: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 },
       listen: this.address,
-      security: SECURITIES[by](`r${id}`),
+      security: SECURITY_BY_AUTH_METHOD[currentAuthMethod](`r${id}`),
       receiver: this,
       now: () => performance.now(),
       random: () => 0.5,
@@ -110,12 +113,12 @@ export class TestMember implements Receiver {
   }
 
   /** Resolves once `test` returns true. It is checked after each event. */
-  async until(test: () => boolean): Promise<void> {
+  async waitUntil(test: () => boolean): Promise<void> {
     while (!test()) await new Promise<void>((resolve) => this.waiters.push(resolve))
   }
 
-  connected(member: number): Promise<void> {
-    return this.until(() => this.stateOf(member)?.state === 'connected')
+  waitForConnection(member: number): Promise<void> {
+    return this.waitUntil(() => this.stateOf(member)?.state === 'connected')
   }
 
   stateOf(member: number) {
@@ -137,22 +140,22 @@ export class TestMember implements Receiver {
     return this.admitted(hello, rival)
   }
   up(member: number, channel: Channel): void {
-    this.note(`up ${member} ${CHANNEL_NAMES[channel]}`)
+    this.recordEvent(`up ${member} ${CHANNEL_NAMES[channel]}`)
   }
   down(member: number, channel: Channel): void {
-    this.note(`down ${member} ${CHANNEL_NAMES[channel]}`)
+    this.recordEvent(`down ${member} ${CHANNEL_NAMES[channel]}`)
   }
   started(member: number, incarnation: number): void {
-    this.note(`started ${member} ${incarnation}`)
+    this.recordEvent(`started ${member} ${incarnation}`)
   }
   rejected(member: number, rejection: Rejection): void {
-    this.note(`refused by ${member}: ${rejection.code}: ${rejection.message}`)
+    this.recordEvent(`refused by ${member}: ${rejection.code}: ${rejection.message}`)
   }
   changed(_member: number): void {
     this.wake()
   }
   onIncomingRejected(_from: string, message: string): void {
-    this.note(`rejected incoming: ${message}`)
+    this.recordEvent(`rejected incoming: ${message}`)
   }
   stream(begin: StreamBegin): StreamSink | Rejection {
     return this.sink(begin)
@@ -161,7 +164,7 @@ export class TestMember implements Receiver {
     return this.response(query)
   }
 
-  note(event: string): void {
+  recordEvent(event: string): void {
     this.events.push(event)
     this.wake()
   }
@@ -197,7 +200,7 @@ export const rawConnection = async (
     wake()
   })
   await new Promise<void>((resolve) => socket.once('connect', () => resolve()))
-  const { high, low } = clusterDigest(CLUSTER)
+  const { high, low } = clusterDigest(CLUSTER_ID)
   return {
     send: (kind, from, to, body = new Uint8Array(0)) => {
       const frame = new Uint8Array(HEADER_BYTES + body.length)
@@ -250,7 +253,7 @@ export const withMembers = async (
     for (const m of members) await m.open()
     if (!alone) {
       for (const m of members) m.transport.setPeers(members.map((x) => x.peer))
-      for (const m of members) for (const x of members) if (x !== m) await m.connected(x.id)
+      for (const m of members) for (const x of members) if (x !== m) await m.waitForConnection(x.id)
     }
     await body(...members)
   } finally {

@@ -8,82 +8,84 @@ import { Echoes } from './frames/echo.ts'
 import { HEADER_BYTES, newStamp, RELAY, WELCOME, writeHeader } from './frames/frame.ts'
 import { NOTICE_REJECTED } from './frames/frame-body.ts'
 import { BATCH_QUEUE_BYTES } from './peer.ts'
-import { CLUSTER, each, message, TestMember, withMembers } from './tcp.case.ts'
+import { CLUSTER_ID, raftMessageOf, TestMember, testEachAuthMethod, withMembers } from './tcp.case.ts'
 
-each('delivers messages, batches and notices to their recipients, in order per connection', () =>
-  withMembers([{}, {}, {}], async (a, b, c) => {
-    for (let i = 0; i < 100; i++) {
-      a!.transport.send(i, 2, message(MSG_APP, i))
-      assert.equal(a!.transport.sendBatch(0, 2, 7, i, new Uint8Array(i)), true)
-    }
-    a!.transport.send(0, 3, message(MSG_VOTE, 1))
-    c!.transport.sendNotice(0, 1, 7, 5, NOTICE_REJECTED)
-    await b!.until(() => b!.receivedFrames.length === 200)
-    await c!.until(() => c!.receivedFrames.length === 1)
-    await a!.until(() => a!.receivedFrames.length === 1)
-    const expected = Array.from({ length: 100 }, (_, i) => [
-      `1: raft ${i} 3/${i}`,
-      `1: batch 7.${i} ${i} bytes`,
-    ])
-    assert.deepEqual(b!.receivedFrames, expected.flat())
-    assert.deepEqual(c!.receivedFrames, ['1: raft 0 5/1'])
-    assert.deepEqual(a!.receivedFrames, ['3: notice 7.5 1'])
-  }),
+testEachAuthMethod(
+  'delivers messages, batches and notices to their recipients, in order per connection',
+  () =>
+    withMembers([{}, {}, {}], async (a, b, c) => {
+      for (let i = 0; i < 100; i++) {
+        a!.transport.send(i, 2, raftMessageOf(MSG_APP, i))
+        assert.equal(a!.transport.sendBatch(0, 2, 7, i, new Uint8Array(i)), true)
+      }
+      a!.transport.send(0, 3, raftMessageOf(MSG_VOTE, 1))
+      c!.transport.sendNotice(0, 1, 7, 5, NOTICE_REJECTED)
+      await b!.waitUntil(() => b!.receivedFrames.length === 200)
+      await c!.waitUntil(() => c!.receivedFrames.length === 1)
+      await a!.waitUntil(() => a!.receivedFrames.length === 1)
+      const expected = Array.from({ length: 100 }, (_, i) => [
+        `1: raft ${i} 3/${i}`,
+        `1: batch 7.${i} ${i} bytes`,
+      ])
+      assert.deepEqual(b!.receivedFrames, expected.flat())
+      assert.deepEqual(c!.receivedFrames, ['1: raft 0 5/1'])
+      assert.deepEqual(a!.receivedFrames, ['3: notice 7.5 1'])
+    }),
 )
 
-each('sends the frames of one loop iteration in one write and delivers them together', () =>
+testEachAuthMethod('sends the frames of one loop iteration in one write and delivers them together', () =>
   withMembers([{}, {}], async (a, b) => {
     const before = a!.stateOf(2)!
     const { reads } = b!
-    for (let i = 0; i < 50; i++) a!.transport.send(0, 2, message(MSG_APP, i))
+    for (let i = 0; i < 50; i++) a!.transport.send(0, 2, raftMessageOf(MSG_APP, i))
     a!.transport.flush()
-    await b!.until(() => b!.receivedFrames.length === 50)
+    await b!.waitUntil(() => b!.receivedFrames.length === 50)
     const after = a!.stateOf(2)!
     assert.equal(after.writes - before.writes, 1)
     assert.equal(after.sentFrames - before.sentFrames, 50)
     assert.equal(b!.reads - reads, 1)
     // Frames are also coalesced without an explicit flush.
-    a!.transport.send(0, 2, message(MSG_APP, 1))
-    a!.transport.send(0, 2, message(MSG_APP, 2))
-    await b!.until(() => b!.receivedFrames.length === 52)
+    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 2))
+    await b!.waitUntil(() => b!.receivedFrames.length === 52)
     assert.equal(a!.stateOf(2)!.writes - after.writes, 1)
   }),
 )
 
-each('delivers large messages intact', () =>
+testEachAuthMethod('delivers large messages intact', () =>
   withMembers([{}, {}], async (a, b) => {
     const large = new Uint8Array(9_000_000)
-    large.set(message(MSG_APP, 9))
+    large.set(raftMessageOf(MSG_APP, 9))
     large[8_999_999] = 77
     let last = 0
     b!.onFrame = (f) => {
       last = f.body.length === large.length ? f.body[8_999_999]! : -1
     }
     a!.transport.send(0, 2, large)
-    await b!.until(() => b!.receivedFrames.length === 1)
+    await b!.waitUntil(() => b!.receivedFrames.length === 1)
     assert.equal(last, 77)
   }),
 )
 
-each('drops and counts Raft messages and rejects batches while disconnected', () =>
+testEachAuthMethod('drops and counts Raft messages and rejects batches while disconnected', () =>
   withMembers(
     [{}],
     async (a) => {
       a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port: 1 } }])
-      a!.transport.send(0, 2, message(MSG_APP, 1))
+      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
       assert.equal(a!.transport.sendBatch(0, 2, 1, 1, new Uint8Array(4)), false)
-      await a!.until(() => a!.stateOf(2)!.lastError !== '')
+      await a!.waitUntil(() => a!.stateOf(2)!.lastError !== '')
       const { state, droppedFrames, rejectedBatches, lastError } = a!.stateOf(2)!
       assert.deepEqual([state, droppedFrames, rejectedBatches], ['dialing', 1, 1])
       assert.equal(lastError, 'connection refused by 127.0.0.1:1')
-      a!.transport.send(0, 99, message(MSG_APP, 1))
+      a!.transport.send(0, 99, raftMessageOf(MSG_APP, 1))
       assert.equal(a!.transport.sendBatch(0, 99, 1, 1, new Uint8Array(4)), false)
     },
     true,
   ),
 )
 
-each('a full send queue rejects batches first, then drops Raft messages', () =>
+testEachAuthMethod('a full send queue rejects batches first, then drops Raft messages', () =>
   // On a busy machine, pongs can queue for seconds behind this data, which must not cause a timeout.
   withMembers([{ keepaliveMs: 60_000 }, { keepaliveMs: 60_000 }], async (a, b) => {
     const section = new Uint8Array(1024 * 1024)
@@ -91,7 +93,7 @@ each('a full send queue rejects batches first, then drops Raft messages', () =>
     while (a!.transport.sendBatch(0, 2, 1, taken + 1, section)) taken++
     assert.equal(taken, BATCH_QUEUE_BYTES / section.length - 1)
     const large = new Uint8Array(4 * 1024 * 1024)
-    large.set(message(MSG_APP, 1))
+    large.set(raftMessageOf(MSG_APP, 1))
     let sent = 0
     while (a!.stateOf(2)!.droppedFrames === 0) {
       a!.transport.send(0, 2, large)
@@ -100,8 +102,8 @@ each('a full send queue rejects batches first, then drops Raft messages', () =>
     assert.equal(sent - 1, 6)
     assert.ok(a!.stateOf(2)!.queuedBytes <= 32 * 1024 * 1024)
     // A vote bypasses the queue, and everything that was accepted arrives.
-    a!.transport.send(0, 2, message(MSG_VOTE, 1))
-    await b!.until(() => b!.receivedFrames.length === taken + sent)
+    a!.transport.send(0, 2, raftMessageOf(MSG_VOTE, 1))
+    await b!.waitUntil(() => b!.receivedFrames.length === taken + sent)
     const batches = b!.receivedFrames.filter((h) => h.includes('batch'))
     assert.deepEqual(
       batches,
@@ -111,48 +113,51 @@ each('a full send queue rejects batches first, then drops Raft messages', () =>
   }),
 )
 
-each('sends relay frames only to members that support them, and drops them under backpressure', () => {
-  const at = (id: number, maxClusterVersion: number) => ({
-    self: { clusterId: CLUSTER, id, name: `r${id}`, maxClusterVersion, incarnation: 1 },
-  })
-  return withMembers([at(1, 3), at(2, 3), at(3, 2)], async (a, b, c) => {
-    const { transport } = a!
-    // These frames tell `a` their cluster versions.
-    for (const other of [b!, c!]) other.transport.send(0, 1, message(MSG_VOTE, 1))
-    await a!.until(() => a!.receivedFrames.length === 2)
-    assert.deepEqual(transport.relayTargets(), [2])
-    assert.equal(transport.relay(3, Uint8Array.of(1)), false)
-    let got = 0
-    b!.onFrame = ({ kind, body }) => {
-      got = kind === RELAY ? body.length : -1
-    }
-    assert.equal(transport.relay(2, new Uint8Array(60_000)), true)
-    await b!.until(() => got !== 0)
-    assert.equal(got, 60_000)
-    let sent = 0
-    while (transport.relay(2, new Uint8Array(60_000))) sent++
-    // The previous frame may still be queued.
-    assert(sent === 3 || sent === 4, `${sent} relay frames were queued, but the limit is 256 KiB`)
-  })
-})
+testEachAuthMethod(
+  'sends relay frames only to members that support them, and drops them under backpressure',
+  () => {
+    const at = (id: number, maxClusterVersion: number) => ({
+      self: { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion, incarnation: 1 },
+    })
+    return withMembers([at(1, 3), at(2, 3), at(3, 2)], async (a, b, c) => {
+      const { transport } = a!
+      // These frames tell `a` their cluster versions.
+      for (const other of [b!, c!]) other.transport.send(0, 1, raftMessageOf(MSG_VOTE, 1))
+      await a!.waitUntil(() => a!.receivedFrames.length === 2)
+      assert.deepEqual(transport.relayTargets(), [2])
+      assert.equal(transport.relay(3, Uint8Array.of(1)), false)
+      let got = 0
+      b!.onFrame = ({ kind, body }) => {
+        got = kind === RELAY ? body.length : -1
+      }
+      assert.equal(transport.relay(2, new Uint8Array(60_000)), true)
+      await b!.waitUntil(() => got !== 0)
+      assert.equal(got, 60_000)
+      let sent = 0
+      while (transport.relay(2, new Uint8Array(60_000))) sent++
+      // The previous frame may still be queued.
+      assert(sent === 3 || sent === 4, `${sent} relay frames were queued, but the limit is 256 KiB`)
+    })
+  },
+)
 
-each('reports a member that exits, and reconnects to its new incarnation', () =>
+testEachAuthMethod('reports a member that exits, and reconnects to its new incarnation', () =>
   withMembers([{}, {}], async (a, b) => {
     await b!.transport.close()
-    await a!.until(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
+    await a!.waitUntil(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
     assert.equal(a!.transport.sendBatch(0, 2, 1, 1, new Uint8Array(4)), false)
     const again = new TestMember(2, {
       listen: b!.address,
-      self: { ...selfOf(2), incarnation: 2 },
+      self: { ...localIdentityOf(2), incarnation: 2 },
     })
     await again.open()
     try {
       again.transport.setPeers([a!.peer])
-      await a!.connected(2)
-      await a!.until(() => a!.events.includes('started 2 2'))
+      await a!.waitForConnection(2)
+      await a!.waitUntil(() => a!.events.includes('started 2 2'))
       assert.equal(a!.events.filter((e) => e === 'started 2 1').length, 1)
-      a!.transport.send(0, 2, message(MSG_APP, 5))
-      await again.until(() => again.receivedFrames.length === 1)
+      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 5))
+      await again.waitUntil(() => again.receivedFrames.length === 1)
       assert.equal(a!.stateOf(2)!.connectCount, 6)
     } finally {
       await again.transport.close()
@@ -160,7 +165,7 @@ each('reports a member that exits, and reconnects to its new incarnation', () =>
   }),
 )
 
-each('disconnects and redials a member that stops responding', async () => {
+testEachAuthMethod('disconnects and redials a member that stops responding', async () => {
   // A server that sends WELCOME and then nothing.
   const unresponsive = createServer((socket) => {
     const frame = new Uint8Array(HEADER_BYTES)
@@ -185,9 +190,9 @@ each('disconnects and redials a member that stops responding', async () => {
       [{ security: 'plain', keepaliveMs: 5, maxMissedKeepalives: 2 }],
       async (a) => {
         a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
-        await a!.until(() => a!.events.includes('down 2 control'))
+        await a!.waitUntil(() => a!.events.includes('down 2 control'))
         assert.match(a!.stateOf(2)!.lastError, /^no data received for \d+ ms$/)
-        await a!.until(() => a!.events.filter((e) => e === 'up 2 control').length === 2)
+        await a!.waitUntil(() => a!.events.filter((e) => e === 'up 2 control').length === 2)
       },
       true,
     )
@@ -196,7 +201,7 @@ each('disconnects and redials a member that stops responding', async () => {
   }
 })
 
-each('frames carry the term, lease, commit index, disk readiness and echoed timestamp', () =>
+testEachAuthMethod('frames carry the term, lease, commit index, disk readiness and echoed timestamp', () =>
   withMembers([{}, {}], async (a, b) => {
     const echoes = new Echoes()
     echoes.setTerm(4)
@@ -209,9 +214,9 @@ each('frames carry the term, lease, commit index, disk readiness and echoed time
     }
     a!.stampOverrides = { term: 4, isLeader: true, diskFailing: false, leaseAgeMs: 1.5, commit: 1234 }
     const before = performance.now()
-    a!.transport.send(0, 2, message(MSG_HEARTBEAT, 1, 4))
+    a!.transport.send(0, 2, raftMessageOf(MSG_HEARTBEAT, 1, 4))
     const after = performance.now()
-    await b!.until(() => b!.receivedFrames.length === 1)
+    await b!.waitUntil(() => b!.receivedFrames.length === 1)
     b!.stampOverrides = { term: 4, isLeader: false, diskFailing: true, echoUs: echoes.echoFor(1) }
     let echoMs = 0
     a!.onFrame = (f) => {
@@ -219,59 +224,59 @@ each('frames carry the term, lease, commit index, disk readiness and echoed time
       echoMs = f.echoMs
     }
     b!.transport.keepalive(0, 1)
-    await a!.until(() => a!.receivedFrames.length === 1)
+    await a!.waitUntil(() => a!.receivedFrames.length === 1)
     assert.ok(echoMs > before - 0.001 && echoMs <= after, `${before} ${echoMs} ${after}`)
     // An echo of a timestamp that was never sent is invalid.
     b!.stampOverrides = { echoUs: 5 }
     b!.transport.keepalive(0, 1)
-    await a!.until(() => a!.receivedFrames.length === 2)
+    await a!.waitUntil(() => a!.receivedFrames.length === 2)
     assert.equal(echoMs, Number.NEGATIVE_INFINITY)
   }),
 )
 
-each('delays an empty append and merges it into the next append', () =>
+testEachAuthMethod('delays an empty append and merges it into the next append', () =>
   withMembers([{ emptyAppendDelayMs: 60_000 }, { emptyAppendDelayMs: 1 }], async (a, b) => {
     const append = new Uint8Array(200)
-    append.set(message(MSG_APP, 3))
-    a!.transport.send(0, 2, message(MSG_APP, 1))
-    a!.transport.send(0, 2, message(MSG_APP, 2))
-    a!.transport.send(0, 2, message(MSG_APP_RESP, 9))
+    append.set(raftMessageOf(MSG_APP, 3))
+    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+    a!.transport.send(0, 2, raftMessageOf(MSG_APP, 2))
+    a!.transport.send(0, 2, raftMessageOf(MSG_APP_RESP, 9))
     a!.transport.send(0, 2, append)
-    await b!.until(() => b!.receivedFrames.length === 2)
+    await b!.waitUntil(() => b!.receivedFrames.length === 2)
     assert.deepEqual(b!.receivedFrames, ['1: raft 0 4/9', '1: raft 0 3/3'])
     // Without a following append, it is sent after the delay.
-    b!.transport.send(0, 1, message(MSG_APP, 4))
-    await a!.until(() => a!.receivedFrames.length === 1)
+    b!.transport.send(0, 1, raftMessageOf(MSG_APP, 4))
+    await a!.waitUntil(() => a!.receivedFrames.length === 1)
     assert.deepEqual(a!.receivedFrames, ['2: raft 0 3/4'])
   }),
 )
 
-each('dials a moved member at its new address and disconnects a removed member', () =>
+testEachAuthMethod('dials a moved member at its new address and disconnects a removed member', () =>
   withMembers([{}, {}], async (a, b) => {
-    const moved = new TestMember(2, { self: { ...selfOf(2), incarnation: 2 } })
+    const moved = new TestMember(2, { self: { ...localIdentityOf(2), incarnation: 2 } })
     await moved.open()
     try {
       await b!.transport.close()
       a!.transport.setPeers([moved.peer])
-      await a!.connected(2)
-      a!.transport.send(0, 2, message(MSG_APP, 1))
-      await moved.until(() => moved.receivedFrames.length === 1)
+      await a!.waitForConnection(2)
+      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+      await moved.waitUntil(() => moved.receivedFrames.length === 1)
       moved.transport.setPeers([a!.peer])
-      await moved.connected(1)
+      await moved.waitForConnection(1)
       a!.transport.setPeers([])
       assert.deepEqual(a!.transport.status(), [])
-      await moved.until(() => moved.events.some((e) => e.startsWith('down 1')))
+      await moved.waitUntil(() => moved.events.some((e) => e.startsWith('down 1')))
       // When it is added again with the same incarnation, its newer dials are accepted.
       a!.transport.setPeers([moved.peer])
-      await a!.connected(2)
-      await moved.connected(1)
+      await a!.waitForConnection(2)
+      await moved.waitForConnection(1)
     } finally {
       await moved.transport.close()
     }
   }),
 )
 
-each('resolves host names on every dial', async () => {
+testEachAuthMethod('resolves host names on every dial', async () => {
   const at = { host: '127.0.0.1' }
   const lookups: string[] = []
   const lookup = (
@@ -288,18 +293,18 @@ each('resolves host names on every dial', async () => {
     [{ lookup: lookup as never }, {}],
     async (a, b) => {
       a!.transport.setPeers([{ ...b!.peer, address: { host: 'r2.example', port: b!.address.port } }])
-      await a!.connected(2)
+      await a!.waitForConnection(2)
       assert.equal(lookups.length, 3)
       at.host = '127.0.0.2'
       await b!.transport.close()
       const advertised = new TestMember(2, {
         listen: { host: '127.0.0.2', port: b!.address.port },
-        self: { ...selfOf(2), incarnation: 2 },
+        self: { ...localIdentityOf(2), incarnation: 2 },
       })
       await advertised.open()
       try {
-        await a!.until(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
-        await a!.connected(2)
+        await a!.waitUntil(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
+        await a!.waitForConnection(2)
         assert.ok(lookups.includes('r2.example 127.0.0.2'))
       } finally {
         await advertised.transport.close()
@@ -309,23 +314,23 @@ each('resolves host names on every dial', async () => {
   )
 })
 
-each('dials a member with a stale DNS record at the address that it connected from', () =>
+testEachAuthMethod('dials a member with a stale DNS record at the address that it connected from', () =>
   withMembers(
     [{}, {}],
     async (a, b) => {
       // Nothing listens there, as with a pod's previous address.
       a!.transport.setPeers([{ ...b!.peer, address: { host: '127.0.0.9', port: b!.address.port } }])
-      await a!.until(() => a!.stateOf(2)!.lastError.startsWith('connection refused by 127.0.0.9'))
+      await a!.waitUntil(() => a!.stateOf(2)!.lastError.startsWith('connection refused by 127.0.0.9'))
       b!.transport.setPeers([a!.peer])
-      await a!.connected(2)
-      a!.transport.send(0, 2, message(MSG_APP, 1))
-      await b!.until(() => b!.receivedFrames.length === 1)
+      await a!.waitForConnection(2)
+      a!.transport.send(0, 2, raftMessageOf(MSG_APP, 1))
+      await b!.waitUntil(() => b!.receivedFrames.length === 1)
     },
     true,
   ),
 )
 
-each('falls back to the host name if another replica listens at the observed address', () =>
+testEachAuthMethod('falls back to the host name if another replica listens at the observed address', () =>
   withMembers(
     [{}, {}, {}],
     async (a, _, c) => {
@@ -336,7 +341,7 @@ each('falls back to the host name if another replica listens at the observed add
       try {
         a!.transport.setPeers([{ ...other.peer, address: { host, port: c!.address.port } }])
         other.transport.setPeers([a!.peer])
-        await a!.connected(2)
+        await a!.waitForConnection(2)
         assert.deepEqual(
           a!.events.filter((e) => e.startsWith('refused')),
           [],
@@ -349,15 +354,15 @@ each('falls back to the host name if another replica listens at the observed add
   ),
 )
 
-each('measures the round-trip time with every keepalive', () =>
+testEachAuthMethod('measures the round-trip time with every keepalive', () =>
   withMembers([{ keepaliveMs: 5 }, {}], async (a) => {
-    await a!.until(() => a!.stateOf(2)!.rttMs !== null)
+    await a!.waitUntil(() => a!.stateOf(2)!.rttMs !== null)
     assert.ok(a!.stateOf(2)!.rttMs! >= 0)
     assert.equal(a!.stateOf(2)!.maxClusterVersion, 1)
   }),
 )
 
-const selfOf = (id: number) => ({
+const localIdentityOf = (id: number) => ({
   clusterId: '0123456789abcdef0123456789abcdef',
   id,
   name: `r${id}`,

@@ -4,7 +4,7 @@
 import type { AddressInfo, LookupFunction, Server } from 'node:net'
 import { Acceptor } from './accept.ts'
 import type { DialFailure, DialRoute, Security } from './auth/security.ts'
-import { addressText } from './dial.ts'
+import { formatAddress } from './dial.ts'
 import { FrameWriter } from './frame-writer.ts'
 import { WireClock } from './frames/echo.ts'
 import { clusterDigest, type Frame } from './frames/frame.ts'
@@ -54,7 +54,7 @@ export class TcpTransport implements ClusterTransport {
   private readonly acceptor: Acceptor
   private readonly connections = new Map<number, PeerConnections>()
   private readonly rejections = new RejectionLog()
-  private digest: { high: number; low: number }
+  private clusterIdDigest: { high: number; low: number }
   private pingTimer: ReturnType<typeof setInterval> | undefined
   private lastCheckMs: number
   private closed = false
@@ -67,7 +67,7 @@ export class TcpTransport implements ClusterTransport {
     this.options = options
     this.clock = new WireClock(now(), random())
     this.writer = new FrameWriter(self, this.clock, now, receiver)
-    this.digest = clusterDigest(self.clusterId)
+    this.clusterIdDigest = clusterDigest(self.clusterId)
     this.lastCheckMs = now()
     this.acceptor = new Acceptor({
       security,
@@ -124,7 +124,7 @@ export class TcpTransport implements ClusterTransport {
 
   /** Sets this replica's identity after bootstrap or joining. Call it before `setPeers`. */
   identify(self: LocalIdentity): void {
-    this.digest = clusterDigest(self.clusterId)
+    this.clusterIdDigest = clusterDigest(self.clusterId)
     this.writer.identify(self)
   }
 
@@ -156,24 +156,24 @@ export class TcpTransport implements ClusterTransport {
   }
 
   send(group: number, to: number, message: Uint8Array): void {
-    this.connections.get(to)?.raft(group, message)
+    this.connections.get(to)?.sendRaftMessage(group, message)
   }
 
   sendBatch(group: number, to: number, incarnation: number, number: number, section: Uint8Array): boolean {
-    return this.connections.get(to)?.batch(group, incarnation, number, section) ?? false
+    return this.connections.get(to)?.sendBatch(group, incarnation, number, section) ?? false
   }
 
   sendNotice(group: number, to: number, incarnation: number, number: number, verdict: number): void {
-    this.connections.get(to)?.batchNotice(group, incarnation, number, verdict)
+    this.connections.get(to)?.sendBatchNotice(group, incarnation, number, verdict)
   }
 
   keepalive(group: number, to: number, body?: Uint8Array): void {
-    this.connections.get(to)?.keepalive(group, body)
+    this.connections.get(to)?.sendKeepalive(group, body)
   }
 
   /** Sends a message to another member's front end. Returns false if it was dropped. */
   relay(to: number, body: Uint8Array): boolean {
-    return this.connections.get(to)?.relay(body) ?? false
+    return this.connections.get(to)?.sendRelay(body) ?? false
   }
 
   /** Returns the members that relay frames can currently reach. */
@@ -235,13 +235,13 @@ export class TcpTransport implements ClusterTransport {
     name: string,
   ): void {
     const identity = typeof connection.auth === 'string' ? '' : connection.auth.identity
-    const dial = { from: addressText(connection.address), name, identity, message }
+    const dial = { from: formatAddress(connection.address), name, identity, message }
     this.rejections.add({ ...dial, outgoing: true, wrongKey, certificate }, this.options.now())
   }
 
   private frame(frame: Frame): void {
     const { now, receiver } = this.options
-    if (frame.clusterHigh !== this.digest.high || frame.clusterLow !== this.digest.low) {
+    if (frame.clusterHigh !== this.clusterIdDigest.high || frame.clusterLow !== this.clusterIdDigest.low) {
       this.wrongClusterFrames++
       return
     }
@@ -284,7 +284,7 @@ export class TcpTransport implements ClusterTransport {
         this.acceptor.recordAuthenticated(connection.remoteAddressOf(channel))
         const { address, auth } = connection.routeOf(channel) ?? { address: peer.address, auth: 'plain' }
         const what = auth === 'certificate' ? auth : 'key'
-        this.rejections.clearFor(addressText(address), peer.name, what, true)
+        this.rejections.clearFor(formatAddress(address), peer.name, what, true)
         receiver.up(peer.id, channel)
       },
       down: (channel, reason) => receiver.down(peer.id, channel, reason),

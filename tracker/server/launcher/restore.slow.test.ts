@@ -12,8 +12,8 @@ import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { chunksIn } from '../../replica/snapshot/backup-file.ts'
 import { bootstrappedTable } from '../../swarm/bootstrap.case.ts'
 import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
-import { tableOf } from '../../swarm/machine/backup-conversion.ts'
-import { differenceOf, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
+import { loadTableFromChunks } from '../../swarm/machine/backup-conversion.ts'
+import { computeRestoreDifference, type RestoreDifference } from '../../swarm/snapshot/difference.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { PUT, SEEDER } from '../../swarm/table/change.ts'
 import { limitsFor } from '../../swarm/table/layout.ts'
@@ -162,7 +162,7 @@ async function differenceAt({ client }: Replica, expected: Store): Promise<Resto
   const chunks = async function* () {
     for await (const { chunk } of client.saveSnapshot({})) yield chunk
   }
-  return differenceOf(await tableOf(chunksIn(chunks())), expected, 1)
+  return computeRestoreDifference(await loadTableFromChunks(chunksIn(chunks())), expected, 1)
 }
 
 test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {

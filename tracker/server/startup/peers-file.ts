@@ -4,7 +4,7 @@
 
 import { SettledFile } from '@skep/cli/files/settled-file.ts'
 import { WatchedFile } from '@skep/cli/files/watched-file.ts'
-import { addressOf } from '../../replica/directory/directory.ts'
+import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 
 /** Maximum number of addresses in the file. */
@@ -36,7 +36,7 @@ export function parsePeers(text: string, path: string): readonly string[] {
 function parseEntry(entry: unknown, fail: (problem: string) => never): string {
   const quote = (value: unknown): string => JSON.stringify(value)?.slice(0, 80) ?? 'nothing'
   if (typeof entry === 'string')
-    return addressOf(entry) === null
+    return parseMemberAddress(entry) === null
       ? fail(`${quote(entry)} is not a valid address: expected the host:port of a replica`)
       : entry
   if (typeof entry !== 'object' || entry === null || Array.isArray(entry))

@@ -4,9 +4,9 @@
 
 import { X509Certificate } from 'node:crypto'
 import { CertificateError, openCertificate } from '@skep/cli/tls/certificates.ts'
-import { replicaAddressOf } from '../../config/validation.ts'
 import type { TrackerConfig } from '../../config/types.ts'
-import { addressOf } from '../../replica/directory/directory.ts'
+import { replicaAddressOf } from '../../config/validation.ts'
+import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import {
   certificatesIn,
   dnsNamesOf,
@@ -36,7 +36,7 @@ export async function openReplicaTls(
 ): Promise<OpenReplicaTls | null> {
   const { name, replicaTlsCert: cert, replicaTlsKey: key, replicaTlsCa: ca } = config
   if (cert === null || key === null || ca === null) return null
-  const identity = { name, host: addressOf(replicaAddressOf(config) ?? '')?.host ?? '' }
+  const identity = { name, host: parseMemberAddress(replicaAddressOf(config) ?? '')?.host ?? '' }
   const watched = await openCertificate({ cert, key, ca }, { signal })
   const errorOf = (pem: Pem): string => {
     const error = replicaCertificateError(pem, identity)

@@ -4,15 +4,15 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mergeLayers, type Source } from '@skep/cli/options/layers.ts'
 import { OPTIONS } from '../../config/options.ts'
-import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { TABLE } from '../../config/table.ts'
-import { bootstrapWarnings, udpWarnings } from '../components.ts'
-import { EntryApplier, MAX_STEP_MS } from '../../swarm/machine/apply.ts'
-import { PUT, SEEDER } from '../../swarm/table/change.ts'
+import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { batchEntry, bootstrapEntry, idKeyEntry } from '../../swarm/entries/entry.ts'
+import { EntryApplier, MAX_CLOCK_STEP_MS } from '../../swarm/machine/apply.ts'
+import { PUT, SEEDER } from '../../swarm/table/change.ts'
 import { allocate, limitsFor } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
+import { bootstrapWarnings, udpWarnings } from '../components.ts'
 import { createPeerTotals } from './table-scan.ts'
 import { ID_KEY_MAX_AGE_MS, isIdKeyExpired, readyGraceMsOf } from './tick.ts'
 
@@ -48,7 +48,11 @@ test('a replica stays ready through an election, but becomes unready sooner when
   ]
   assert.equal(readyGraceMsOf(membersSeen(9000, 400), 1000), 10_000)
   assert.equal(readyGraceMsOf(membersSeen(4000, null), 1000), 3000)
-  assert.equal(readyGraceMsOf(membersSeen(4000, 4000), 2000), 10_000, 'a longer heartbeat interval tolerates longer silence')
+  assert.equal(
+    readyGraceMsOf(membersSeen(4000, 4000), 2000),
+    10_000,
+    'a longer heartbeat interval tolerates longer silence',
+  )
   assert.equal(readyGraceMsOf([self], 1000), 10_000, 'a single replica is never partitioned')
 })
 
@@ -101,7 +105,7 @@ test('a small receive buffer produces a warning with a fix', () => {
 test('the connection ID key expires after a day of cluster time, and renewal resets its age', () => {
   const { store, log } = setUp()
   assert.equal(isIdKeyExpired(store), false)
-  for (let ms = 0; ms <= ID_KEY_MAX_AGE_MS; ms += MAX_STEP_MS) log.apply(batchEntry(ms, []))
+  for (let ms = 0; ms <= ID_KEY_MAX_AGE_MS; ms += MAX_CLOCK_STEP_MS) log.apply(batchEntry(ms, []))
   assert.equal(isIdKeyExpired(store), true)
   log.apply(idKeyEntry([3, 4]))
   assert.equal(isIdKeyExpired(store), false)

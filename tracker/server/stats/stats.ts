@@ -15,7 +15,7 @@ import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { settingsMessage } from '../../admin/control/settings.ts'
 import type { TransferStatus } from '../../replica/snapshot/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica/thread/common/messages.ts'
-import { PAGE } from '../../swarm/table/layout.ts'
+import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../../swarm/table/store.ts'
 import { type Control, monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
@@ -249,9 +249,9 @@ function tableOf({ store, peerTotals }: StatsSources): TableStats {
     unseededTorrents: peerTotals.unseededTorrents,
     torrentsCapacity: limits.torrents,
     peers4: store.peers4.inUse,
-    peers4Capacity: limits.pages4 * PAGE,
+    peers4Capacity: limits.pages4 * UNITS_PER_PAGE,
     peers6: store.peers6.inUse - store.webPeerCount,
-    peers6Capacity: limits.pages6 * PAGE,
+    peers6Capacity: limits.pages6 * UNITS_PER_PAGE,
     peersWeb: store.webPeerCount,
     bytes: store.bytesInUse,
     events: store.counters(),

@@ -1,7 +1,7 @@
 // Counts the seeders and leechers of all torrents. The table is scanned in small slices, one per second, so
 // that the scan never blocks requests. The totals are approximate while the table changes.
 
-import { C_TORRENT_TOP, RECORD, T_STATE } from '../../swarm/table/layout.ts'
+import { C_TORRENT_TOP, T_STATE, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Number of torrents per step, which takes about a millisecond. */
@@ -29,10 +29,11 @@ export function createPeerTotals(store: Store): PeerTotals {
       const top = store.control[C_TORRENT_TOP]!
       const end = Math.min(top, at + STEP_TORRENTS)
       for (; at < end; at++) {
-        if (store.torrents[at * RECORD + T_STATE] !== 1) continue
-        seeders += store.seeders(at * RECORD)
-        leechers += store.leechers(at * RECORD)
-        if (store.seeders(at * RECORD) === 0 && store.leechers(at * RECORD) > 0) unseeded++
+        if (store.torrents[at * TORRENT_RECORD_WORDS + T_STATE] !== 1) continue
+        seeders += store.seeders(at * TORRENT_RECORD_WORDS)
+        leechers += store.leechers(at * TORRENT_RECORD_WORDS)
+        if (store.seeders(at * TORRENT_RECORD_WORDS) === 0 && store.leechers(at * TORRENT_RECORD_WORDS) > 0)
+          unseeded++
       }
       if (at < top) return
       totals.seeders = seeders

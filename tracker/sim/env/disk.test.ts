@@ -5,20 +5,25 @@ import { test } from 'node:test'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { type Crash, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { CONF, entries, logCases, OPTIONS } from '../../replica/log/log.case.ts'
+import {
+  makeEntries,
+  OPTIONS,
+  registerLogTests,
+  SINGLE_VOTER_CONF_STATE,
+} from '../../replica/log/log.case.ts'
 import type { LogStore } from '../../replica/log/log.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { simulatedLogDisk } from './disk.ts'
 
-const PACE = { syncMs: 5, syncJitterMs: 5 }
+const DISK_LATENCY = { syncMs: 5, syncJitterMs: 5 }
 
-logCases('simulated', async () => {
-  const disk = simulatedLogDisk(new VirtualDisk(null, new Random(1), PACE), 'simulated')
+registerLogTests('simulated', async () => {
+  const disk = simulatedLogDisk(new VirtualDisk(null, new Random(1), DISK_LATENCY), 'simulated')
   return { disk: () => disk, remove: async () => {} }
 })
 
 /** Runs all pending work that takes no virtual time. */
-const settled = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
+const flushMicrotasks = (): Promise<void> => new Promise((resolve) => setImmediate(resolve))
 
 /**
  * Appends and snapshots for a random number of steps. Returns the last synced index (`promised`) and the last
@@ -32,10 +37,13 @@ const runWorkload = async (log: LogStore, clock: VirtualClock, random: Random) =
       const from = written + 1
       written += random.below(4)
       const hardState = { term: Math.max(term, log.hardState?.term ?? 0), vote: 1, commit: promised }
-      await log.append({ hardState, entries: entries(from, written, 1, random.below(2000)), sync: true })
+      await log.append({ hardState, entries: makeEntries(from, written, 1, random.below(2000)), sync: true })
       promised = written
       if (!random.chance(0.2) || promised <= (log.snapshot?.index ?? 0)) continue
-      const writer = await log.createSnapshot({ index: promised, term: 1, confState: CONF }, true)
+      const writer = await log.createSnapshot(
+        { index: promised, term: 1, confState: SINGLE_VOTER_CONF_STATE },
+        true,
+      )
       for (let n = random.below(5); n > 0; n--) await writer.write(random.bytes(1000))
       await writer.commit()
       await log.compactTo(promised - random.below(3))
@@ -44,7 +52,7 @@ const runWorkload = async (log: LogStore, clock: VirtualClock, random: Random) =
   void work()
   for (let steps = random.below(40); steps > 0; steps--) {
     clock.runNextEvent()
-    await settled()
+    await flushMicrotasks()
   }
   return { promised, written }
 }
@@ -54,7 +62,7 @@ test('after a crash at any point, the log opens with all synced entries', async 
   for (let seed = 1; seed <= 100; seed++) {
     const random = new Random(seed)
     const clock = new VirtualClock()
-    let disk = new VirtualDisk(clock, random, PACE)
+    let disk = new VirtualDisk(clock, random, DISK_LATENCY)
     let promised = 0
     let written = 0
     let how: Crash = 'process'
@@ -62,8 +70,8 @@ test('after a crash at any point, the log opens with all synced entries', async 
       const opening = openLog(simulatedLogDisk(disk, 'm1'), OPTIONS)
       let log: LogStore | null = null
       opening.then((l) => (log = l)).catch(() => {})
-      while (clock.runNextEvent()) await settled()
-      log = await Promise.race([opening, settled().then(() => null)])
+      while (clock.runNextEvent()) await flushMicrotasks()
+      log = await Promise.race([opening, flushMicrotasks().then(() => null)])
       assert.ok(log !== null, `seed ${seed} life ${startCount}: the log does not open`)
       assert.ok(log.lastIndex >= promised && log.lastIndex <= written, `seed ${seed} life ${startCount}`)
       if (log.lastIndex < written) lost[how]++
@@ -82,26 +90,26 @@ test('after a crash at any point, the log opens with all synced entries', async 
 test('a format file written by a killed process is synced by the next one', async () => {
   const random = new Random(3)
   const clock = new VirtualClock()
-  const first = new VirtualDisk(clock, random, PACE)
+  const first = new VirtualDisk(clock, random, DISK_LATENCY)
   void openLog(simulatedLogDisk(first, 'm1'), OPTIONS).catch(() => {})
-  await settled()
+  await flushMicrotasks()
   // The process is killed before the format file is synced. The next one still sees it in the page cache.
   const second = first.crash('process')
   const opening = openLog(simulatedLogDisk(second, 'm1'), OPTIONS)
-  while (clock.runNextEvent()) await settled()
+  while (clock.runNextEvent()) await flushMicrotasks()
   const log = await opening
   const appending = log.append({
     hardState: { term: 1, vote: 1, commit: 0 },
-    entries: entries(1, 2, 1, 10),
+    entries: makeEntries(1, 2, 1, 10),
     sync: true,
   })
-  while (clock.runNextEvent()) await settled()
+  while (clock.runNextEvent()) await flushMicrotasks()
   await appending
   let openError: unknown = null
   const opened = openLog(simulatedLogDisk(second.crash('power'), 'm1'), OPTIONS).catch((error: unknown) => {
     openError = error
     return null
   })
-  while (clock.runNextEvent()) await settled()
+  while (clock.runNextEvent()) await flushMicrotasks()
   assert.equal((await opened)?.lastIndex, 2, String(openError))
 })

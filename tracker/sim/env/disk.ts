@@ -8,10 +8,10 @@ import type { BlobWriter, KeyValue, LogDisk, Pair } from '../../replica/log/disk
 import { MARK_SLOT_BYTES } from '../../replica/log/disk.ts'
 import { LogLocked } from '../../replica/log/log.ts'
 
-const FORMAT = 'format'
-const MARK = 'mark'
-const JOURNAL = 'journal'
-const BLOBS = 'blobs/'
+const FORMAT_FILE = 'format'
+const MARK_FILE = 'mark'
+const JOURNAL_FILE = 'journal'
+const BLOB_DIRECTORY = 'blobs/'
 /** The journal is rewritten on open if it exceeds its live data by this much. */
 const JOURNAL_WASTE_BYTES = 256 * 1024
 const READ_PIECE_BYTES = 4096
@@ -22,10 +22,10 @@ export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDis
   return {
     location: environment,
     prepareDirectory: async () => {
-      const fresh = !disk.exists(FORMAT) || disk.size(FORMAT) === 0
-      if (fresh) disk.write(FORMAT, 0, Buffer.from('simulated'))
+      const fresh = !disk.exists(FORMAT_FILE) || disk.size(FORMAT_FILE) === 0
+      if (fresh) disk.write(FORMAT_FILE, 0, Buffer.from('simulated'))
       // As in log/files.ts: the process that wrote it may have died before syncing.
-      await disk.sync(FORMAT)
+      await disk.sync(FORMAT_FILE)
       return fresh
     },
     openStore: async () => {
@@ -37,17 +37,18 @@ export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDis
       open = true
       return store
     },
-    readMark: () => (disk.exists(MARK) ? padded(disk.read(MARK)) : null),
-    writeMark: (slot, bytes) => disk.write(MARK, slot * MARK_SLOT_BYTES, bytes),
-    syncMark: () => disk.sync(MARK),
-    createBlob: async (name) => blobWriter(disk, BLOBS + name),
-    readBlob: async (name) => (disk.exists(BLOBS + name) ? pieces(disk.read(BLOBS + name).slice()) : null),
+    readMark: () => (disk.exists(MARK_FILE) ? padBytes(disk.read(MARK_FILE)) : null),
+    writeMark: (slot, bytes) => disk.write(MARK_FILE, slot * MARK_SLOT_BYTES, bytes),
+    syncMark: () => disk.sync(MARK_FILE),
+    createBlob: async (name) => blobWriter(disk, BLOB_DIRECTORY + name),
+    readBlob: async (name) =>
+      disk.exists(BLOB_DIRECTORY + name) ? pieces(disk.read(BLOB_DIRECTORY + name).slice()) : null,
     listBlobs: async () =>
       disk
         .fileNames()
-        .filter((name) => name.startsWith(BLOBS))
-        .map((name) => name.slice(BLOBS.length)),
-    removeBlob: async (name) => disk.remove(BLOBS + name),
+        .filter((name) => name.startsWith(BLOB_DIRECTORY))
+        .map((name) => name.slice(BLOB_DIRECTORY.length)),
+    removeBlob: async (name) => disk.remove(BLOB_DIRECTORY + name),
     bootNumber: () => disk.boot,
     release: async () => {
       open = false
@@ -59,7 +60,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDis
 }
 
 /** Pads the mark to two slots, because a torn first write can leave it shorter. */
-const padded = (bytes: Uint8Array): Uint8Array => {
+const padBytes = (bytes: Uint8Array): Uint8Array => {
   const out = new Uint8Array(2 * MARK_SLOT_BYTES)
   out.set(bytes.subarray(0, out.length))
   return out
@@ -91,19 +92,19 @@ const blobWriter = (disk: VirtualDisk, name: string): BlobWriter => {
  */
 class Journal implements KeyValue {
   private readonly disk: VirtualDisk
-  private readonly closed: () => void
+  private readonly onClosed: () => void
   private readonly values = new Map<string, Uint8Array>()
 
   private constructor(disk: VirtualDisk, closed: () => void) {
     this.disk = disk
-    this.closed = closed
+    this.onClosed = closed
   }
 
   static async open(disk: VirtualDisk, closed: () => void): Promise<Journal> {
     const journal = new Journal(disk, closed)
-    if (!disk.exists(JOURNAL)) return journal
-    const end = journal.replay(disk.read(JOURNAL))
-    if (end < disk.size(JOURNAL)) disk.truncate(JOURNAL, end)
+    if (!disk.exists(JOURNAL_FILE)) return journal
+    const end = journal.replay(disk.read(JOURNAL_FILE))
+    if (end < disk.size(JOURNAL_FILE)) disk.truncate(JOURNAL_FILE, end)
     let alive = 0
     for (const [key, value] of journal.values) alive += key.length + value.length
     if (end > alive + JOURNAL_WASTE_BYTES) await journal.rewrite()
@@ -111,10 +112,10 @@ class Journal implements KeyValue {
   }
 
   async write(puts: readonly Pair[], deletes: readonly Uint8Array[], sync: boolean): Promise<void> {
-    const record = encode(puts, deletes)
-    this.disk.append(JOURNAL, record)
+    const record = encodeJournalRecord(puts, deletes)
+    this.disk.append(JOURNAL_FILE, record)
     this.applyRecord(record, 8)
-    if (sync) await this.disk.sync(JOURNAL)
+    if (sync) await this.disk.sync(JOURNAL_FILE)
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
@@ -131,7 +132,7 @@ class Journal implements KeyValue {
   async reclaim(): Promise<void> {}
 
   async close(): Promise<void> {
-    this.closed()
+    this.onClosed()
   }
 
   /** Applies all complete records and returns the offset at which they end. */
@@ -161,18 +162,18 @@ class Journal implements KeyValue {
 
   private async rewrite(): Promise<void> {
     const puts = [...this.values].map(([key, value]) => ({ key: Buffer.from(key, 'latin1'), value }))
-    const next = `${JOURNAL}.new`
+    const next = `${JOURNAL_FILE}.new`
     this.disk.remove(next)
-    this.disk.append(next, encode(puts, []))
+    this.disk.append(next, encodeJournalRecord(puts, []))
     await this.disk.sync(next)
-    this.disk.rename(next, JOURNAL)
+    this.disk.rename(next, JOURNAL_FILE)
   }
 }
 
 const nameOf = (key: Uint8Array): string =>
   Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
 
-const encode = (puts: readonly Pair[], deletes: readonly Uint8Array[]): Buffer => {
+const encodeJournalRecord = (puts: readonly Pair[], deletes: readonly Uint8Array[]): Buffer => {
   let bytes = 8
   for (const { key, value } of puts) bytes += 6 + key.length + value.length
   for (const key of deletes) bytes += 6 + key.length

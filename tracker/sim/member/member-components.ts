@@ -1,20 +1,20 @@
 // Builds a simulated member's feed, status reports and membership view in the same way as production.
 
+import type { IncarnationRegistry } from '../../replica/directory/incarnations.ts'
+import type { MembersMachine } from '../../replica/directory/members-machine.ts'
 import type { LogStore } from '../../replica/log/log.ts'
 import type { Member } from '../../replica/member.ts'
 import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
-import type { IncarnationRegistry } from '../../replica/directory/incarnations.ts'
-import type { MembersMachine } from '../../replica/directory/members-machine.ts'
 import { type ClusterView, viewFromMember } from '../../replica/membership/view.ts'
-import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../../replica/thread/common/status-report.ts'
 import { type PendingRingBatch, RingFeed } from '../../replica/thread/changes/feed.ts'
+import { MAX_OBSERVED_ADDRESSES, MemberReports } from '../../replica/thread/common/status-report.ts'
 import { desiredNumbersOf } from '../../replica/thread/view.ts'
 import { type BootstrapRecord, bootstrapEntry } from '../../swarm/entries/entry.ts'
 import type { SwarmMachine } from '../../swarm/machine/machine.ts'
-import type { SimulatedNetwork } from './member-network.ts'
 import { KEEPALIVE_MS, MAX_MISSED_KEEPALIVES, type NodeEnvironment } from '../host.ts'
+import type { SimulatedNetwork } from './member-network.ts'
 
-export const feedOf = (
+export const createFeed = (
   environment: NodeEnvironment,
   swarm: SwarmMachine,
   identity: Identity,
@@ -36,7 +36,7 @@ export const feedOf = (
 /** Requested member numbers: a free one, one that is taken, and one requested by two members. */
 const DESIRED_NUMBERS: Readonly<Record<string, number>> = { m2: 18, m4: 18, m5: 2 }
 
-export const memberReportsOf = (
+export const createMemberReports = (
   identity: Identity,
   log: LogStore,
   member: Member<PendingRingBatch>,
@@ -55,8 +55,8 @@ export const memberReportsOf = (
       control: '',
       agrees: 0,
       number: DESIRED_NUMBERS[identity.name] ?? 0,
-      met: network.moved().slice(0, MAX_OBSERVED_ADDRESSES),
-      lives: incarnations.toReport(log.syncedBatch),
+      met: network.movedMembers().slice(0, MAX_OBSERVED_ADDRESSES),
+      lives: incarnations.incarnationsToReport(log.syncedBatch),
     }),
   })
 
@@ -75,7 +75,7 @@ export const viewOf = (
     deadAfterMs: KEEPALIVE_MS * MAX_MISSED_KEEPALIVES,
     maxVoters: environment.maxVoters,
     autoPromote: true,
-    movedMembers: member.canServeReads(nowMs) ? network.moved() : [],
+    movedMembers: member.canServeReads(nowMs) ? network.movedMembers() : [],
     ...desiredNumbersOf(environment.store.clusterVersion, directory, reports),
   }
 }

@@ -40,7 +40,7 @@ import {
   type NodeEnvironment,
   numberOfAddress,
 } from '../host.ts'
-import { isStream, Streams } from './streams.ts'
+import { isStreamFrameKind, Streams } from './streams.ts'
 
 /** The identity and incarnation of a message's sender. */
 type Sender = {
@@ -61,8 +61,8 @@ type AdmittedIncarnation = {
   /** Nonce of the competing incarnation for which this one last answered a ping. */
   aliveForNonce: string
 }
-type Sent = Frame & { readonly sender: Sender } & Content
-type Content =
+type SentFrame = Frame & { readonly sender: Sender } & FrameContent
+type FrameContent =
   | { readonly kind: 'frame'; readonly bytes: Uint8Array }
   | {
       readonly kind: 'refused'
@@ -75,21 +75,21 @@ type Content =
   | { readonly kind: 'answer'; readonly number: number; readonly bytes: Uint8Array }
 
 /** Message types for the trace, in the order of tracker/sim/env/trace.ts. */
-const BATCHES = FIRST_NON_RAFT_TYPE
-const NOTICES = FIRST_NON_RAFT_TYPE + 1
-const KEEPALIVES = FIRST_NON_RAFT_TYPE + 2
-const STREAMS = FIRST_NON_RAFT_TYPE + 3
-const QUERIES = FIRST_NON_RAFT_TYPE + 4
-const RESPONSES = FIRST_NON_RAFT_TYPE + 5
-const REJECTIONS = FIRST_NON_RAFT_TYPE + 6
-const STREAM_ACKS = FIRST_NON_RAFT_TYPE + 7
-const PINGS = FIRST_NON_RAFT_TYPE + 8
+const BATCH_TYPE = FIRST_NON_RAFT_TYPE
+const NOTICE_TYPE = FIRST_NON_RAFT_TYPE + 1
+const KEEPALIVE_TYPE = FIRST_NON_RAFT_TYPE + 2
+const STREAM_TYPE = FIRST_NON_RAFT_TYPE + 3
+const QUERY_TYPE = FIRST_NON_RAFT_TYPE + 4
+const RESPONSE_TYPE = FIRST_NON_RAFT_TYPE + 5
+const REJECTION_TYPE = FIRST_NON_RAFT_TYPE + 6
+const STREAM_ACK_TYPE = FIRST_NON_RAFT_TYPE + 7
+const PING_TYPE = FIRST_NON_RAFT_TYPE + 8
 /** Codes that reject one incarnation rather than the member. */
 const INCARNATION_CODES: readonly string[] = ['older life', 'held', 'doubled']
 /**
  * As in the real transport, an incarnation that has been silent for longer does not conflict with a new one.
  */
-const DEAD_MS = KEEPALIVE_MS * (MAX_MISSED_KEEPALIVES + 1)
+const DEAD_AFTER_MS = KEEPALIVE_MS * (MAX_MISSED_KEEPALIVES + 1)
 
 /** Timeout of a query. */
 const QUERY_TIMEOUT_MS = 1000
@@ -101,7 +101,7 @@ export class SimulatedNetwork {
   private readonly decoder = new FrameDecoder(MAX_FRAME_BYTES)
   private readonly streams: Streams
   private readonly self: LocalIdentity
-  private digest = clusterDigest('')
+  private clusterIdDigest = clusterDigest('')
   private readonly unknownMembers = new UnknownMembers()
   private readonly advertisedAddresses = new AdvertisedAddresses((advertised) =>
     this.environment.canary === 'records-copy-address'
@@ -110,11 +110,11 @@ export class SimulatedNetwork {
   )
   private directory: Directory | null = null
   /** Node numbers of the peers, by member ID. */
-  private peers = new Map<number, number>()
+  private nodeNumbersById = new Map<number, number>()
   /** Member IDs seen in messages, by node number. */
-  private readonly ids = new Map<number, number>()
+  private readonly memberIdsByNode = new Map<number, number>()
   /** The latest incarnation seen in messages, by node number. */
-  private readonly incarnations = new Map<number, number>()
+  private readonly incarnationsByNode = new Map<number, number>()
   /** Admitted incarnations by member ID. */
   private readonly admittedById = new Map<number, AdmittedIncarnation>()
   private readonly pendingQueries = new Map<number, (answer: Uint8Array) => void>()
@@ -153,7 +153,7 @@ export class SimulatedNetwork {
   attach(clusterId: string, id: number, startCount: IncarnationInfo, handler: NetworkHandler): void {
     this.id = id
     this.handler = handler
-    this.digest = clusterDigest(clusterId)
+    this.clusterIdDigest = clusterDigest(clusterId)
     this.writer.identify({ ...this.self, clusterId, id, incarnationInfo: startCount })
   }
 
@@ -161,16 +161,18 @@ export class SimulatedNetwork {
   setDirectory(directory: Directory, id: number): void {
     this.directory = directory
     const peers = this.unknownMembers.peers(directory, id)
-    this.peers = new Map(peers.map((p) => [p.id, numberOfAddress(`${p.address.host}:1`)]))
+    this.nodeNumbersById = new Map(peers.map((p) => [p.id, numberOfAddress(`${p.address.host}:1`)]))
   }
 
   /**
    * Returns the members whose advertised address differs from the directory, as in
    * replica/thread/common/network.ts.
    */
-  moved(): readonly AdvertisedAddress[] {
+  movedMembers(): readonly AdvertisedAddress[] {
     const { directory, handler: behind } = this
-    return directory === null ? [] : this.advertisedAddresses.changed(directory, behind.leader?.() ?? 0)
+    return directory === null
+      ? []
+      : this.advertisedAddresses.changedAddresses(directory, behind.leader?.() ?? 0)
   }
 
   record(advertised: AdvertisedAddress): void {
@@ -178,23 +180,30 @@ export class SimulatedNetwork {
   }
 
   numberOf(id: number): number {
-    return id === this.id ? this.environment.number : (this.peers.get(id) ?? 0)
+    return id === this.id ? this.environment.number : (this.nodeNumbersById.get(id) ?? 0)
   }
 
   send(group: number, to: number, message: Uint8Array): void {
-    this.stamped(null, RAFT, group, to, message)
+    this.sendStamped(null, RAFT, group, to, message)
   }
 
   sendBatch(group: number, to: number, its: number, number: number, section: Uint8Array): boolean {
-    return this.stamped(APPENDS, BATCH, group, to, this.corruptSection(section), encodeBatchHead(its, number))
+    return this.sendStamped(
+      APPENDS,
+      BATCH,
+      group,
+      to,
+      this.corruptSection(section),
+      encodeBatchHead(its, number),
+    )
   }
 
   sendNotice(group: number, to: number, its: number, number: number, verdict: number): void {
-    this.stamped(APPENDS, NOTICE, group, to, encodeBatchHead(its, number, verdict))
+    this.sendStamped(APPENDS, NOTICE, group, to, encodeBatchHead(its, number, verdict))
   }
 
   keepalive(group: number, to: number, body?: Uint8Array): void {
-    this.stamped(null, KEEPALIVE, group, to, body)
+    this.sendStamped(null, KEEPALIVE, group, to, body)
   }
 
   flush(): void {
@@ -219,17 +228,17 @@ export class SimulatedNetwork {
         clock.cancel(timeout)
         resolve(answer)
       })
-      this.datagram(numberOfAddress(address), QUERIES, { kind: 'query', number, bytes })
+      this.sendDatagram(numberOfAddress(address), QUERY_TYPE, { kind: 'query', number, bytes })
     })
   }
 
   receive(from: number, message: Frame): void {
-    const sent = message as Sent
+    const sent = message as SentFrame
     // Drop messages from an earlier incarnation, whose connections the new one would have closed.
-    if (sent.sender.startCount < (this.incarnations.get(from) ?? 0)) return
+    if (sent.sender.startCount < (this.incarnationsByNode.get(from) ?? 0)) return
     switch (sent.kind) {
       case 'frame':
-        if (this.isAdmitted(from, sent.sender)) this.read(sent.bytes)
+        if (this.isAdmitted(from, sent.sender)) this.decodeFrames(sent.bytes)
         break
       case 'refused':
         // A rejected member has no connection, so its streams end.
@@ -245,7 +254,7 @@ export class SimulatedNetwork {
         this.pendingQueries.delete(sent.number)
         break
       case 'ping':
-        this.datagram(from, PINGS, { kind: 'pong', nonce: sent.nonce })
+        this.sendDatagram(from, PING_TYPE, { kind: 'pong', nonce: sent.nonce })
         break
       case 'pong': {
         const admitted = this.admittedById.get(sent.sender.id)
@@ -258,7 +267,7 @@ export class SimulatedNetwork {
   /** Responds to a query. There is no response if the handler fails or the process has ended. */
   private async respond(to: number, number: number, query: Uint8Array): Promise<void> {
     const bytes = await this.handler.onQuery(query).catch(() => null)
-    if (bytes !== null) this.datagram(to, RESPONSES, { kind: 'answer', number, bytes })
+    if (bytes !== null) this.sendDatagram(to, RESPONSE_TYPE, { kind: 'answer', number, bytes })
   }
 
   /** Runs the admission check. Returns true if the sender is admitted, and notifies it of some rejections. */
@@ -271,7 +280,10 @@ export class SimulatedNetwork {
     // Drop messages that arrive after the sender's connections have closed.
     if (known && admitted.onProcessExit) return false
     const other =
-      known || admitted === undefined || admitted.onProcessExit || nowMs - admitted.lastContactMs > DEAD_MS
+      known ||
+      admitted === undefined ||
+      admitted.onProcessExit ||
+      nowMs - admitted.lastContactMs > DEAD_AFTER_MS
         ? null
         : admitted
     const hello = {
@@ -292,9 +304,10 @@ export class SimulatedNetwork {
       const shouldNotify =
         INCARNATION_CODES.includes(rejection.code) ||
         (rejection.code === 'removed member' && from !== environment.number)
-      if (shouldNotify) this.datagram(from, REJECTIONS, { kind: 'refused', rejection, nonce: start?.nonce })
+      if (shouldNotify)
+        this.sendDatagram(from, REJECTION_TYPE, { kind: 'refused', rejection, nonce: start?.nonce })
       if (rejection.code === 'held' && other !== null && start !== undefined)
-        this.datagram(other.number, PINGS, { kind: 'ping', nonce: start.nonce })
+        this.sendDatagram(other.number, PING_TYPE, { kind: 'ping', nonce: start.nonce })
       return false
     }
     if (known) admitted.lastContactMs = nowMs
@@ -315,9 +328,9 @@ export class SimulatedNetwork {
   }
 
   private recordAdmitted(from: number, { id, startCount }: Sender): void {
-    const before = this.incarnations.get(from) ?? 0
-    this.incarnations.set(from, startCount)
-    this.ids.set(from, id)
+    const before = this.incarnationsByNode.get(from) ?? 0
+    this.incarnationsByNode.set(from, startCount)
+    this.memberIdsByNode.set(from, id)
     if (startCount === before) return
     this.streams.broken(id)
     this.handler.started(id)
@@ -340,22 +353,27 @@ export class SimulatedNetwork {
     for (const admitted of this.admittedById.values()) admitted.onProcessExit ||= admitted.number === member
   }
 
-  private read(bytes: Uint8Array): void {
-    const { decoder, clock, environment, digest } = this
+  private decodeFrames(bytes: Uint8Array): void {
+    const { decoder, clock, environment, clusterIdDigest } = this
     decoder.push(bytes)
     const frame = decoder.next()
     if (frame === null) throw new Error(`received a malformed frame: ${decoder.error}`)
-    if (frame.to !== this.id || frame.clusterHigh !== digest.high || frame.clusterLow !== digest.low) return
+    if (
+      frame.to !== this.id ||
+      frame.clusterHigh !== clusterIdDigest.high ||
+      frame.clusterLow !== clusterIdDigest.low
+    )
+      return
     frame.echoMs =
       frame.echoUs < 0 ? Number.NEGATIVE_INFINITY : clock.fromWire(frame.echoUs, environment.clock.now())
-    if (isStream(frame.kind)) this.streams.receive(frame, bytes)
+    if (isStreamFrameKind(frame.kind)) this.streams.receive(frame, bytes)
     else {
       this.handler.frame(frame)
       this.handler.received()
     }
   }
 
-  private stamped(
+  private sendStamped(
     channel: number | null,
     kind: number,
     group: number,
@@ -373,15 +391,15 @@ export class SimulatedNetwork {
    */
   private sinkTo(toId: number, channel: number | null): StreamConnection | null {
     const { environment } = this
-    const to = this.locate(toId)
+    const to = this.findNodeNumber(toId)
     const down = (): boolean => channel !== null && environment.isDown(to!, channel)
     if (to === undefined || down()) return null
     return {
       push: (head, stamp, body, prefix = EMPTY) => {
         if (down()) return false
-        const bytes = frameOf(head, stamp, body, prefix)
-        const label = labelOf(head.kind, stamp.term, body, prefix)
-        environment.send(to, { ...this.from(), kind: 'frame', bytes, label, channel } as Sent)
+        const bytes = encodeFrame(head, stamp, body, prefix)
+        const label = traceLabelOf(head.kind, stamp.term, body, prefix)
+        environment.send(to, { ...this.senderField(), kind: 'frame', bytes, label, channel } as SentFrame)
         return true
       },
       flush: () => {},
@@ -390,30 +408,30 @@ export class SimulatedNetwork {
   }
 
   /** Returns a member's node number, trying its advertised address if the usual node is down. */
-  private locate(id: number): number | undefined {
-    const usual = this.peers.get(id)
+  private findNodeNumber(id: number): number | undefined {
+    const usual = this.nodeNumbersById.get(id)
     if (usual === undefined || !this.environment.isDown(usual, APPENDS)) return usual
     const { directory, handler: behind } = this
     const advertised = this.advertisedAddresses
-      .toDial(directory!, behind.leader?.() ?? 0)
+      .addressesToDial(directory!, behind.leader?.() ?? 0)
       .findLast((m) => m.id === id)
     const elsewhere = numberOfAddress(advertised?.address ?? '')
     return elsewhere === 0 || this.environment.isDown(elsewhere, APPENDS) ? usual : elsewhere
   }
 
-  private datagram(to: number, type: number, content: Content): void {
+  private sendDatagram(to: number, type: number, content: FrameContent): void {
     if (to === 0) return
     const reply = content.kind !== 'query'
     this.environment.send(to, {
-      ...this.from(),
+      ...this.senderField(),
       ...content,
       label: [type, 0, 0, 0],
       channel: null,
       reply,
-    } as Sent)
+    } as SentFrame)
   }
 
-  private from(): { sender: Sender } {
+  private senderField(): { sender: Sender } {
     const { name, address, startCount, maxClusterVersion: clusterVersion } = this.environment
     return {
       sender: {
@@ -429,13 +447,13 @@ export class SimulatedNetwork {
 
   /** Called when a connection breaks. Frames sent on it may have been lost. */
   broken(member: number, channel: number): void {
-    if (channel === BULK) this.streams.broken(this.ids.get(member) ?? 0)
+    if (channel === BULK) this.streams.broken(this.memberIdsByNode.get(member) ?? 0)
   }
 
   /** Called when a broken connection is reestablished. */
   connected(member: number, channel: number): void {
     if (channel !== APPENDS) return
-    for (const [id, number] of this.peers) if (number === member) this.handler.connected(id)
+    for (const [id, number] of this.nodeNumbersById) if (number === member) this.handler.connected(id)
   }
 }
 
@@ -452,7 +470,7 @@ const NO_MEMBER_HANDLER: Omit<NetworkHandler, 'onQuery'> = {
 
 const EMPTY = new Uint8Array(0)
 
-const frameOf = (head: Head, stamp: Stamp, body: Uint8Array, prefix: Uint8Array): Uint8Array => {
+const encodeFrame = (head: Head, stamp: Stamp, body: Uint8Array, prefix: Uint8Array): Uint8Array => {
   const bytes = new Uint8Array(HEADER_BYTES + prefix.length + body.length)
   writeHeader(new DataView(bytes.buffer), 0, head, stamp, prefix.length + body.length)
   bytes.set(prefix, HEADER_BYTES)
@@ -460,12 +478,12 @@ const frameOf = (head: Head, stamp: Stamp, body: Uint8Array, prefix: Uint8Array)
   return bytes
 }
 
-const labelOf = (kind: number, term: number, body: Uint8Array, prefix: Uint8Array): Frame['label'] => {
-  if (kind === BATCH) return [BATCHES, term, prefix.length + body.length, 0]
-  if (kind === NOTICE) return [NOTICES, term, 0, 0]
-  if (kind === KEEPALIVE) return [KEEPALIVES, term, 0, 0]
-  if (isStream(kind))
-    return [kind === STREAM_ACK ? STREAM_ACKS : STREAMS, 0, 0, kind === STREAM_CHUNK ? 1 : 0]
+const traceLabelOf = (kind: number, term: number, body: Uint8Array, prefix: Uint8Array): Frame['label'] => {
+  if (kind === BATCH) return [BATCH_TYPE, term, prefix.length + body.length, 0]
+  if (kind === NOTICE) return [NOTICE_TYPE, term, 0, 0]
+  if (kind === KEEPALIVE) return [KEEPALIVE_TYPE, term, 0, 0]
+  if (isStreamFrameKind(kind))
+    return [kind === STREAM_ACK ? STREAM_ACK_TYPE : STREAM_TYPE, 0, 0, kind === STREAM_CHUNK ? 1 : 0]
   const type = raftType(body)
   if (type === MSG_SNAP) return [type, term, 0, 0]
   const info = messageInfo(body)!

@@ -3,7 +3,7 @@
 // replica/thread/main-loop.ts) with one in virtual time.
 
 import type { ConfState, Entry } from '@skep/raft'
-import { checkAdmission, idsOf } from '../../replica/directory/directory.ts'
+import { checkAdmission, memberIdsOf } from '../../replica/directory/directory.ts'
 import {
   admitIncarnation,
   IncarnationRegistry,
@@ -16,7 +16,7 @@ import { LogWriteFailed } from '../../replica/log/log.ts'
 import { openLog } from '../../replica/log/store.ts'
 import { Member as ReplicaMember } from '../../replica/member.ts'
 import type { Identity } from '../../replica/membership/bootstrap/decide.ts'
-import { type Bootstrap, firstDirectory } from '../../replica/membership/bootstrap/flow.ts'
+import { type Bootstrap, initialDirectory } from '../../replica/membership/bootstrap/flow.ts'
 import { admitClusterVersion } from '../../replica/membership/cluster-version.ts'
 import { MembershipController } from '../../replica/membership/controller.ts'
 import type { MembershipRequest } from '../../replica/membership/requests.ts'
@@ -38,8 +38,8 @@ import {
   type NodeEnvironment,
   numberOfAddress,
 } from '../host.ts'
-import { leaderTurn } from '../restores.ts'
-import { feedOf, memberReportsOf, viewOf } from './member-components.ts'
+import { runLeaderTasks } from '../restores.ts'
+import { createFeed, createMemberReports, viewOf } from './member-components.ts'
 import { SimulatedNetwork } from './member-network.ts'
 import { observedMachine } from './observed-machine.ts'
 
@@ -47,10 +47,10 @@ const COMMIT_TIMEOUT_MS = 3500
 const LINGER_MS = 2
 /** How long a graceful stop waits for work in progress. */
 const STOP_WAIT_MS = 3000
-const HOUSEKEEPING_MS = 100
-const FLUSH_EVERY = 10
+const HOUSEKEEPING_INTERVAL_MS = 100
+const FLUSH_EVERY_TURNS = 10
 /** Interval between rounds of membership maintenance. */
-const MAINTENANCE_MS = 1000
+const MAINTENANCE_INTERVAL_MS = 1000
 /** Size of a snapshot part. It is small, so that a transfer has many. */
 const PART_BYTES = 2048
 /** Delay between two parts of an outgoing snapshot. */
@@ -71,7 +71,7 @@ class SimulatedMember implements Member {
   private incarnations: IncarnationRegistry | null = null
   private reports: MemberReports | null = null
   private log: LogStore | null = null
-  private handle = 0
+  private coreHandle = 0
   private stopped = false
   /** Set once a graceful stop has been requested. */
   private stopping: { readonly deadlineMs: number; moved: boolean } | null = null
@@ -98,7 +98,7 @@ class SimulatedMember implements Member {
           this.feed!.onPartApplied(member, incarnation, producer, first, count),
         onBatch: (member, incarnation, number, taken) => {
           if (taken) this.feed!.onBatchApplied(member, incarnation)
-          this.member!.forwarder.applied(member, incarnation, number)
+          this.member!.forwarder.onBatchApplied(member, incarnation, number)
         },
       },
       () => {
@@ -135,7 +135,7 @@ class SimulatedMember implements Member {
     const known =
       (of as SimulatedMember).identity === null
         ? null
-        : this.incarnations?.of((of as SimulatedMember).identity!.memberId)
+        : this.incarnations?.knownIncarnationOf((of as SimulatedMember).identity!.memberId)
     return known?.nonce === of.nonce ? known.batch : -1
   }
   get nonce(): string {
@@ -147,7 +147,7 @@ class SimulatedMember implements Member {
   /** Node numbers of the members, as known to this one. */
   get others(): readonly number[] {
     if (this.member === null) return []
-    const ids = new Set(idsOf(this.member.replica.confState))
+    const ids = new Set(memberIdsOf(this.member.replica.confState))
     return this.members!.directory.members.filter((m) => ids.has(m.id)).map((m) => numberOfAddress(m.address))
   }
 
@@ -173,7 +173,7 @@ class SimulatedMember implements Member {
   stop(): void {
     this.stopped = true
     this.wakeUp = null
-    if (this.handle > 0) this.environment.core.destroy(this.handle)
+    if (this.coreHandle > 0) this.environment.core.destroy(this.coreHandle)
   }
 
   private async run(): Promise<void> {
@@ -195,8 +195,8 @@ class SimulatedMember implements Member {
     environment.onIdentified(identity.memberId)
     const members = new MembersMachine(
       observedMachine(environment, swarm, () => this.member),
-      firstDirectory(identity),
-      (id) => this.forget(id),
+      initialDirectory(identity),
+      (id) => this.forgetMember(id),
     )
     this.members = members
     await restoreSnapshot(log, members)
@@ -207,7 +207,7 @@ class SimulatedMember implements Member {
     const nonce = environment.random.nextUint32().toString(16)
     const startCount = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
     this.incarnations = new IncarnationRegistry(identity.memberId, startCount, log.incarnations)
-    this.feed = feedOf(environment, swarm, identity, incarnation, () => this.isBootstrapped())
+    this.feed = createFeed(environment, swarm, identity, incarnation, () => this.isBootstrapped())
     const draining = (): boolean => false
     this.roster = new Roster({
       members,
@@ -225,14 +225,14 @@ class SimulatedMember implements Member {
       transfer: (to) => member.transfer(to, environment.clock.now()),
       onChanged: () => environment.note('members', ...new Set(this.voterSets.flat())),
     })
-    this.reports = memberReportsOf(identity, log, member, this.incarnations, network)
-    this.connect(identity, log, member)
+    this.reports = createMemberReports(identity, log, member, this.incarnations, network)
+    this.attachNetwork(identity, log, member)
     network.setDirectory(members.directory, identity.memberId)
     this.abandonTimedOut(0)
     await runEventLoop(this.eventLoopOptions(log, member), newEventLoopStats()).catch((error: unknown) =>
       this.onRejected(error, log),
     )
-    await this.end(log, member)
+    await this.finishShutdown(log, member)
   }
 
   /** Persists a rejection of this incarnation and rethrows, as in replica/thread/main-loop.ts. */
@@ -258,7 +258,7 @@ class SimulatedMember implements Member {
     return !member.isTransferring && (this.feed!.idle || member.removed)
   }
 
-  private async end(log: LogStore, member: ReplicaMember<PendingRingBatch>): Promise<void> {
+  private async finishShutdown(log: LogStore, member: ReplicaMember<PendingRingBatch>): Promise<void> {
     const { environment, feed, transfers } = this
     environment.control.setState(STOPPING)
     member.replica.proposals.abandon()
@@ -281,7 +281,10 @@ class SimulatedMember implements Member {
     return new ReplicaMember<PendingRingBatch>(
       {
         // Capture the group's handle, so that it can be destroyed when the process ends.
-        core: { ...environment.core, create: (options) => (this.handle = environment.core.create(options)) },
+        core: {
+          ...environment.core,
+          create: (options) => (this.coreHandle = environment.core.create(options)),
+        },
         group: 0,
         id: identity.memberId,
         incarnation,
@@ -316,7 +319,7 @@ class SimulatedMember implements Member {
     )
   }
 
-  private connect(identity: Identity, log: LogStore, member: ReplicaMember<PendingRingBatch>): void {
+  private attachNetwork(identity: Identity, log: LogStore, member: ReplicaMember<PendingRingBatch>): void {
     const { environment, network } = this
     const { clock } = environment
     const { replica } = member
@@ -344,7 +347,7 @@ class SimulatedMember implements Member {
           for (const id of incarnations!.mergeReport(report.lives, by)) network.disconnectIncoming(id)
         member.receive(frame, clock.now())
       },
-      received: () => this.wakeAfter(() => this.publish()),
+      received: () => this.wakeAfter(() => this.publishServingState()),
       stamp: (to, stamp) => member.stamp(to, stamp),
       admit: (hello, rival) =>
         canaryRejection(environment.canary, environment.random) ??
@@ -378,11 +381,11 @@ class SimulatedMember implements Member {
     this.configurationIndex = entry?.index ?? 0
     members!.onConfigurationChange(confState, entry)
     this.roster!.refresh()
-    this.transfers?.retainOnly(new Set(idsOf(confState)))
+    this.transfers?.retainOnly(new Set(memberIdsOf(confState)))
     network.setDirectory(members!.directory, identity!.memberId)
   }
 
-  private forget(id: number): void {
+  private forgetMember(id: number): void {
     this.swarm.forgetMember(id)
     this.incarnations!.forget(id)
     this.environment.observer.onMemberRemoved(id, this.configurationIndex)
@@ -398,7 +401,7 @@ class SimulatedMember implements Member {
       log,
       now: () => clock.now(),
       beforeIteration: (nowMs) => this.beforeIteration(nowMs),
-      publishState: () => this.publish(),
+      publishState: () => this.publishServingState(),
       sleep: () => this.sleep(),
       pause: (ms) => this.pause(ms),
       onWriteError: (error) => {
@@ -409,7 +412,7 @@ class SimulatedMember implements Member {
   }
 
   /** Publishes the member's current state to the front end and the checkers. */
-  private publish(): void {
+  private publishServingState(): void {
     const { environment, member } = this
     const { control, clock } = environment
     const { role, term, leader } = member!.replica.status
@@ -444,12 +447,12 @@ class SimulatedMember implements Member {
     const { transfers, controller, member } = this
     if (transfers!.nextDueMs() <= nowMs) transfers!.runOnce(nowMs)
     if (nowMs < this.nextMaintenanceMs) return
-    this.nextMaintenanceMs = nowMs + MAINTENANCE_MS
+    this.nextMaintenanceMs = nowMs + MAINTENANCE_INTERVAL_MS
     this.reports!.send(nowMs)
     void this.incarnations!.save(this.log!)
     if (!member!.replica.isLeader) return
     if (controller!.nextDueMs <= nowMs) void controller!.runOnce(nowMs).catch(() => {})
-    leaderTurn(this.environment, member!, this.members!.directory, KEEPALIVE_MS * MAX_MISSED_KEEPALIVES)
+    runLeaderTasks(this.environment, member!, this.members!.directory, KEEPALIVE_MS * MAX_MISSED_KEEPALIVES)
   }
 
   private async sleep(): Promise<void> {
@@ -483,9 +486,9 @@ class SimulatedMember implements Member {
 
   private abandonTimedOut(turn: number): void {
     const { clock, signalPendingWork } = this.environment
-    clock.after(HOUSEKEEPING_MS, () => {
+    clock.after(HOUSEKEEPING_INTERVAL_MS, () => {
       this.member!.abandonTimedOut(clock.now())
-      if (turn % FLUSH_EVERY === 0 && this.log!.failed === null) {
+      if (turn % FLUSH_EVERY_TURNS === 0 && this.log!.failed === null) {
         signalPendingWork()
         void this.log!.flush().catch(() => {})
       }
@@ -520,10 +523,10 @@ class SimulatedMember implements Member {
 
   change(request: MembershipRequest): void {
     if (this.controller === null || !this.isLeader) return
-    this.environment.note('change', CHANGES.indexOf(request.kind))
+    this.environment.note('change', MEMBERSHIP_CHANGE_KINDS.indexOf(request.kind))
     void this.controller.request(request)
     this.wakeUp?.()
   }
 }
 
-const CHANGES = ['add', 'promote', 'demote', 'remove', 'transfer'] as const
+const MEMBERSHIP_CHANGE_KINDS = ['add', 'promote', 'demote', 'remove', 'transfer'] as const

@@ -1,6 +1,7 @@
 // Snapshot streams between simulated members, using the production stream code over ordered connections that
 // can break. Frames that arrive while a chunk is being processed are queued, as in a socket.
 
+import type { FrameWriter } from '../../replica/transport/frame-writer.ts'
 import {
   type Frame,
   MAX_FRAME_BYTES,
@@ -11,12 +12,11 @@ import {
 } from '../../replica/transport/frames/frame.ts'
 import type { Rejection } from '../../replica/transport/frames/frame-body.ts'
 import { FrameDecoder } from '../../replica/transport/frames/frame-decoder.ts'
-import type { FrameWriter } from '../../replica/transport/frame-writer.ts'
-import { IncomingStreams, OutgoingStreams, type StreamConnection } from '../../replica/transport/stream.ts'
 import type { StreamBegin, StreamOut, StreamSink } from '../../replica/transport/frames/types.ts'
+import { IncomingStreams, OutgoingStreams, type StreamConnection } from '../../replica/transport/stream.ts'
 
 /** The incoming streams from one member over one connection. */
-type Incoming = {
+type IncomingConnection = {
   readonly streams: IncomingStreams
   readonly decoder: FrameDecoder
   tail: Promise<void>
@@ -33,14 +33,14 @@ export type StreamsOptions = {
   readonly onBegin: (begin: StreamBegin) => StreamSink | Rejection
 }
 
-export const isStream = (kind: number): boolean =>
+export const isStreamFrameKind = (kind: number): boolean =>
   kind === STREAM_BEGIN || kind === STREAM_CHUNK || kind === STREAM_END || kind === STREAM_ACK
 
 /** Incoming and outgoing streams by member ID. */
 export class Streams {
   private readonly options: StreamsOptions
   private readonly outgoing = new Map<number, OutgoingStreams>()
-  private readonly incoming = new Map<number, Incoming>()
+  private readonly incoming = new Map<number, IncomingConnection>()
 
   constructor(options: StreamsOptions) {
     this.options = options
@@ -58,10 +58,10 @@ export class Streams {
   /** Handles a stream frame or acknowledgement. `bytes` is the whole encoded frame. */
   receive(frame: Frame, bytes: Uint8Array): void {
     if (frame.kind === STREAM_ACK) this.outgoing.get(frame.from)?.handleAck(frame)
-    else this.enqueue(this.from(frame.from), bytes)
+    else this.enqueue(this.incomingFrom(frame.from), bytes)
   }
 
-  private from(member: number): Incoming {
+  private incomingFrom(member: number): IncomingConnection {
     const { writer, wire, onBegin, onAckFailed } = this.options
     let incoming = this.incoming.get(member)
     if (incoming === undefined) {
@@ -87,7 +87,7 @@ export class Streams {
   }
 
   /** Queues a frame behind the earlier ones. */
-  private enqueue(incoming: Incoming, bytes: Uint8Array): void {
+  private enqueue(incoming: IncomingConnection, bytes: Uint8Array): void {
     incoming.tail = incoming.tail.then(() => {
       if (incoming.finished) return
       incoming.decoder.push(bytes)
@@ -105,11 +105,11 @@ export class Streams {
 
   /** Called when the connection with a member breaks, in either direction. */
   broken(member: number): void {
-    this.outgoing.get(member)?.broken('the connection broke')
+    this.outgoing.get(member)?.onConnectionLost('the connection broke')
     const incoming = this.incoming.get(member)
     if (incoming === undefined) return
     this.incoming.delete(member)
     incoming.finished = true
-    incoming.streams.broken('the connection broke')
+    incoming.streams.onConnectionLost('the connection broke')
   }
 }

@@ -9,8 +9,8 @@ import type { Cluster } from '../cluster.ts'
 import type { SimulatedNode } from '../node.ts'
 
 /** Mean interval between disk copies, and the number of copies kept per node. */
-const COPY_MS = 1500
-const COPIES_KEPT = 3
+const MEAN_COPY_INTERVAL_MS = 1500
+const MAX_COPIES_PER_NODE = 3
 /** Maximum number of unsynced batches that a copy may contain. */
 const MAX_UNSYNCED_BATCHES = 8
 /** Polling interval. */
@@ -36,7 +36,7 @@ const MIN_HEALTHY_MS = 600
 /** Maximum downtime of a rolled-back member. It exceeds the duration of an election. */
 const MAX_DOWN_MS = 3000
 
-type Copy = { readonly disk: VirtualDisk; readonly batch: number; readonly nonce: string }
+type DiskCopy = { readonly disk: VirtualDisk; readonly batch: number; readonly nonce: string }
 
 export type CopiesOptions = {
   readonly cluster: Cluster
@@ -48,45 +48,45 @@ export type CopiesOptions = {
   readonly canLose: (number: number) => boolean
 }
 
-export class Copies {
+export class DiskCopyFaults {
   private readonly options: CopiesOptions
   /** Disk copies by node number, oldest first. */
-  private readonly retained = new Map<number, Copy[]>()
+  private readonly copiesByNode = new Map<number, DiskCopy[]>()
 
   constructor(options: CopiesOptions) {
     this.options = options
-    this.collect()
+    this.scheduleDiskCopies()
   }
 
-  private collect(): void {
+  private scheduleDiskCopies(): void {
     const { cluster, random, stopped } = this.options
-    cluster.clock.after(random.exponential(COPY_MS), () => {
+    cluster.clock.after(random.exponential(MEAN_COPY_INTERVAL_MS), () => {
       if (stopped()) return
-      for (const number of cluster.nodesWithDisk()) this.keep(number)
-      this.collect()
+      for (const number of cluster.nodesWithDisk()) this.saveDiskCopy(number)
+      this.scheduleDiskCopies()
     })
   }
 
-  private keep(number: number): void {
+  private saveDiskCopy(number: number): void {
     const { disk, member } = this.options.cluster.node(number)
     // Skip members whose copies could not be detected: a new member without state knows no peers, and a sole
     // voter needs none.
     if (member?.serving !== true || member.others.length === 0) return
     if (member.voterSets.some((voters) => voters.length === 1)) return
-    const copies = this.retained.get(number) ?? []
+    const copies = this.copiesByNode.get(number) ?? []
     copies.push({ disk: disk.copy(), batch: member.syncedBatch, nonce: member.nonce })
-    if (copies.length > COPIES_KEPT) copies.shift()
-    this.retained.set(number, copies)
+    if (copies.length > MAX_COPIES_PER_NODE) copies.shift()
+    this.copiesByNode.set(number, copies)
   }
 
   /** Restarts a member from an older copy of its disk. Calls `done` whatever the outcome. */
   rollBack(number: number, done: () => void): void {
     const { cluster, random, stopped, canLose } = this.options
     this.pollUntil(
-      () => this.isClusterHealthy(number) && this.oldest(number) !== null && canLose(number),
+      () => this.isClusterHealthy(number) && this.oldestCopyOf(number) !== null && canLose(number),
       HEALTHY_TIMEOUT_MS,
       (found) => {
-        const copy = this.oldest(number)
+        const copy = this.oldestCopyOf(number)
         if (!found || copy === null) return done()
         const own = this.swapInCopy(number, copy)
         const returns = random.chance(0.5)
@@ -115,7 +115,7 @@ export class Copies {
       HEALTHY_TIMEOUT_MS,
       (found) => {
         if (!found) return done()
-        const older = this.retained.get(number)?.at(0)?.disk
+        const older = this.copiesByNode.get(number)?.at(0)?.disk
         const disk = older !== undefined && random.chance(0.3) ? older : cluster.node(number).disk
         const where = random.pick(['elsewhere', 'aside', 'same address'])
         const copy = this.startCopy(number, disk, where === 'same address')
@@ -128,7 +128,7 @@ export class Copies {
   }
 
   /** Replaces a node's disk with an older copy. Returns the original disk. */
-  private swapInCopy(number: number, { disk, batch }: Copy): VirtualDisk {
+  private swapInCopy(number: number, { disk, batch }: DiskCopy): VirtualDisk {
     const { cluster } = this.options
     const node = cluster.node(number)
     cluster.trace.note(number, 'diskRolledBack', batch)
@@ -196,15 +196,15 @@ export class Copies {
   private partitionWithFollower(copy: number, original: number): void {
     const { cluster, random, stopped } = this.options
     const { voterSets } = cluster.node(cluster.leader()).member!
-    const others = cluster.members().filter((n) => n !== original && n !== cluster.leader())
+    const others = cluster.memberNodeNumbers().filter((n) => n !== original && n !== cluster.leader())
     if (others.length === 0 || voterSets.some((voters) => voters.length < MIN_VOTERS)) return
     const pair = [copy, random.pick(others)]
     const links = pair.flatMap((one) =>
       cluster.nodes.filter((s) => !pair.includes(s.number)).map((s) => [one, s.number] as const),
     )
     for (const [a, b] of links) {
-      cluster.cut(a, b)
-      cluster.cut(b, a)
+      cluster.cutLink(a, b)
+      cluster.cutLink(b, a)
     }
     cluster.clock.after(random.below(MAX_PARTITION_MS), () => {
       if (stopped()) return
@@ -231,7 +231,7 @@ export class Copies {
   private isClusterHealthy(number: number): boolean {
     const { cluster, isFaultFree } = this.options
     const leader = cluster.leader()
-    if (!isFaultFree() || leader === 0 || !cluster.members().includes(number)) return false
+    if (!isFaultFree() || leader === 0 || !cluster.memberNodeNumbers().includes(number)) return false
     const up = (n: number): boolean => {
       const { member, clock, stopping } = cluster.node(n)
       return member?.serving === true && !clock.isPaused && !stopping
@@ -246,21 +246,21 @@ export class Copies {
     const counts = (n: number): boolean => n === leader || lead.recordedBatchOf(cluster.node(n).member!) >= 0
     return (
       cluster.nodesWithDisk().every(up) &&
-      cluster.members().every(isUpToDate) &&
-      cluster.members().every(counts)
+      cluster.memberNodeNumbers().every(isUpToDate) &&
+      cluster.memberNodeNumbers().every(counts)
     )
   }
 
   /** Returns the oldest copy that every other member can detect as stale, or null if there is none. */
-  private oldest(number: number): Copy | null {
+  private oldestCopyOf(number: number): DiskCopy | null {
     const { cluster } = this.options
     const { member } = cluster.node(number)
     if (member === null) return null
-    const others = cluster.members().filter((n) => n !== number)
+    const others = cluster.memberNodeNumbers().filter((n) => n !== number)
     const minRemembered = Math.min(
       ...others.map((n) => cluster.node(n).member?.recordedBatchOf(member) ?? -1),
     )
-    return this.retained.get(number)?.find((c) => c.batch + MAX_UNSYNCED_BATCHES < minRemembered) ?? null
+    return this.copiesByNode.get(number)?.find((c) => c.batch + MAX_UNSYNCED_BATCHES < minRemembered) ?? null
   }
 
   /**

@@ -4,7 +4,7 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from '../cluster.ts'
-import { Copies } from './copies.ts'
+import { DiskCopyFaults } from './copies.ts'
 
 /** The kinds of fault, with their relative weights. */
 const FAULTS = {
@@ -39,7 +39,7 @@ const FAULTS = {
 export type Fault = keyof typeof FAULTS
 export const FAULT_KINDS = Object.keys(FAULTS) as Fault[]
 
-export type Plan = {
+export type FaultPlan = {
   readonly kinds: readonly Fault[]
   /** Mean interval between the starts of two faults. */
   readonly intervalMs: number
@@ -54,7 +54,7 @@ export type Plan = {
  * Maximum forward clock jump. It is less than a tick, because a larger one could let a member vote before
  * another's lease ends.
  */
-const JUMP_MS = 90
+const MAX_CLOCK_JUMP_MS = 90
 
 /** Polling interval and maximum number of polls when waiting for a trigger condition. */
 const POLL_MS = 0.2
@@ -74,7 +74,7 @@ const EARLY_VOTE_MS = 1000
  * Draws a run's fault plan. It enables a random subset of faults, because mixing all of them hides some bugs.
  * `only`, if set, fixes the subset.
  */
-export const drawPlan = (random: Random, only: readonly Fault[] | null): Plan => {
+export const drawPlan = (random: Random, only: readonly Fault[] | null): FaultPlan => {
   const drawn = FAULT_KINDS.filter(() => random.chance(0.4))
   return {
     kinds: only ?? (drawn.length === 0 ? [random.pick(FAULT_KINDS)] : drawn),
@@ -90,41 +90,41 @@ export const drawPlan = (random: Random, only: readonly Fault[] | null): Plan =>
   }
 }
 
-export const describePlan = (plan: Plan): string =>
+export const describePlan = (plan: FaultPlan): string =>
   `faults: ${plan.kinds.join(' ')}; one every ${plan.intervalMs} ms for ${plan.durationsMs.join(' or ')} ms, ${plan.maxConcurrent} at once`
 
 /** Starts and ends faults according to a plan, until `stop` is called. */
 export class Faults {
   private readonly cluster: Cluster
-  private readonly plan: Plan
+  private readonly plan: FaultPlan
   private readonly random: Random
-  private readonly weights: readonly Fault[]
-  private active = 0
+  private readonly weightedFaultKinds: readonly Fault[]
+  private activeFaultCount = 0
   private stopped = false
-  private readonly copies: Copies | null
+  private readonly copies: DiskCopyFaults | null
   /** True while no other fault may start. */
-  private exclusive = false
+  private exclusiveFaultActive = false
   /** Time at which the last disk was lost. */
-  private lostMs = Number.NEGATIVE_INFINITY
+  private lastDiskLossAtMs = Number.NEGATIVE_INFINITY
   /** Number of faults started. */
   startedCount = 0
 
-  constructor(cluster: Cluster, plan: Plan, random: Random) {
+  constructor(cluster: Cluster, plan: FaultPlan, random: Random) {
     this.cluster = cluster
     this.plan = plan
     this.random = random
-    this.weights = plan.kinds.flatMap((kind) => new Array<Fault>(FAULTS[kind]).fill(kind))
+    this.weightedFaultKinds = plan.kinds.flatMap((kind) => new Array<Fault>(FAULTS[kind]).fill(kind))
     this.copies = plan.kinds.some((k) => k === 'rollBack' || k === 'duplicate')
-      ? new Copies({
+      ? new DiskCopyFaults({
           cluster,
           random,
-          isFaultFree: () => this.active === 0,
+          isFaultFree: () => this.activeFaultCount === 0,
           stopped: () => this.stopped,
-          canLose: (number) => this.canLose(number),
+          canLose: (number) => this.canLoseDisk(number),
         })
       : null
     this.setNetworkConditions(plan.networkConditions)
-    this.next()
+    this.scheduleNextFault()
   }
 
   /** Stops injecting faults. Active ones remain until the caller heals the cluster. */
@@ -132,11 +132,12 @@ export class Faults {
     this.stopped = true
   }
 
-  private next(): void {
+  private scheduleNextFault(): void {
     this.cluster.clock.after(this.random.exponential(this.plan.intervalMs), () => {
       if (this.stopped) return
-      if (this.active < this.plan.maxConcurrent && !this.exclusive) this.begin(this.random.pick(this.weights))
-      this.next()
+      if (this.activeFaultCount < this.plan.maxConcurrent && !this.exclusiveFaultActive)
+        this.begin(this.random.pick(this.weightedFaultKinds))
+      this.scheduleNextFault()
     })
   }
 
@@ -146,11 +147,11 @@ export class Faults {
       kind === 'restore'
         ? null
         : kind === 'rollBack' || kind === 'duplicate'
-          ? this.copy(kind)
+          ? this.startDiskCopyFault(kind)
           : this.startFault(kind)
     this.startedCount++
     if (end === null) return
-    this.active++
+    this.activeFaultCount++
     // Isolate the leader long enough for another to be elected while it still considers itself the leader.
     const leaderReplaced = kind === 'isolateLeader' && this.random.chance(0.5)
     const durationMs = leaderReplaced
@@ -164,7 +165,7 @@ export class Faults {
           ? 2 * EARLY_VOTE_MS + durationMs
           : durationMs
     this.cluster.clock.after(ms, () => {
-      this.active--
+      this.activeFaultCount--
       if (!this.stopped) end()
     })
   }
@@ -201,11 +202,11 @@ export class Faults {
       case 'partition':
         return this.partitionOff(random.shuffle([...living]).slice(0, 1 + random.below(living.length - 1)))
       case 'oneWay':
-        return this.oneWay(random.chance(0.5) ? leader : one)
+        return this.cutOneWay(random.chance(0.5) ? leader : one)
       case 'stallLink':
         return this.stallLink(one)
       case 'storm':
-        return this.storm()
+        return this.startNetworkStorm()
       case 'slowDisk':
         cluster.setDiskSpeed(one, random.pick([10, 50, 200]))
         return () => cluster.setDiskSpeed(one, 1)
@@ -216,20 +217,20 @@ export class Faults {
       case 'failingDiskWithWrite':
         return this.breakDisk(one, 'fails-but-lands')
       case 'jumpClock':
-        cluster.jumpClock(one, random.below(JUMP_MS))
+        cluster.jumpClock(one, random.below(MAX_CLOCK_JUMP_MS))
         return null
       case 'loseDisk':
         return this.loseDisk(one)
       case 'transfer':
-        cluster.change({ kind: 'transfer', to: '' })
+        cluster.requestMembershipChange({ kind: 'transfer', to: '' })
         return null
       case 'members':
         this.changeMembers()
         return null
       case 'earlyVote':
-        return this.earlyVote(leader)
+        return this.provokeEarlyVote(leader)
       case 'doubleElection':
-        return this.doubleElection(leader)
+        return this.provokeDoubleElection(leader)
       case 'interrupt':
         return this.pollUntil(
           () => cluster.pendingCommits() > 0,
@@ -245,15 +246,15 @@ export class Faults {
     }
   }
 
-  private copy(kind: 'rollBack' | 'duplicate'): null {
+  private startDiskCopyFault(kind: 'rollBack' | 'duplicate'): null {
     const { cluster, copies, random } = this
     const leader = cluster.leader()
     const one = leader !== 0 && random.chance(0.3) ? leader : random.pick(cluster.nodesWithDisk())
     const { name } = cluster.node(one)
-    this.exclusive = true
+    this.exclusiveFaultActive = true
     cluster.postponeUpgrades = true
     const over = (): void => {
-      this.exclusive = false
+      this.exclusiveFaultActive = false
       cluster.postponeUpgrades = false
     }
     if (kind === 'duplicate') copies!.duplicate(one, over)
@@ -261,14 +262,14 @@ export class Faults {
       copies!.rollBack(one, () => {
         over()
         if (!cluster.node(one).lost) return
-        this.lostMs = cluster.clock.now()
-        if (random.chance(0.8)) this.replace(name)
+        this.lastDiskLossAtMs = cluster.clock.now()
+        if (random.chance(0.8)) this.replaceMember(name)
       })
     return null
   }
 
   /** Starts a replacement for a lost replica after a short delay. */
-  private replace(name: string): void {
+  private replaceMember(name: string): void {
     const { cluster, random } = this
     cluster.clock.after(500 + random.below(4000), () => {
       if (!this.stopped) cluster.join(name)
@@ -279,7 +280,7 @@ export class Faults {
    * Isolates the leader, then isolates its successor as soon as that is elected. The other voters restart and
    * rejoin the first leader.
    */
-  private doubleElection(leader: number): () => void {
+  private provokeDoubleElection(leader: number): () => void {
     const { cluster } = this
     const heal = this.partitionOff([leader])
     let healed = false
@@ -294,8 +295,8 @@ export class Faults {
           cluster.crash(number, 'process')
           cluster.start(number)
         }
-        cluster.cut(leader, next)
-        cluster.cut(next, leader)
+        cluster.cutLink(leader, next)
+        cluster.cutLink(next, leader)
         return healNext
       },
       10 * MAX_POLLS,
@@ -313,7 +314,7 @@ export class Faults {
     if (leader === 0) return () => {}
     switch (random.below(4)) {
       case 0:
-        cluster.change({ kind: 'transfer', to: '' })
+        cluster.requestMembershipChange({ kind: 'transfer', to: '' })
         return () => {}
       case 1:
         return this.partitionOff([leader])
@@ -358,14 +359,14 @@ export class Faults {
         [b, a],
       ]),
     ) as [number, number][]
-    for (const [a, b] of links) cluster.cut(a, b)
+    for (const [a, b] of links) cluster.cutLink(a, b)
     return () => {
       for (const [a, b] of links) cluster.restoreLink(a, b)
     }
   }
 
   /** Cuts a node's links in one direction, to or from either all other nodes or a single one. */
-  private oneWay(one: number): () => void {
+  private cutOneWay(one: number): () => void {
     const { cluster, random } = this
     const others = cluster.nodes.map((s) => s.number).filter((n) => n !== one)
     const targets = random.chance(0.5) ? others : [random.pick(others)]
@@ -373,7 +374,7 @@ export class Faults {
       number,
       number,
     ][]
-    for (const [a, b] of links) cluster.cut(a, b)
+    for (const [a, b] of links) cluster.cutLink(a, b)
     return () => {
       for (const [a, b] of links) cluster.restoreLink(a, b)
     }
@@ -383,7 +384,7 @@ export class Faults {
    * Tests the voters' wait after a restart. First cuts candidates off from the leader, then cuts off and
    * restarts the voters while the leader still holds its lease.
    */
-  private earlyVote(leader: number): () => void {
+  private provokeEarlyVote(leader: number): () => void {
     const { cluster, random } = this
     const others = random.shuffle(cluster.nodesWithDisk().filter((n) => n !== leader))
     const voters = others.slice(0, Math.floor(cluster.nodes.length / 2))
@@ -405,8 +406,8 @@ export class Faults {
   private separateFrom(one: number, others: readonly number[]): () => void {
     const { cluster } = this
     for (const n of others) {
-      cluster.cut(one, n)
-      cluster.cut(n, one)
+      cluster.cutLink(one, n)
+      cluster.cutLink(n, one)
     }
     return () => {
       for (const n of others) {
@@ -424,13 +425,13 @@ export class Faults {
         if (random.chance(0.5)) cluster.stallLink(one, number, ms)
         else cluster.stallLink(number, one, ms)
         // The delay ends on its own.
-        this.active++
-        cluster.clock.after(ms, () => this.active--)
+        this.activeFaultCount++
+        cluster.clock.after(ms, () => this.activeFaultCount--)
       }
     return null
   }
 
-  private storm(): () => void {
+  private startNetworkStorm(): () => void {
     const { random } = this
     this.setNetworkConditions({
       loss: random.pick([0.1, 0.3, 0.6]),
@@ -441,7 +442,7 @@ export class Faults {
     return () => this.setNetworkConditions(this.plan.networkConditions)
   }
 
-  private setNetworkConditions({ loss, repeat, reorder, jitterMs }: Plan['networkConditions']): void {
+  private setNetworkConditions({ loss, repeat, reorder, jitterMs }: FaultPlan['networkConditions']): void {
     const { cluster } = this
     cluster.connections.network.conditions = { delayMs: 0.2, jitterMs, loss, repeat, reorder }
     cluster.trace.note(0, 'networkConditions', 100 * loss, 100 * repeat, 100 * reorder, jitterMs)
@@ -460,15 +461,15 @@ export class Faults {
    */
   private loseDisk(one: number): null {
     const { cluster, random } = this
-    if (!this.canLose(one)) return null
+    if (!this.canLoseDisk(one)) return null
     cluster.loseDisk(one)
-    this.lostMs = cluster.clock.now()
-    if (random.chance(0.8)) this.replace(cluster.node(one).name)
+    this.lastDiskLossAtMs = cluster.clock.now()
+    if (random.chance(0.8)) this.replaceMember(cluster.node(one).name)
     return null
   }
 
   /** Returns true if the cluster keeps a majority without this node. */
-  private canLose(one: number): boolean {
+  private canLoseDisk(one: number): boolean {
     const { cluster } = this
     const leader = cluster.leader()
     if (leader === 0) return false
@@ -485,18 +486,18 @@ export class Faults {
    */
   private changeMembers(): void {
     const { cluster, random } = this
-    const names = random.shuffle(cluster.members().map((n) => cluster.node(n).name))
+    const names = random.shuffle(cluster.memberNodeNumbers().map((n) => cluster.node(n).name))
     const what = random.below(4)
-    if ((what === 0 || what === 2) && cluster.clock.now() < this.lostMs + LOSS_DETECTION_MS) return
+    if ((what === 0 || what === 2) && cluster.clock.now() < this.lastDiskLossAtMs + LOSS_DETECTION_MS) return
     switch (what) {
       case 0:
-        cluster.change({ kind: 'demote', target: names.slice(0, 2) })
+        cluster.requestMembershipChange({ kind: 'demote', target: names.slice(0, 2) })
         break
       case 1:
-        cluster.change({ kind: 'promote', target: names.slice(0, 2) })
+        cluster.requestMembershipChange({ kind: 'promote', target: names.slice(0, 2) })
         break
       case 2:
-        cluster.change({ kind: 'remove', target: names[0]! })
+        cluster.requestMembershipChange({ kind: 'remove', target: names[0]! })
         break
       default:
         cluster.join(`x${cluster.nodes.length}`)

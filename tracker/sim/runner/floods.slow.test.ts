@@ -4,12 +4,15 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { flood, SOURCES } from './floods.ts'
+import { FLOOD_SOURCES, simulateFlood } from './floods.ts'
 
-for (const source of Object.keys(SOURCES) as (keyof typeof SOURCES)[])
+for (const source of Object.keys(FLOOD_SOURCES) as (keyof typeof FLOOD_SOURCES)[])
   test(`during a flood from ${source}, all other clients are stored on every replica`, async () => {
-    const { violation, neighbors, flood: flooded } = await flood(1, source)
+    const { violation, neighbors, flood: flooded } = await simulateFlood(1, source)
     assert.equal(violation, null)
     assert.equal(neighbors.responded, neighbors.requests)
-    assert.ok(flooded.rateLimited > flooded.responded / 4, `${flooded.rateLimited} of ${flooded.responded} announces were rate-limited`)
+    assert.ok(
+      flooded.rateLimited > flooded.responded / 4,
+      `${flooded.rateLimited} of ${flooded.responded} announces were rate-limited`,
+    )
   })

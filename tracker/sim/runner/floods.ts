@@ -18,10 +18,10 @@ import type { Endpoint } from '../front-end.ts'
 import { peerName } from '../history.ts'
 import { startMember } from '../member/member.ts'
 import { firstWord, type SimulatedClient, transactionOf, type WorkloadWorld } from '../workload.ts'
-import { coreFor, heal, until } from './run.ts'
+import { coreFor, healAndAwaitRecovery, runUntil } from './run.ts'
 
 /** Flood sources. Each returns the n-th IPv4 address as a raw 32-bit word. */
-export const SOURCES = {
+export const FLOOD_SOURCES = {
   'one address': () => 0x01010128,
   'one network': (n: number) => 0x00010129 | ((1 + (n % 254)) << 24),
   'everywhere, at one torrent': (n: number) => 0x2a | (n << 8),
@@ -31,19 +31,19 @@ export const SOURCES = {
  * Changes per second at which a front end starts rate limiting. The next constant is the flood's announces
  * per second.
  */
-const THRESHOLD = 100
-const FLOOD_RATE = 1000
-const FLOOD_MS = 6000
-const NEIGHBORS = 500
+const RATE_LIMIT_CHANGES_PER_SECOND = 100
+const FLOOD_ANNOUNCES_PER_SECOND = 1000
+const FLOOD_DURATION_MS = 6000
+const PEERS_BEHIND_ONE_ADDRESS = 500
 /** Time over which the peers behind one address arrive, and the idle time that follows. */
-const ARRIVAL_MS = 10_000
-const QUIET_MS = 30_000
+const PEER_ARRIVAL_PERIOD_MS = 10_000
+const IDLE_BEFORE_FLOOD_MS = 30_000
 /**
  * Interval between those peers' announces during the flood. One in so many announces (next constant) changes
  * the peer's state.
  */
-const NEIGHBOR_MS = 50
-const CHANGE_EVERY = 16
+const NEIGHBOR_ANNOUNCE_INTERVAL_MS = 50
+const ANNOUNCES_PER_STATE_CHANGE = 16
 /** Delay before an unanswered request is retried. */
 const RETRY_MS = 1500
 
@@ -63,8 +63,8 @@ class FloodClient implements SimulatedClient {
   private readonly world: WorkloadWorld
   private readonly number: number
   private readonly isFlood: boolean
-  private readonly ids = new Map<number, bigint>()
-  private readonly waiting = new Map<number, { from: Endpoint; request: Request }>()
+  private readonly connectionIds = new Map<number, bigint>()
+  private readonly pendingRequests = new Map<number, { from: Endpoint; request: Request }>()
 
   constructor(cluster: Cluster, number: number, floods: boolean) {
     this.world = cluster.world
@@ -73,7 +73,7 @@ class FloodClient implements SimulatedClient {
     cluster.floodClients.set(number, this)
   }
 
-  nextTotals(member: number, { address, port, infoHash, peerId, event, left }: AnnounceFields): void {
+  announce(member: number, { address, port, infoHash, peerId, event, left }: AnnounceFields): void {
     const transactionId = transactionOf(this.number, ++this.requests)
     const peer = peerName(false, [address], 0, port)
     const of = { swarms: [firstWord(infoHash)], peer, v6: false, leave: false, seeder: left === 0n }
@@ -102,16 +102,16 @@ class FloodClient implements SimulatedClient {
       port: ((port & 0xff) << 8) | (port >>> 8),
       urlData: new Uint8Array(0),
     }
-    this.waiting.set(transactionId, { from, request })
+    this.pendingRequests.set(transactionId, { from, request })
     this.send(member, transactionId)
   }
 
   private send(member: number, transactionId: number): void {
-    const { world, number, ids } = this
-    const waiting = this.waiting.get(transactionId)
+    const { world, number, connectionIds } = this
+    const waiting = this.pendingRequests.get(transactionId)
     if (waiting === undefined) return
     const { from, request } = waiting
-    const connectionId = ids.get(from.address[0]!)
+    const connectionId = connectionIds.get(from.address[0]!)
     const bytes =
       connectionId === undefined
         ? encodeRequest({ kind: 'connect', transactionId })
@@ -124,19 +124,19 @@ class FloodClient implements SimulatedClient {
 
   receive(member: number, to: Endpoint, bytes: Uint8Array): void {
     const response = decodeUdpResponse(bytes, to.family)
-    if (response.kind === 'refused' || !this.waiting.has(response.transactionId)) return
+    if (response.kind === 'refused' || !this.pendingRequests.has(response.transactionId)) return
     if (response.kind === 'connect') {
-      this.ids.set(to.address[0]!, response.connectionId)
+      this.connectionIds.set(to.address[0]!, response.connectionId)
       this.send(member, response.transactionId)
       return
     }
-    this.waiting.delete(response.transactionId)
+    this.pendingRequests.delete(response.transactionId)
     if (response.kind === 'announce') this.responded++
   }
 }
 
 /** Calls `runOnce` every `ms` until the returned function is called. */
-const every = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() => void) => {
+const repeatEvery = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() => void) => {
   let ended = false
   const next = (n: number): void => {
     if (ended) return
@@ -157,7 +157,10 @@ export type FloodOutcome = {
   readonly flood: { readonly responded: number; readonly rateLimited: number }
 }
 
-export const flood = async (seed: number, source: keyof typeof SOURCES): Promise<FloodOutcome> => {
+export const simulateFlood = async (
+  seed: number,
+  source: keyof typeof FLOOD_SOURCES,
+): Promise<FloodOutcome> => {
   const random = new Random(seed)
   const cluster = new Cluster({
     seed: random.nextUint32(),
@@ -174,51 +177,54 @@ export const flood = async (seed: number, source: keyof typeof SOURCES): Promise
     snapshotLogBytes: 64 * 1024,
     diskSpeed: { syncMs: 1, syncJitterMs: 0.1 },
     drift: 0.005,
-    changesPerSecond: THRESHOLD,
+    changesPerSecond: RATE_LIMIT_CHANGES_PER_SECOND,
     start: startMember,
     core: await coreFor(random.fork()),
   })
   const { clock, checkers, infoHashes } = cluster
   const pass = (ms: number): Promise<void> => {
     const ends = clock.now() + ms
-    return until(cluster, () => clock.nextDueMs() > ends)
+    return runUntil(cluster, () => clock.nextDueMs() > ends)
   }
   cluster.begin()
-  await until(cluster, () => cluster.leader() !== 0)
+  await runUntil(cluster, () => cluster.leader() !== 0)
 
   const neighbors = new FloodClient(cluster, 1001, false)
-  const peers = Array.from({ length: NEIGHBORS }, (_, i) => ({
+  const peers = Array.from({ length: PEERS_BEHIND_ONE_ADDRESS }, (_, i) => ({
     address: 0x01010132,
     port: 1000 + i,
     peerId: random.bytes(20),
     left: 1000n,
     infoHash: infoHashes[i % infoHashes.length]!,
   }))
-  const coming = every(clock, ARRIVAL_MS / NEIGHBORS, (n) => {
-    if (n < NEIGHBORS) neighbors.nextTotals(1 + (n % 3), { ...peers[n]!, event: EVENT_STARTED })
+  const coming = repeatEvery(clock, PEER_ARRIVAL_PERIOD_MS / PEERS_BEHIND_ONE_ADDRESS, (n) => {
+    if (n < PEERS_BEHIND_ONE_ADDRESS) neighbors.announce(1 + (n % 3), { ...peers[n]!, event: EVENT_STARTED })
   })
-  await pass(ARRIVAL_MS + QUIET_MS)
+  await pass(PEER_ARRIVAL_PERIOD_MS + IDLE_BEFORE_FLOOD_MS)
   coming()
 
   const flooding = new FloodClient(cluster, 1002, true)
   const torrent = random.bytes(20)
-  const target = random.pick(cluster.members().filter((n) => n !== cluster.leader()))
+  const target = random.pick(cluster.memberNodeNumbers().filter((n) => n !== cluster.leader()))
   const ends = [
-    every(clock, NEIGHBOR_MS, (n) => {
-      const one = peers[n % NEIGHBORS]!
-      if (n % CHANGE_EVERY === 0) one.left = 0n
-      neighbors.nextTotals(target, { ...one, event: n % CHANGE_EVERY === 0 ? EVENT_COMPLETED : EVENT_NONE })
+    repeatEvery(clock, NEIGHBOR_ANNOUNCE_INTERVAL_MS, (n) => {
+      const one = peers[n % PEERS_BEHIND_ONE_ADDRESS]!
+      if (n % ANNOUNCES_PER_STATE_CHANGE === 0) one.left = 0n
+      neighbors.announce(target, {
+        ...one,
+        event: n % ANNOUNCES_PER_STATE_CHANGE === 0 ? EVENT_COMPLETED : EVENT_NONE,
+      })
     }),
-    every(clock, 1000 / FLOOD_RATE, (n) => {
-      const of = { address: SOURCES[source](n), port: 1000 + (n % 60_000), peerId: random.bytes(20) }
-      flooding.nextTotals(target, { ...of, infoHash: torrent, event: EVENT_STARTED, left: 1000n })
+    repeatEvery(clock, 1000 / FLOOD_ANNOUNCES_PER_SECOND, (n) => {
+      const of = { address: FLOOD_SOURCES[source](n), port: 1000 + (n % 60_000), peerId: random.bytes(20) }
+      flooding.announce(target, { ...of, infoHash: torrent, event: EVENT_STARTED, left: 1000n })
     }),
   ]
-  await pass(FLOOD_MS / 2)
+  await pass(FLOOD_DURATION_MS / 2)
   cluster.crash(cluster.leader(), 'process')
-  await pass(FLOOD_MS / 2)
+  await pass(FLOOD_DURATION_MS / 2)
   for (const end of ends) end()
-  if (checkers.violation === null) await heal(cluster)
+  if (checkers.violation === null) await healAndAwaitRecovery(cluster)
   cluster.end()
   return {
     violation: checkers.violation,

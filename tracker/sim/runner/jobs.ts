@@ -12,7 +12,7 @@ export type Job = {
 }
 
 /** V8 semi-space size of a worker. Most of a run's allocations are short-lived. */
-const YOUNG_MB = 32
+const YOUNG_GENERATION_MB = 32
 
 /** Executes all runs from `next` with `jobs` workers. With one job, runs them in this process. */
 export const runJobs = async (jobs: number, job: Job): Promise<void> => {
@@ -20,16 +20,16 @@ export const runJobs = async (jobs: number, job: Job): Promise<void> => {
     for (let run = job.next(); run !== null; run = job.next()) job.done(run, await runSeed(run))
     return
   }
-  await Promise.all(Array.from({ length: jobs }, () => inProcesses(job)))
+  await Promise.all(Array.from({ length: jobs }, () => runInChildProcess(job)))
 }
 
 /** Feeds runs to one worker process, and starts a new one if it crashes. */
-const inProcesses = async (job: Job): Promise<void> => {
+const runInChildProcess = async (job: Job): Promise<void> => {
   let child: ChildProcess | null = null
   for (let run = job.next(); run !== null; run = job.next()) {
     child ??= fork(import.meta.filename, [], {
       serialization: 'advanced',
-      execArgv: [`--max-semi-space-size=${YOUNG_MB}`],
+      execArgv: [`--max-semi-space-size=${YOUNG_GENERATION_MB}`],
     })
     const outcome = await runInChild(child, run)
     job.done(run, outcome)

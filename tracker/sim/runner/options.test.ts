@@ -2,12 +2,12 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { RunTotals, readOptions, replay, runOf } from './options.ts'
+import { formatReplayCommand, RunTotals, readOptions, runOptionsForSeed } from './options.ts'
 
 test('defaults to 200 seeds with mixed cluster sizes; --seed runs one seed in one process', () => {
   const plain = readOptions([], 0)!
   assert.deepEqual([plain.from, plain.seeds, plain.members, plain.hours], [1, 200, 'mixed', 0])
-  const sizes = [1, 2, 3, 4, 5, 6].map((seed) => runOf(plain, seed).members)
+  const sizes = [1, 2, 3, 4, 5, 6].map((seed) => runOptionsForSeed(plain, seed).members)
   assert.deepEqual(sizes, [3, 3, 5, 3, 3, 5])
   const one = readOptions(['--seed', '9', '--jobs', '4'], 0)!
   assert.deepEqual([one.from, one.seeds, one.jobs], [9, 1, 1])
@@ -47,9 +47,9 @@ test('the printed replay command reproduces the run', () => {
     '--faults',
     'kill,jumpClock',
   ]
-  const run = runOf(readOptions(args, 0)!, 7)
-  const typed = replay(run).split(' ').slice(5)
-  assert.deepEqual(runOf(readOptions(typed, 0)!, 7), run)
+  const run = runOptionsForSeed(readOptions(args, 0)!, 7)
+  const typed = formatReplayCommand(run).split(' ').slice(5)
+  assert.deepEqual(runOptionsForSeed(readOptions(typed, 0)!, 7), run)
 })
 
 test('the summary lists failures by seed with replay commands, and ends with the totals', () => {
@@ -65,10 +65,10 @@ test('the summary lists failures by seed with replay commands, and ends with the
     counts: new Map(),
   }
   const end = { plan: '', trace: [], hash: 0, events: 0 }
-  sums.add(runOf(o, 5), { ...outcome, ...end, violation: 'm1 forgot\nall of it' })
-  sums.add(runOf(o, 4), { ...outcome, ...end, violation: 'm2 lied' })
-  sums.add(runOf(o, 6), { ...outcome, ...end })
-  const lines = sums.lines(o, 2)
+  sums.add(runOptionsForSeed(o, 5), { ...outcome, ...end, violation: 'm1 forgot\nall of it' })
+  sums.add(runOptionsForSeed(o, 4), { ...outcome, ...end, violation: 'm2 lied' })
+  sums.add(runOptionsForSeed(o, 6), { ...outcome, ...end })
+  const lines = sums.formatSummary(o, 2)
   assert.equal(lines.at(-1), 'sim: 1 passed, 2 failed')
   const failed = lines
     .slice(

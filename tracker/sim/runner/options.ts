@@ -2,8 +2,8 @@
 
 import { availableParallelism } from 'node:os'
 import { parseArgs } from 'node:util'
-import { CANARIES, type Canary } from '../host.ts'
 import type { EventKind } from '../env/trace.ts'
+import { CANARIES, type Canary } from '../host.ts'
 import { FAULT_KINDS, type Fault } from './faults.ts'
 import type { Outcome, RunOptions } from './run.ts'
 
@@ -65,44 +65,47 @@ export const readOptions = (args: readonly string[], nowSeconds: number): SimOpt
     },
   })
   if (values.help) return null
-  const hours = number('hours', values.hours)
+  const hours = parseNumberOption('hours', values.hours)
   const first = hours > 0 ? String(Math.floor(nowSeconds) * 1000) : '1'
   return {
-    from: whole('from', values.seed ?? values.from ?? first, 0),
-    seeds: values.seed !== undefined ? 1 : whole('seeds', values.seeds ?? '200', 1),
-    members: membersOf(values.members),
-    ticks: whole('ticks', values.ticks, 1),
-    jobs: values.trace || values.seed !== undefined ? 1 : whole('jobs', values.jobs ?? cores(), 1),
+    from: parseIntegerOption('from', values.seed ?? values.from ?? first, 0),
+    seeds: values.seed !== undefined ? 1 : parseIntegerOption('seeds', values.seeds ?? '200', 1),
+    members: parseMembersOption(values.members),
+    ticks: parseIntegerOption('ticks', values.ticks, 1),
+    jobs:
+      values.trace || values.seed !== undefined
+        ? 1
+        : parseIntegerOption('jobs', values.jobs ?? defaultJobCount(), 1),
     hours,
-    canary: canaryOf(values.canary),
-    faults: faultsOf(values.faults),
+    canary: parseCanaryOption(values.canary),
+    faults: parseFaultsOption(values.faults),
     trace: values.trace,
   }
 }
 
-const cores = (): string => String(availableParallelism())
+const defaultJobCount = (): string => String(availableParallelism())
 
-const number = (name: string, text: string): number => {
+const parseNumberOption = (name: string, text: string): number => {
   const n = Number(text)
   if (text.trim() === '' || !(n >= 0)) throw new RangeError(`--${name} must be a number, got "${text}"`)
   return n
 }
 
-const whole = (name: string, text: string, min: number): number => {
-  const n = number(name, text)
+const parseIntegerOption = (name: string, text: string, min: number): number => {
+  const n = parseNumberOption(name, text)
   if (!Number.isSafeInteger(n) || n < min)
     throw new RangeError(`--${name} must be an integer of at least ${min}, got "${text}"`)
   return n
 }
 
-const membersOf = (text: string): 3 | 5 | 'mixed' => {
+const parseMembersOption = (text: string): 3 | 5 | 'mixed' => {
   if (text === '3') return 3
   if (text === '5') return 5
   if (text === 'mixed') return text
   throw new RangeError(`--members must be 3, 5 or mixed, got "${text}"`)
 }
 
-const canaryOf = (name: string | undefined): Canary | null => {
+const parseCanaryOption = (name: string | undefined): Canary | null => {
   if (name === undefined) return null
   if (!(name in CANARIES)) throw new RangeError(`unknown canary ${name}: see --help`)
   return name as Canary
@@ -112,7 +115,7 @@ const canaryOf = (name: string | undefined): Canary | null => {
  * Parses a comma-separated list of fault names. Returns null, meaning all faults, for undefined. Throws
  * RangeError for an unknown name.
  */
-export const faultsOf = (names: string | undefined): readonly Fault[] | null => {
+export const parseFaultsOption = (names: string | undefined): readonly Fault[] | null => {
   if (names === undefined) return null
   return names.split(',').map((name) => {
     const fault = FAULT_KINDS.find((f) => f === name.trim())
@@ -122,7 +125,7 @@ export const faultsOf = (names: string | undefined): readonly Fault[] | null => 
 }
 
 /** Returns the run options for a seed. With `mixed`, every third seed has five members. */
-export const runOf = (
+export const runOptionsForSeed = (
   o: Pick<SimOptions, 'members' | 'ticks' | 'canary' | 'faults'>,
   seed: number,
 ): RunOptions => ({
@@ -137,7 +140,7 @@ export const runOf = (
 type Run = Omit<RunOptions, 'print'>
 
 /** Returns the command that replays a run. */
-export const replay = (run: Run): string =>
+export const formatReplayCommand = (run: Run): string =>
   `npm run sim -- tracker --seed ${run.seed} --members ${run.members} --ticks ${run.ticks}` +
   `${run.canary === null ? '' : ` --canary ${run.canary}`}` +
   `${run.faults === null ? '' : ` --faults ${run.faults.join(',')}`} --trace`
@@ -153,7 +156,7 @@ export const describeFailure = (run: Run, outcome: Outcome): string =>
     `  after ${(outcome.ms / 1000).toFixed(3)} s: ${outcome.faults} faults, ${outcome.responses} responses`,
     '  the last events of each member:',
     ...outcome.trace.slice(-TRACE_LINES).map((line) => `  ${line}`),
-    `  to reproduce: ${replay(run)}`,
+    `  to reproduce: ${formatReplayCommand(run)}`,
     '',
   ].join('\n')
 
@@ -180,46 +183,46 @@ const SUMMARY_EVENTS: readonly (readonly [EventKind, string])[] = [
 export class RunTotals {
   passed = 0
   readonly failed: { readonly run: Run; readonly message: string }[] = []
-  private responses = 0
-  private changes = 0
-  private faults = 0
+  private responseCount = 0
+  private changeCount = 0
+  private faultCount = 0
   private simulatedMs = 0
-  private slowest = { recoveryMs: 0, seed: 0 }
+  private slowestRecovery = { recoveryMs: 0, seed: 0 }
   private readonly counts = new Map<EventKind, number>()
 
-  get runs(): number {
+  get runCount(): number {
     return this.passed + this.failed.length
   }
 
   add(run: Run, outcome: Outcome): void {
-    this.responses += outcome.responses
-    this.changes += outcome.changes
-    this.faults += outcome.faults
+    this.responseCount += outcome.responses
+    this.changeCount += outcome.changes
+    this.faultCount += outcome.faults
     this.simulatedMs += outcome.ms
     for (const [kind, n] of outcome.counts) this.counts.set(kind, (this.counts.get(kind) ?? 0) + n)
-    if (outcome.recoveryMs > this.slowest.recoveryMs)
-      this.slowest = { recoveryMs: outcome.recoveryMs, seed: run.seed }
+    if (outcome.recoveryMs > this.slowestRecovery.recoveryMs)
+      this.slowestRecovery = { recoveryMs: outcome.recoveryMs, seed: run.seed }
     if (outcome.violation === null) this.passed++
     else this.failed.push({ run, message: outcome.violation.split('\n')[0]! })
   }
 
   /** Returns a one-line progress report. */
-  progress(seconds: number): string {
-    return `${this.runs} seeds, ${this.failed.length} failed, ${(this.runs / seconds).toFixed(1)} per second`
+  formatProgress(seconds: number): string {
+    return `${this.runCount} seeds, ${this.failed.length} failed, ${(this.runCount / seconds).toFixed(1)} per second`
   }
 
-  lines(o: SimOptions, seconds: number): string[] {
-    const { runs, counts, slowest, failed } = this
+  formatSummary(o: SimOptions, seconds: number): string[] {
+    const { runCount, counts, slowestRecovery, failed } = this
     const members = o.members === 'mixed' ? '3 and 5' : o.members
     return [
       ...(failed.length > 0 ? ['failed seeds:'] : []),
       ...failed
         .toSorted((a, b) => a.run.seed - b.run.seed)
-        .map(({ run, message }) => `  ${run.seed}  ${message}\n    ${replay(run)}`),
-      `${runs} schedules of ${members} members in ${seconds.toFixed(1)} s, ${o.jobs} in parallel: ` +
-        `${(runs / seconds).toFixed(1)} schedules/s; ${(this.simulatedMs / 3_600_000).toFixed(2)} hours simulated, ` +
-        `${this.faults} faults, ${this.changes} changes, ${this.responses} responses; ` +
-        `slowest recovery: ${(slowest.recoveryMs / 1000).toFixed(1)} s (seed ${slowest.seed})`,
+        .map(({ run, message }) => `  ${run.seed}  ${message}\n    ${formatReplayCommand(run)}`),
+      `${runCount} schedules of ${members} members in ${seconds.toFixed(1)} s, ${o.jobs} in parallel: ` +
+        `${(runCount / seconds).toFixed(1)} schedules/s; ${(this.simulatedMs / 3_600_000).toFixed(2)} hours simulated, ` +
+        `${this.faultCount} faults, ${this.changeCount} changes, ${this.responseCount} responses; ` +
+        `slowest recovery: ${(slowestRecovery.recoveryMs / 1000).toFixed(1)} s (seed ${slowestRecovery.seed})`,
       SUMMARY_EVENTS.map(([kind, name]) => `${counts.get(kind) ?? 0} ${name}`).join(', '),
       `sim: ${this.passed} passed, ${failed.length} failed`,
     ]

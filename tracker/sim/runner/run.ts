@@ -47,14 +47,14 @@ const QUIET_MS = 500
 /** Event limit that detects a livelock. */
 const MAX_EVENTS = 2_000_000
 
-let shared: { core: Core; random: { unit(): number } } | null = null
+let sharedCore: { core: Core; random: { unit(): number } } | null = null
 
 /**
  * Returns the core that all runs of a process share, after pointing its random source at this run's
  * generator.
  */
 export const coreFor = async (random: Random): Promise<Core> => {
-  if (shared === null) {
+  if (sharedCore === null) {
     const randomSource = { unit: () => 0.5 }
     let now = 0
     const core = await loadCore({
@@ -62,10 +62,10 @@ export const coreFor = async (random: Random): Promise<Core> => {
       now: () => (now += 0.001),
       reserveBytes: 16 * 1024 * 1024,
     })
-    shared = { core, random: randomSource }
+    sharedCore = { core, random: randomSource }
   }
-  shared.random.unit = () => random.nextFraction()
-  return shared.core
+  sharedCore.random.unit = () => random.nextFraction()
+  return sharedCore.core
 }
 
 export const runSeed = async (options: RunOptions): Promise<Outcome> => {
@@ -99,18 +99,18 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
   cluster.begin()
   // Most runs bootstrap before the faults start.
   if (random.chance(0.8))
-    await until(cluster, () => cluster.leader() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
+    await runUntil(cluster, () => cluster.leader() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
   const faults = new Faults(cluster, plan, random.fork())
   const ends = clock.now() + options.ticks * TICK_MS
-  await until(cluster, () => clock.nextDueMs() > ends)
+  await runUntil(cluster, () => clock.nextDueMs() > ends)
   faults.stop()
-  const recoveryMs = checkers.violation === null ? await heal(cluster) : 0
+  const recoveryMs = checkers.violation === null ? await healAndAwaitRecovery(cluster) : 0
   cluster.end()
-  if (checkers.violation?.includes(RaftPanic.name)) shared = null
+  if (checkers.violation?.includes(RaftPanic.name)) sharedCore = null
   return {
     violation: checkers.violation,
     plan: `${describePlan(plan)}${expires ? '; peers expire' : ''}`,
-    trace: trace.last(),
+    trace: trace.recentLines(),
     hash: trace.hash,
     events: trace.events,
     responses: checkers.responses,
@@ -123,7 +123,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
 }
 
 /** Runs the simulation until `done` returns true or a violation is found. */
-export const until = async (cluster: Cluster, done: () => boolean): Promise<void> => {
+export const runUntil = async (cluster: Cluster, done: () => boolean): Promise<void> => {
   for (let n = 0; cluster.checkers.violation === null && !done(); n++) {
     if (n === MAX_EVENTS) return cluster.checkers.fail(`livelock: more than ${MAX_EVENTS} events`)
     try {
@@ -140,14 +140,14 @@ export const until = async (cluster: Cluster, done: () => boolean): Promise<void
  * Heals the cluster, and checks that all clients get responses and all members converge. Returns the
  * simulated time that this took.
  */
-export const heal = async (cluster: Cluster): Promise<number> => {
+export const healAndAwaitRecovery = async (cluster: Cluster): Promise<number> => {
   const { clock, checkers, clients } = cluster
   cluster.heal()
   const from = clock.now()
   const before = clients.map((c) => c.responded)
   const clearMs = Math.max(from, cluster.connections.network.arrivedMs)
   const timedOut = (): boolean => clock.nextDueMs() > clearMs + PROGRESS_TIMEOUT_MS
-  await until(cluster, () => timedOut() || clients.every((c, i) => c.responded > before[i]!))
+  await runUntil(cluster, () => timedOut() || clients.every((c, i) => c.responded > before[i]!))
   clients.forEach((c, i) => {
     if (c.responded === before[i]! && checkers.violation === null)
       checkers.fail(
@@ -158,23 +158,24 @@ export const heal = async (cluster: Cluster): Promise<number> => {
   // Compare applied indexes too, because membership changes are not in the history but do affect the table.
   const converged = (): boolean =>
     cluster.leader() !== 0 &&
-    cluster.members().every((n) => checkers.appliedBy(n) === checkers.length) &&
-    new Set(cluster.members().map((n) => cluster.node(n).member?.applied)).size === 1 &&
+    cluster.memberNodeNumbers().every((n) => checkers.appliedIndexOf(n) === checkers.appliedEntryCount) &&
+    new Set(cluster.memberNodeNumbers().map((n) => cluster.node(n).member?.applied)).size === 1 &&
     clients.every((c) => !c.busy)
   // Check twice, with a pause in between for messages in flight.
   for (let round = 0; round < 2; round++) {
     const pause = clock.now() + round * QUIET_MS
-    await until(cluster, () => clock.nextDueMs() > pause)
-    await until(cluster, () => timedOut() || converged())
+    await runUntil(cluster, () => clock.nextDueMs() > pause)
+    await runUntil(cluster, () => timedOut() || converged())
     if (converged() || checkers.violation !== null) continue
-    const applied = cluster.members().map((n) => `m${n} ${checkers.appliedBy(n)}`)
+    const applied = cluster.memberNodeNumbers().map((n) => `m${n} ${checkers.appliedIndexOf(n)}`)
     checkers.fail(
-      `no progress: ${PROGRESS_TIMEOUT_MS} ms after the faults were cleared, members have applied ${applied.join(', ')} of ${checkers.length} entries`,
+      `no progress: ${PROGRESS_TIMEOUT_MS} ms after the faults were cleared, members have applied ${applied.join(', ')} of ${checkers.appliedEntryCount} entries`,
     )
   }
   for (const { number, copied, lost } of cluster.nodes)
     if (copied && !lost) checkers.fail(`m${number} restarted from an older copy of its disk and was admitted`)
-  if (checkers.violation === null) checkers.checkFinalState(cluster.members(), cluster.passkeys.acknowledged)
+  if (checkers.violation === null)
+    checkers.checkFinalState(cluster.memberNodeNumbers(), cluster.passkeys.acknowledged)
   cluster.trace.note(0, 'recovered')
   return clock.now() - from
 }

@@ -6,19 +6,20 @@ import { test } from 'node:test'
 import { describeFailure } from './options.ts'
 import { runSeed } from './run.ts'
 
-const run = async (seed: number, members: number, ticks: number) => {
+const runOneSeed = async (seed: number, members: number, ticks: number) => {
   const options = { seed, members, ticks, canary: null, faults: null }
   const outcome = await runSeed({ ...options, print: null })
   assert.equal(outcome.violation, null, describeFailure(options, outcome))
 }
 
-const runs = async (first: number, count: number, members: number, ticks: number): Promise<void> => {
-  for (let seed = first; seed < first + count; seed++) await run(seed, members, ticks)
+const runSeedRange = async (first: number, count: number, members: number, ticks: number): Promise<void> => {
+  for (let seed = first; seed < first + count; seed++) await runOneSeed(seed, members, ticks)
 }
 
-test('three members keep all invariants under faults and recover afterwards', () => runs(1, 24, 3, 30))
+test('three members keep all invariants under faults and recover afterwards', () =>
+  runSeedRange(1, 24, 3, 30))
 
-test('five members keep all invariants under faults and recover afterwards', () => runs(1, 6, 5, 25))
+test('five members keep all invariants under faults and recover afterwards', () => runSeedRange(1, 6, 5, 25))
 
 test('a seed always produces the same trace, and another seed a different one', async () => {
   const hash = async (seed: number): Promise<number> =>

@@ -2,12 +2,19 @@
 // failures. Seeds start at 1, or with `--hours` at a number derived from the current time.
 
 import { runJobs } from './jobs.ts'
-import { describeFailure, RunTotals, readOptions, runOf, type SimOptions, USAGE } from './options.ts'
+import {
+  describeFailure,
+  RunTotals,
+  readOptions,
+  runOptionsForSeed,
+  type SimOptions,
+  USAGE,
+} from './options.ts'
 
 /** Number of failures shown in full. Later ones show only the seed and the violation. */
-const SHOWN = 3
+const MAX_FAILURES_SHOWN_IN_FULL = 3
 /** Interval between progress reports. On a terminal, each overwrites the previous one. */
-const PROGRESS_TIMEOUT_MS = process.stdout.isTTY ? 500 : 30_000
+const PROGRESS_INTERVAL_MS = process.stdout.isTTY ? 500 : 30_000
 
 const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
@@ -15,7 +22,7 @@ const simulate = async (o: SimOptions): Promise<number> => {
   const totals = new RunTotals()
   const began = performance.now()
   const seconds = (): number => (performance.now() - began) / 1000
-  const line = (): string => `${totals.progress(seconds())}${o.hours > 0 ? '' : ` of ${o.seeds}`}`
+  const line = (): string => `${totals.formatProgress(seconds())}${o.hours > 0 ? '' : ` of ${o.seeds}`}`
   let started = 0
   let stopped = false
   let lastProgressMs = began
@@ -24,7 +31,7 @@ const simulate = async (o: SimOptions): Promise<number> => {
   })
   const clear = (): void => void (process.stdout.isTTY && process.stdout.write('\r\x1b[K'))
   const progress = (): void => {
-    if (performance.now() < lastProgressMs + PROGRESS_TIMEOUT_MS) return
+    if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) return
     lastProgressMs = performance.now()
     if (process.stdout.isTTY) process.stdout.write(`\r\x1b[K${line()}`)
     else print(line())
@@ -33,19 +40,19 @@ const simulate = async (o: SimOptions): Promise<number> => {
     next: () => {
       const more = o.hours > 0 ? seconds() < o.hours * 3600 : started < o.seeds
       if (stopped || !more) return null
-      return { ...runOf(o, o.from + started++), print: o.trace ? print : null }
+      return { ...runOptionsForSeed(o, o.from + started++), print: o.trace ? print : null }
     },
     done: (run, outcome) => {
       totals.add(run, outcome)
       progress()
       if (outcome.violation === null) return
       clear()
-      if (totals.failed.length <= SHOWN) print(describeFailure(run, outcome))
+      if (totals.failed.length <= MAX_FAILURES_SHOWN_IN_FULL) print(describeFailure(run, outcome))
       else print(`FAILED  seed ${run.seed}: ${outcome.violation.split('\n')[0]}`)
     },
   })
   clear()
-  for (const text of totals.lines(o, seconds())) print(text)
+  for (const text of totals.formatSummary(o, seconds())) print(text)
   return totals.failed.length === 0 ? 0 : 1
 }
 

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { BatchWriter, batchEntry, bootstrapEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { rehashTable, tableOf } from '../machine/backup-conversion.ts'
+import { loadTableFromChunks, rehashTable } from '../machine/backup-conversion.ts'
 import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import {
   DETAILS,
@@ -18,11 +18,11 @@ import {
   WORD_DETAILS,
   WORD_PASSKEY,
 } from '../table/change.ts'
-import { accountHeads, allocate, type Limits } from '../table/layout.ts'
+import { accountChainCount, allocate, type Limits } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
-import { addEntry, revokeEntry } from './credential-entry.ts'
-import { credentialNamed } from './credentials.ts'
+import { addCredentialEntry, revokeCredentialEntry } from './credential-entry.ts'
+import { findCredentialByName } from './credentials.ts'
 
 const LIMITS: Limits = {
   torrents: 256,
@@ -37,9 +37,9 @@ const LIMITS: Limits = {
 const NO_EVENTS = { onPart() {}, onBatch() {} }
 const PASSKEYS = ['anna', 'ben']
 const RUNS = 12
-const STEPS = 120
+const STEPS_PER_RUN = 120
 
-type Report = { readonly down: number; readonly up: number; readonly left: number }
+type TransferReport = { readonly down: number; readonly up: number; readonly left: number }
 
 /** One client in one torrent. A hybrid torrent has two info_hashes. */
 type Client = {
@@ -48,14 +48,14 @@ type Client = {
   readonly hashes: readonly number[]
   peerId: number
   /** Every report since the client started; the last one is current. Empty if it has not started. */
-  reports: Report[]
+  reports: TransferReport[]
 }
 
-class World {
+class AccountingHarness {
   store = new Store(allocate(LIMITS, true))
   private apply = new EntryApplier(this.store, NO_EVENTS)
-  private readonly numbers = new Map<string, number>()
-  private batch = 0
+  private readonly passkeyNumbers = new Map<string, number>()
+  private lastBatchNumber = 0
   private timeMs = 0
 
   constructor() {
@@ -68,8 +68,10 @@ class World {
       const spare = new Uint8Array(64).fill(1)
       // Accounts of passkeys with a peer limit are chained differently, so cover both kinds.
       const maxPeers = name === 'ben' ? 100 : 0
-      this.apply.apply(addEntry({ kind: 'passkey', name, maxPeers, madeSeconds: 0, mark: 0, spare }))
-      this.numbers.set(name, credentialNamed(this.store, 'passkey', name)!.number)
+      this.apply.apply(
+        addCredentialEntry({ kind: 'passkey', name, maxPeers, madeSeconds: 0, mark: 0, spare }),
+      )
+      this.passkeyNumbers.set(name, findCredentialByName(this.store, 'passkey', name)!.number)
     }
   }
 
@@ -77,9 +79,11 @@ class World {
     this.timeMs += ms
   }
 
-  report(client: Client, reports: Report, hash: number, flags: number, kind = PUT): void {
+  report(client: Client, reports: TransferReport, hash: number, flags: number, kind = PUT): void {
     this.apply.apply(
-      batchEntry(this.timeMs, [this.proposeBatch(7, ++this.batch, client, reports, hash, flags, kind)]),
+      batchEntry(this.timeMs, [
+        this.proposeBatch(7, ++this.lastBatchNumber, client, reports, hash, flags, kind),
+      ]),
     )
   }
 
@@ -88,7 +92,7 @@ class World {
     member: number,
     batch: number,
     client: Client,
-    reports: Report,
+    reports: TransferReport,
     hash: number,
     flags: number,
     kind = PUT,
@@ -102,7 +106,7 @@ class World {
     ;[reports.down, reports.left, reports.up].forEach((n, i) => {
       view.setBigUint64((WORD_DETAILS + 6 + 2 * i) * 4, BigInt(n))
     })
-    words[WORD_PASSKEY] = this.numbers.get(client.passkey)!
+    words[WORD_PASSKEY] = this.passkeyNumbers.get(client.passkey)!
     const writer = new BatchWriter(4096)
     writer.begin(member, 1, batch)
     writer.addChanges(0, { words, at: () => 0 }, 0, 1)
@@ -139,7 +143,7 @@ class World {
       yield* chunks
     }
     const key = [random.nextUint32() | 0, random.nextUint32() | 0, 3, 4]
-    this.store = rehashTable(await tableOf(each()), { level: 4, seed: 0, key })
+    this.store = rehashTable(await loadTableFromChunks(each()), { level: 4, seed: 0, key })
     this.apply = new EntryApplier(this.store, NO_EVENTS)
   }
 }
@@ -156,10 +160,14 @@ function drawClients(random: Random): Client[] {
 }
 
 /** Performs one random client action. Returns the client's final totals if it stopped, otherwise null. */
-function act(world: World, random: Random, client: Client): Report | null {
+function performRandomAction(
+  world: AccountingHarness,
+  random: Random,
+  client: Client,
+): TransferReport | null {
   const { reports, hashes } = client
   const last = reports.at(-1)
-  const each = (what: Report, flags = 0, kind = PUT): void => {
+  const each = (what: TransferReport, flags = 0, kind = PUT): void => {
     for (const hash of random.chance(0.5) ? hashes : hashes.toReversed()) {
       world.report(client, what, hash, flags, kind)
       if (random.chance(0.3)) world.report(client, what, hash, flags | IPV6, kind)
@@ -191,12 +199,12 @@ function act(world: World, random: Random, client: Client): Report | null {
 test("passkey totals match the clients' true traffic exactly", async () => {
   for (let seed = 1; seed <= RUNS; seed++) {
     const random = new Random(seed)
-    const world = new World()
+    const world = new AccountingHarness()
     const clients = drawClients(random)
     const ended = new Map(PASSKEYS.map((name) => [name, { down: 0, up: 0 }]))
-    for (let step = 0; step < STEPS; step++) {
+    for (let step = 0; step < STEPS_PER_RUN; step++) {
       const client = random.pick(clients)
-      const done = act(world, random, client)
+      const done = performRandomAction(world, random, client)
       if (done !== null) {
         const total = ended.get(client.passkey)!
         ended.set(client.passkey, { down: total.down + done.down, up: total.up + done.up })
@@ -216,7 +224,7 @@ test("passkey totals match the clients' true traffic exactly", async () => {
           downloadedBytes: down,
           uploadedBytes: up,
           peers,
-        } = credentialNamed(world.store, 'passkey', name)!
+        } = findCredentialByName(world.store, 'passkey', name)!
         assert.deepEqual({ down, up, peers }, wanted, `seed ${seed}, step ${step}: ${name}`)
       }
     }
@@ -224,8 +232,8 @@ test("passkey totals match the clients' true traffic exactly", async () => {
 })
 
 test('one passkey cannot use up the accounts that other passkeys need', () => {
-  const world = new World()
-  const maxAccounts = accountHeads(LIMITS)
+  const world = new AccountingHarness()
+  const maxAccounts = accountChainCount(LIMITS)
   const start = { down: 0, up: 0, left: 1 }
   const client = (passkey: string, number: number): Client => ({
     passkey,
@@ -237,14 +245,14 @@ test('one passkey cannot use up the accounts that other passkeys need', () => {
   for (let n = 1; n <= maxAccounts; n++) world.report(client('anna', n), start, n % 100, STARTED)
   world.report(client('ben', maxAccounts + 1), start, 1, STARTED)
   world.report(client('ben', maxAccounts + 1), { ...start, up: 5 }, 1, 0)
-  assert.equal(credentialNamed(world.store, 'passkey', 'anna')!.peers, maxAccounts / 4)
-  assert.equal(credentialNamed(world.store, 'passkey', 'ben')!.uploadedBytes, 5)
+  assert.equal(findCredentialByName(world.store, 'passkey', 'anna')!.peers, maxAccounts / 4)
+  assert.equal(findCredentialByName(world.store, 'passkey', 'ben')!.uploadedBytes, 5)
   assert.equal(world.store.counter('accounts_refused_full'), (maxAccounts * 3) / 4)
   assert.equal(world.store.peerCount, maxAccounts + 1)
 })
 
 test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no other peers', () => {
-  const world = new World()
+  const world = new AccountingHarness()
   const start = { down: 0, up: 0, left: 1 }
   const client = (passkey: string, number: number): Client => ({
     passkey,
@@ -261,12 +269,12 @@ test('revoking a passkey removes its IPv4 and IPv6 peers from all swarms and no 
   }
   // One of Ben's clients has switched to another passkey and must stay.
   world.report(client('anna', 3), start, 1, 0)
-  world.commit(revokeEntry({ kind: 'passkey', name: 'ben' }))
+  world.commit(revokeCredentialEntry({ kind: 'passkey', name: 'ben' }))
   world.wait(2)
   assert.deepEqual([world.store.peers4.inUse, world.store.peers6.inUse], [401, 200])
-  assert.equal(credentialNamed(world.store, 'passkey', 'anna')!.peers, 401)
+  assert.equal(findCredentialByName(world.store, 'passkey', 'anna')!.peers, 401)
   world.commit(settingsEntry({ passkeys: 'off' }))
-  world.commit(revokeEntry({ kind: 'passkey', name: 'anna' }))
+  world.commit(revokeCredentialEntry({ kind: 'passkey', name: 'anna' }))
   world.wait(2)
   assert.equal(world.store.peers4.inUse, 401, 'passkeys are not required')
 })
@@ -280,10 +288,10 @@ test("when two replicas admit a passkey's last client concurrently, the first in
     peerId: number,
     reports: [],
   })
-  const last = [(world: World) => world.proposeBatch(8, 1, client(200), start, 1, STARTED)]
+  const last = [(world: AccountingHarness) => world.proposeBatch(8, 1, client(200), start, 1, STARTED)]
   last.push((world) => world.proposeBatch(9, 1, client(201), start, 1, STARTED))
   const stays = [last, last.toReversed()].map((order) => {
-    const world = new World()
+    const world = new AccountingHarness()
     for (let n = 1; n < 100; n++) world.report(client(n), start, 1, STARTED)
     world.commit(
       batchEntry(
@@ -291,7 +299,7 @@ test("when two replicas admit a passkey's last client concurrently, the first in
         order.map((received) => received(world)),
       ),
     )
-    assert.equal(credentialNamed(world.store, 'passkey', 'ben')!.peers, 100)
+    assert.equal(findCredentialByName(world.store, 'passkey', 'ben')!.peers, 100)
     assert.equal(world.store.counter('peers_refused_by_passkey'), 1)
     const units = world.store.peers4.words
     const there = new Set(Array.from({ length: 128 * 64 }, (_, i) => units[i * 3]! - 0x01010100))

@@ -7,12 +7,12 @@
 import { DETAILS, HAS_PASSKEY, IPV6, peerTag, STARTED } from '../table/change.ts'
 import {
   ACCOUNT_WORDS,
-  accountsFrom,
   BUCKET_MS,
   C_ACCOUNTS,
   C_BUCKET,
   C_REVOKED,
   CREDENTIAL_WORDS,
+  firstAccountOffset,
   RECENT_REPORT_SLOTS,
   RECENT_REPORT_WORDS,
 } from '../table/layout.ts'
@@ -28,7 +28,7 @@ import {
   A_STAMP,
   A_UP,
   Accounts,
-  clientOf,
+  clientHashOf,
   downloadedIn,
   PASSKEY_NUMBER,
   PEER_ID,
@@ -37,6 +37,8 @@ import {
   uploadedIn,
 } from './accounts.ts'
 import {
+  credentialOffsetOf,
+  KIND_TOKEN,
   PASSKEYS_OFF,
   PASSKEYS_REQUIRED,
   passkeyMode,
@@ -47,14 +49,12 @@ import {
   R_PEERS,
   R_SEEN,
   R_UP,
-  recordOf,
-  TOKEN,
 } from './credentials.ts'
 
-const TOP = C_ACCOUNTS
-const FREE = C_ACCOUNTS + 1
-const IN_USE = C_ACCOUNTS + 2
-const SWEEP = C_ACCOUNTS + 3
+const ACCOUNT_TOP_WORD = C_ACCOUNTS
+const FREE_LIST_WORD = C_ACCOUNTS + 1
+const IN_USE_COUNT_WORD = C_ACCOUNTS + 2
+const SWEEP_CURSOR_WORD = C_ACCOUNTS + 3
 
 /**
  * Bytes that a 100 Gbit/s link carries in one time bucket. Faster growth of a total is ignored as
@@ -72,25 +72,25 @@ const HYBRID_WINDOW_BUCKETS = 1
 const SWEEP_ROUND_MS = 60_000
 const MIN_SWEEP_ACCOUNTS = 1024
 /** Accounts checked per second after a passkey is revoked, until all have been checked. */
-const SWEEP_REVOKED = 65_536
+const REVOCATION_SWEEP_ACCOUNTS_PER_SECOND = 65_536
 /** Maximum number of peers of revoked passkeys that are evicted in one step. */
 const MAX_EVICTIONS_PER_STEP = 1024
-const ACCOUNTS = bufferNumber('accounts')
-const CREDENTIALS = bufferNumber('credentials')
+const ACCOUNTS_BUFFER = bufferNumber('accounts')
+const CREDENTIALS_BUFFER = bufferNumber('credentials')
 /**
  * Maximum fraction of all accounts for one passkey, so that one user cannot stop accounting for the others.
  */
 const MAX_PASSKEY_SHARE = 0.25
 /** Time buckets of traffic that a peer's first announce may plausibly report: two hours. */
-const FIRST_BUCKETS = 450
+const FIRST_ANNOUNCE_MAX_BUCKETS = 450
 
 export class Accounting extends Accounts {
-  private readonly totals: Float64Array<SharedArrayBuffer>
+  private readonly credentialTotals: Float64Array<SharedArrayBuffer>
   private readonly reportKey = new Int32Array(4)
 
   constructor(store: Store) {
     super(store)
-    this.totals = new Float64Array(store.buffers.credentials)
+    this.credentialTotals = new Float64Array(store.buffers.credentials)
   }
 
   /**
@@ -106,7 +106,7 @@ export class Accounting extends Accounts {
     // If the passkey is below the limit over all torrents, it is below it in this one.
     if (maxPeers === 0 || C[r + R_PEERS]! < maxPeers) return true
     return (
-      this.find(words, hash, clientOf(words, hash + PEER_ID)) >= 0 ||
+      this.findAccount(words, hash, clientHashOf(words, hash + PEER_ID)) >= 0 ||
       this.hasCapacity(words, at, hash, maxPeers)
     )
   }
@@ -122,13 +122,17 @@ export class Accounting extends Accounts {
     const endpoint = endpointHashOf(words, at)
     let previousAccount = -1
     let clients = 0
-    for (let a = this.linkedOffset(this.headOf(words, hash, passkey, 0)); a >= 0; a = this.linkedOffset(a)) {
+    for (
+      let a = this.linkedOffset(this.chainHeadOf(words, hash, passkey, 0));
+      a >= 0;
+      a = this.linkedOffset(a)
+    ) {
       if (A[a + A_PASSKEY] !== passkey || A[a + A_HASH] !== words[hash]) continue
       clients++
       if (A[a + A_ENDPOINT] === endpoint) previousAccount = a
     }
     if (clients < maxPeers) return true
-    if (previousAccount >= 0) this.close(previousAccount)
+    if (previousAccount >= 0) this.closeAccount(previousAccount)
     return previousAccount >= 0
   }
 
@@ -138,36 +142,43 @@ export class Accounting extends Accounts {
    */
   private credentialOf(words: Int32Array, at: number, hash: number): number {
     if ((words[at]! & (HAS_PASSKEY | DETAILS)) !== (HAS_PASSKEY | DETAILS)) return -1
-    const r = recordOf(this.store, words[hash + PASSKEY_NUMBER]!)
-    return r >= 0 && (this.store.credentials[r + R_KIND]! & 0xff) !== TOKEN ? r : -1
+    const r = credentialOffsetOf(this.store, words[hash + PASSKEY_NUMBER]!)
+    return r >= 0 && (this.store.credentials[r + R_KIND]! & 0xff) !== KIND_TOKEN ? r : -1
   }
 
   /** Accounts for the applied record at words[at]. `leaving` is true if the peer stopped. */
-  count(words: Int32Array, at: number, hash: number, leaving: boolean): void {
+  recordAnnounce(words: Int32Array, at: number, hash: number, leaving: boolean): void {
     const r = this.credentialOf(words, at, hash)
     if (r < 0) return
-    const client = clientOf(words, hash + PEER_ID)
-    let a = this.find(words, hash, client)
+    const client = clientHashOf(words, hash + PEER_ID)
+    let a = this.findAccount(words, hash, client)
     const known = a >= 0
     if (!known && leaving) return
-    if (!known) a = this.open(words, hash, client, r)
+    if (!known) a = this.openAccount(words, hash, client, r)
     if (a < 0) {
       this.store.count('accounts_refused_full')
       return
     }
     this.guardAccount(a)
     this.words[a + A_ENDPOINT] = endpointHashOf(words, at)
-    this.add(a, r, words, hash, known, (words[at]! & STARTED) !== 0)
-    if (leaving) this.close(a)
+    this.addReportedBytes(a, r, words, hash, known, (words[at]! & STARTED) !== 0)
+    if (leaving) this.closeAccount(a)
   }
 
-  private add(a: number, r: number, words: Int32Array, hash: number, known: boolean, started: boolean): void {
-    const { store, amounts } = this
+  private addReportedBytes(
+    a: number,
+    r: number,
+    words: Int32Array,
+    hash: number,
+    known: boolean,
+    started: boolean,
+  ): void {
+    const { store, byteAmounts } = this
     const A = this.words
     const now = store.control[C_BUCKET]!
     const [d, u] = [(a + A_DOWN) / 2, (a + A_UP) / 2]
-    const [hadDown, hadUp] = [amounts[d]!, amounts[u]!]
-    const idleBuckets = known ? (now - A[a + A_STAMP]!) & 0xffff : FIRST_BUCKETS
+    const [hadDown, hadUp] = [byteAmounts[d]!, byteAmounts[u]!]
+    const idleBuckets = known ? (now - A[a + A_STAMP]!) & 0xffff : FIRST_ANNOUNCE_MAX_BUCKETS
     const down = this.plausibleAmount(downloadedIn(words, hash), hadDown, idleBuckets + 2)
     const up = this.plausibleAmount(uploadedIn(words, hash), hadUp, idleBuckets + 2)
     // Lower totals mean a delayed announce, data that failed its hash check, or a restarted client.
@@ -180,12 +191,13 @@ export class Accounting extends Accounts {
     const reportHash = reportHashOf(words, hash)
     const again = known && A[a + A_REPORT_HASH] === reportHash && A[a + A_STAMP] === now
     const hybridDuplicate =
-      downloadedDelta + uploadedDelta > 0 && this.isHybridDuplicate(a, reportHash, mixOf(fromDown, fromUp))
-    amounts[d] = restarted ? down : Math.max(fromDown, down)
-    amounts[u] = restarted ? up : Math.max(fromUp, up)
+      downloadedDelta + uploadedDelta > 0 &&
+      this.isHybridDuplicate(a, reportHash, hashByteTotals(fromDown, fromUp))
+    byteAmounts[d] = restarted ? down : Math.max(fromDown, down)
+    byteAmounts[u] = restarted ? up : Math.max(fromUp, up)
     A[a + A_REPORT_HASH] = reportHash
     A[a + A_STAMP] = now
-    if (!again && !hybridDuplicate) this.credit(r, downloadedDelta, uploadedDelta)
+    if (!again && !hybridDuplicate) this.creditPasskey(r, downloadedDelta, uploadedDelta)
   }
 
   /** Returns `amount`, or the previous total if no link could have carried the difference in `buckets`. */
@@ -207,7 +219,7 @@ export class Accounting extends Accounts {
     told[2] = reportHash
     told[3] = before
     const what = this.store.hashing.words(told, 0, 4)
-    const at = this.heads + (what & (RECENT_REPORT_SLOTS - 1)) * RECENT_REPORT_WORDS
+    const at = this.chainHeadCount + (what & (RECENT_REPORT_SLOTS - 1)) * RECENT_REPORT_WORDS
     const now = this.store.control[C_BUCKET]!
     const torrent = A[a + A_HASH]!
     if (A[at] === what && A[at + 1] !== torrent && ((now - A[at + 2]!) & 0xffff) <= HYBRID_WINDOW_BUCKETS)
@@ -219,8 +231,8 @@ export class Accounting extends Accounts {
     return false
   }
 
-  private credit(r: number, down: number, up: number): void {
-    const { store, totals: sums } = this
+  private creditPasskey(r: number, down: number, up: number): void {
+    const { store, credentialTotals: sums } = this
     const C = store.credentials
     this.guardCredential(r)
     Atomics.add(C, r, 1)
@@ -240,37 +252,37 @@ export class Accounting extends Accounts {
    * Opens an empty account and returns its offset. Returns -1 if the table is full or the passkey has used up
    * its share.
    */
-  private open(words: Int32Array, hash: number, client: number, r: number): number {
-    const maxPlausible = this.store.credentials[r + R_PEERS]! < this.heads * MAX_PASSKEY_SHARE
-    const a = maxPlausible ? this.allocate() : -1
+  private openAccount(words: Int32Array, hash: number, client: number, r: number): number {
+    const maxPlausible = this.store.credentials[r + R_PEERS]! < this.chainHeadCount * MAX_PASSKEY_SHARE
+    const a = maxPlausible ? this.allocateAccount() : -1
     if (a < 0) return -1
     const A = this.words
     const passkey = words[hash + PASSKEY_NUMBER]!
     A[a + A_PASSKEY] = passkey
     for (let i = 0; i < 5; i++) A[a + A_HASH + i] = words[hash + i]!
     A[a + A_CLIENT] = client
-    this.chain(a)
+    this.linkIntoChain(a)
     this.countPeer(r, 1)
     return a
   }
 
-  private chain(a: number): void {
+  private linkIntoChain(a: number): void {
     const A = this.words
     A[a + A_CHAINED] = this.chainKeyOf(A[a + A_PASSKEY]!, A[a + A_CLIENT]!)
-    const head = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
+    const head = this.chainHeadOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
     this.guardWords(head, 1)
     A[a] = A[head]!
-    A[head] = this.numberOf(a)
-    this.store.control[IN_USE]!++
+    A[head] = this.accountNumberOf(a)
+    this.store.control[IN_USE_COUNT_WORD]!++
   }
 
   /** Allocates a zeroed account and returns its word offset, or -1 if none is free. */
-  private allocate(): number {
+  private allocateAccount(): number {
     const c = this.store.control
-    let number = c[FREE]!
-    if (number === 0 && c[TOP]! >= this.heads) return -1
-    if (number === 0) number = ++c[TOP]!
-    else c[FREE] = this.words[this.offsetOf(number)]!
+    let number = c[FREE_LIST_WORD]!
+    if (number === 0 && c[ACCOUNT_TOP_WORD]! >= this.chainHeadCount) return -1
+    if (number === 0) number = ++c[ACCOUNT_TOP_WORD]!
+    else c[FREE_LIST_WORD] = this.words[this.offsetOf(number)]!
     const a = this.offsetOf(number)
     this.guardAccount(a)
     this.words.fill(0, a, a + ACCOUNT_WORDS)
@@ -278,21 +290,21 @@ export class Accounting extends Accounts {
   }
 
   /** Frees the account of a peer that has left. */
-  private close(a: number): void {
+  private closeAccount(a: number): void {
     const A = this.words
     const c = this.store.control
-    const number = this.numberOf(a)
-    let from = this.headOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
+    const number = this.accountNumberOf(a)
+    let from = this.chainHeadOf(A, a + A_HASH, A[a + A_PASSKEY]!, A[a + A_CHAINED]!)
     while (A[from] !== number) from = this.linkedOffset(from)
     this.guardWords(from, 1)
     this.guardAccount(a)
     A[from] = A[a]!
-    const r = recordOf(this.store, A[a + A_PASSKEY]!)
+    const r = credentialOffsetOf(this.store, A[a + A_PASSKEY]!)
     if (r >= 0) this.countPeer(r, -1)
     A.fill(0, a, a + ACCOUNT_WORDS)
-    A[a] = c[FREE]!
-    c[FREE] = number
-    c[IN_USE]!--
+    A[a] = c[FREE_LIST_WORD]!
+    c[FREE_LIST_WORD] = number
+    c[IN_USE_COUNT_WORD]!--
   }
 
   /**
@@ -302,26 +314,29 @@ export class Accounting extends Accounts {
   sweep(stepMs: number, lifetimeBuckets: number, evict: (hash: Int32Array, tag: number) => void): void {
     const A = this.words
     const c = this.store.control
-    const top = c[TOP]!
-    if (c[IN_USE] === 0) return
+    const top = c[ACCOUNT_TOP_WORD]!
+    if (c[IN_USE_COUNT_WORD] === 0) return
     const share = Math.max(MIN_SWEEP_ACCOUNTS, Math.ceil((top * stepMs) / SWEEP_ROUND_MS))
     const passkeysEnabled = passkeyMode(this.store) !== PASSKEYS_OFF
-    let remaining = Math.min(top, c[C_REVOKED] === 0 ? share : Math.max(share, SWEEP_REVOKED))
+    let remaining = Math.min(
+      top,
+      c[C_REVOKED] === 0 ? share : Math.max(share, REVOCATION_SWEEP_ACCOUNTS_PER_SECOND),
+    )
     let evictionsLeft = MAX_EVICTIONS_PER_STEP
-    let at = c[SWEEP]! % top
+    let at = c[SWEEP_CURSOR_WORD]! % top
     for (; remaining > 0 && evictionsLeft > 0; remaining--, at = (at + 1) % top) {
       if (c[C_REVOKED]! > 0) c[C_REVOKED]!--
       const a = this.offsetOf(at + 1)
       const passkey = A[a + A_PASSKEY]!
       if (passkey === 0) continue
-      const revoked = recordOf(this.store, passkey) < 0
+      const revoked = credentialOffsetOf(this.store, passkey) < 0
       if (revoked && passkeysEnabled) {
         evict(A.subarray(a + A_HASH, a + A_CLIENT), passkeyTag(A[a + A_CLIENT]!, passkey))
         evictionsLeft--
       }
-      if (revoked || ((c[C_BUCKET]! - A[a + A_STAMP]!) & 0xffff) > lifetimeBuckets) this.close(a)
+      if (revoked || ((c[C_BUCKET]! - A[a + A_STAMP]!) & 0xffff) > lifetimeBuckets) this.closeAccount(a)
     }
-    c[SWEEP] = at
+    c[SWEEP_CURSOR_WORD] = at
   }
 
   /**
@@ -330,17 +345,17 @@ export class Accounting extends Accounts {
    */
   copyFrom(from: Store): void {
     const theirs = new Int32Array(from.buffers.accounts)
-    for (let number = 1; number <= from.control[TOP]!; number++) {
+    for (let number = 1; number <= from.control[ACCOUNT_TOP_WORD]!; number++) {
       const b = this.offsetOf(number)
-      if (theirs[b + A_PASSKEY] === 0 || recordOf(this.store, theirs[b + A_PASSKEY]!) < 0) continue
-      const a = this.allocate()
+      if (theirs[b + A_PASSKEY] === 0 || credentialOffsetOf(this.store, theirs[b + A_PASSKEY]!) < 0) continue
+      const a = this.allocateAccount()
       this.words.set(theirs.subarray(b + 1, b + ACCOUNT_WORDS), a + 1)
-      this.chain(a)
+      this.linkIntoChain(a)
     }
   }
 
-  private numberOf(a: number): number {
-    return (a - accountsFrom(this.heads)) / ACCOUNT_WORDS + 1
+  private accountNumberOf(a: number): number {
+    return (a - firstAccountOffset(this.chainHeadCount)) / ACCOUNT_WORDS + 1
   }
 
   private guardAccount(a: number): void {
@@ -349,12 +364,12 @@ export class Accounting extends Accounts {
 
   private guardWords(from: number, count: number): void {
     const { cow } = this.store
-    if (cow.active) cow.beforeWrite(ACCOUNTS, from * 4, (from + count) * 4)
+    if (cow.active) cow.beforeWrite(ACCOUNTS_BUFFER, from * 4, (from + count) * 4)
   }
 
   private guardCredential(r: number): void {
     const { cow } = this.store
-    if (cow.active) cow.beforeWrite(CREDENTIALS, r * 4, (r + CREDENTIAL_WORDS) * 4)
+    if (cow.active) cow.beforeWrite(CREDENTIALS_BUFFER, r * 4, (r + CREDENTIAL_WORDS) * 4)
   }
 }
 
@@ -365,5 +380,5 @@ const endpointHashOf = (words: Int32Array, at: number): number => {
   return peerTag(words[at]! >>> 16, words[at + 1]!, b, c, d, 1)
 }
 
-const mixOf = (down: number, up: number): number =>
+const hashByteTotals = (down: number, up: number): number =>
   peerTag(down | 0, (down / 2 ** 32) | 0, up | 0, (up / 2 ** 32) | 0, 0, 1)

@@ -21,9 +21,16 @@
 // are the same.
 
 import { DETAILS, HAS_PASSKEY, peerTag } from '../table/change.ts'
-import { R_MAX_PEERS, recordOf } from './credentials.ts'
-import { ACCOUNT_WORDS, accountHeads, accountsFrom, BUCKET_MS, C_BUCKET, C_SETTINGS } from '../table/layout.ts'
+import {
+  ACCOUNT_WORDS,
+  accountChainCount,
+  BUCKET_MS,
+  C_BUCKET,
+  C_SETTINGS,
+  firstAccountOffset,
+} from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
+import { credentialOffsetOf, R_MAX_PEERS } from './credentials.ts'
 
 /** Word offsets in a change record, relative to its info_hash. */
 export const PEER_ID = 6
@@ -48,15 +55,15 @@ const MAX_CHAIN_LENGTH = 4096
 export class Accounts {
   protected readonly store: Store
   protected readonly words: Int32Array<SharedArrayBuffer>
-  protected readonly amounts: Float64Array<SharedArrayBuffer>
-  protected readonly heads: number
-  private readonly key = new Int32Array(7)
+  protected readonly byteAmounts: Float64Array<SharedArrayBuffer>
+  protected readonly chainHeadCount: number
+  private readonly hashInput = new Int32Array(7)
 
   constructor(store: Store) {
     this.store = store
     this.words = new Int32Array(store.buffers.accounts)
-    this.amounts = new Float64Array(store.buffers.accounts)
-    this.heads = accountHeads(store.buffers.limits)
+    this.byteAmounts = new Float64Array(store.buffers.accounts)
+    this.chainHeadCount = accountChainCount(store.buffers.limits)
   }
 
   /**
@@ -64,7 +71,7 @@ export class Accounts {
    * report, or its account is about to expire.
    */
   needsCommit(words: Int32Array, hash: number): boolean {
-    const a = this.find(words, hash, clientOf(words, hash + PEER_ID))
+    const a = this.findAccount(words, hash, clientHashOf(words, hash + PEER_ID))
     if (a < 0) return true
     const { control } = this.store
     const age = (control[C_BUCKET]! - this.words[a + A_STAMP]!) & 0xffff
@@ -78,10 +85,10 @@ export class Accounts {
    * Returns the word offset of the account for `client` and for the torrent and passkey of the record at
    * words[hash], or -1 if there is none.
    */
-  protected find(words: Int32Array, hash: number, client: number): number {
+  protected findAccount(words: Int32Array, hash: number, client: number): number {
     const A = this.words
     const passkey = words[hash + PASSKEY_NUMBER]!
-    let a = this.linkedOffset(this.headOf(words, hash, passkey, this.chainKeyOf(passkey, client)))
+    let a = this.linkedOffset(this.chainHeadOf(words, hash, passkey, this.chainKeyOf(passkey, client)))
     for (let i = 0; a >= 0 && i < MAX_CHAIN_LENGTH; i++, a = this.linkedOffset(a)) {
       if (A[a + A_CLIENT] !== client || A[a + A_PASSKEY] !== passkey) continue
       let j = 0
@@ -98,7 +105,7 @@ export class Accounts {
 
   /** Returns the word offset of an account by its 1-based number. */
   protected offsetOf(number: number): number {
-    return accountsFrom(this.heads) + (number - 1) * ACCOUNT_WORDS
+    return firstAccountOffset(this.chainHeadCount) + (number - 1) * ACCOUNT_WORDS
   }
 
   /**
@@ -106,16 +113,16 @@ export class Accounts {
    * clients in a torrent share a chain and can be counted.
    */
   protected chainKeyOf(passkey: number, client: number): number {
-    const r = recordOf(this.store, passkey)
+    const r = credentialOffsetOf(this.store, passkey)
     return r >= 0 && this.store.credentials[r + R_MAX_PEERS] !== 0 ? 0 : client
   }
 
-  protected headOf(words: Int32Array, hash: number, passkey: number, chained: number): number {
-    const { key } = this
-    for (let i = 0; i < 5; i++) key[i] = words[hash + i]!
-    key[5] = passkey
-    key[6] = chained
-    return this.store.hashing.words(key, 0, 7) & (this.heads - 1)
+  protected chainHeadOf(words: Int32Array, hash: number, passkey: number, chained: number): number {
+    const { hashInput } = this
+    for (let i = 0; i < 5; i++) hashInput[i] = words[hash + i]!
+    hashInput[5] = passkey
+    hashInput[6] = chained
+    return this.store.hashing.words(hashInput, 0, 7) & (this.chainHeadCount - 1)
   }
 }
 
@@ -123,7 +130,7 @@ export class Accounts {
  * Returns a nonzero hash of the peer_id. The `key` parameter is left out, because some clients change it with
  * every announce.
  */
-export const clientOf = (words: Int32Array, at: number): number =>
+export const clientHashOf = (words: Int32Array, at: number): number =>
   peerTag(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
 
 /**
@@ -131,9 +138,9 @@ export const clientOf = (words: Int32Array, at: number): number =>
  * passkey, the tag is derived from the passkey instead of the client's `key`. That lets a revocation find the
  * peer, and no other user can produce the same tag.
  */
-export const tagIn = (words: Int32Array, at: number, hash: number): number =>
+export const peerTagIn = (words: Int32Array, at: number, hash: number): number =>
   (words[at]! & (HAS_PASSKEY | DETAILS)) === (HAS_PASSKEY | DETAILS)
-    ? passkeyTag(clientOf(words, hash + PEER_ID), words[hash + PASSKEY_NUMBER]!)
+    ? passkeyTag(clientHashOf(words, hash + PEER_ID), words[hash + PASSKEY_NUMBER]!)
     : words[hash + 5]!
 
 export const passkeyTag = (client: number, passkey: number): number => peerTag(client, passkey, 0, 0, 0, 1)
@@ -143,9 +150,9 @@ export const uploadedIn = (words: Int32Array, hash: number): number => amountAt(
 
 /** Reads a 64-bit number in network order. Values above 2^53 lose precision. */
 const amountAt = (words: Int32Array, at: number): number =>
-  hostOrder(words[at]!) * 2 ** 32 + hostOrder(words[at + 1]!)
+  toHostByteOrder(words[at]!) * 2 ** 32 + toHostByteOrder(words[at + 1]!)
 
-const hostOrder = (w: number): number =>
+const toHostByteOrder = (w: number): number =>
   ((w << 24) | ((w & 0xff00) << 8) | ((w >>> 8) & 0xff00) | (w >>> 24)) >>> 0
 
 /** Returns a hash of the three totals of a change record. */

@@ -25,12 +25,12 @@ export class ConnectionIds {
   lo = 0
   hi = 0
   private readonly store: Store
-  private window = 0
+  private currentWindow = 0
   private graceWindows = 0
-  private k0 = 0
-  private k1 = 0
-  private old0 = 0
-  private old1 = 0
+  private currentKey0 = 0
+  private currentKey1 = 0
+  private previousKey0 = 0
+  private previousKey1 = 0
   private keySinceWindow = 0
   private nowMs = 0
   /** The window of the most recent provisional IDs, and the time until which they are accepted. */
@@ -49,29 +49,29 @@ export class ConnectionIds {
   refresh(graceWindows: number, nowMs = 0): void {
     const c = this.store.control
     this.nowMs = nowMs
-    this.window = Math.floor(this.store.times[C_TIME / 2]! / WINDOW_MS)
+    this.currentWindow = Math.floor(this.store.times[C_TIME / 2]! / WINDOW_MS)
     this.graceWindows = Math.min(200, graceWindows)
-    this.k0 = c[C_ID_KEYS]!
-    this.k1 = c[C_ID_KEYS + 1]!
-    this.old0 = c[C_ID_KEYS + 2]!
-    this.old1 = c[C_ID_KEYS + 3]!
+    this.currentKey0 = c[C_ID_KEYS]!
+    this.currentKey1 = c[C_ID_KEYS + 1]!
+    this.previousKey0 = c[C_ID_KEYS + 2]!
+    this.previousKey1 = c[C_ID_KEYS + 3]!
     this.keySinceWindow = c[C_ID_KEYS + 4]!
   }
 
   /** True once there is a key, which means that this member has applied the bootstrap entry. */
   get hasKey(): boolean {
-    return (this.k0 | this.k1) !== 0
+    return (this.currentKey0 | this.currentKey1) !== 0
   }
 
   /** Records that provisional IDs are being issued without a lease. */
   markProvisional(): void {
-    this.provisionalWindow = this.window
+    this.provisionalWindow = this.currentWindow
     this.provisionalUntilMs = this.nowMs + PROVISIONAL_MS
   }
 
   /** Computes the ID for an address in the current window and stores it in `lo` and `hi`. */
   generate(a0: number, a1: number, a2: number, a3: number): void {
-    this.hash(this.window, a0, a1, a2, a3)
+    this.hashAddress(this.currentWindow, a0, a1, a2, a3)
   }
 
   /**
@@ -79,15 +79,15 @@ export class ConnectionIds {
    * is a valid provisional ID.
    */
   check(lo: number, hi: number, a0: number, a1: number, a2: number, a3: number): boolean {
-    const behind = ((this.window + 1) & 0xff) - ((hi >>> 24) & 0xff)
+    const behind = ((this.currentWindow + 1) & 0xff) - ((hi >>> 24) & 0xff)
     let age = (behind & 0xff) - 1 // -1: next window, 0: current, 1: previous
     if (age > this.graceWindows + 1) {
       if (this.nowMs > this.provisionalUntilMs || hi >>> 24 !== (this.provisionalWindow & 0xff)) return false
-      age = this.window - this.provisionalWindow
+      age = this.currentWindow - this.provisionalWindow
     }
     const l = this.lo
     const h = this.hi
-    this.hash(this.window - age, a0, a1, a2, a3)
+    this.hashAddress(this.currentWindow - age, a0, a1, a2, a3)
     const good = this.lo === lo && this.hi === hi
     this.lo = l
     this.hi = h
@@ -98,9 +98,9 @@ export class ConnectionIds {
    * `hash` for an IPv4 address, unrolled like `Hashing.hashFiveWords` because almost every datagram needs it.
    */
   // biome-ignore format: four lines per round are easier to compare with the specification
-  private hash4(window: number, address: number): void {
+  private hashIpv4(window: number, address: number): void {
     const fresh = window >= this.keySinceWindow
-    const k0 = fresh ? this.k0 : this.old0, k1 = fresh ? this.k1 : this.old1, w = window | 0
+    const k0 = fresh ? this.currentKey0 : this.previousKey0, k1 = fresh ? this.currentKey1 : this.previousKey1, w = window | 0
     let v0 = k0, v1 = k1, v2 = 0x6c796765 ^ k0, v3 = 0x74656462 ^ k1
     v3 ^= address; v0 = (v0 + v1) | 0; v1 = ((v1 << 5) | (v1 >>> 27)) ^ v0; v0 = (v0 << 16) | (v0 >>> 16)
     v2 = (v2 + v3) | 0; v3 = ((v3 << 8) | (v3 >>> 24)) ^ v2
@@ -127,14 +127,14 @@ export class ConnectionIds {
     this.hi = ((v0 ^ v2) & 0xffffff) | ((w & 0xff) << 24)
   }
 
-  private hash(window: number, a0: number, a1: number, a2: number, a3: number): void {
+  private hashAddress(window: number, a0: number, a1: number, a2: number, a3: number): void {
     if ((a1 | a2 | a3) === 0) {
-      this.hash4(window, a0)
+      this.hashIpv4(window, a0)
       return
     }
     const fresh = window >= this.keySinceWindow
-    const k0 = fresh ? this.k0 : this.old0
-    const k1 = fresh ? this.k1 : this.old1
+    const k0 = fresh ? this.currentKey0 : this.previousKey0
+    const k1 = fresh ? this.currentKey1 : this.previousKey1
     let v0 = k0
     let v1 = k1
     let v2 = 0x6c796765 ^ k0

@@ -2,8 +2,8 @@
 // JSON. The proposer generates the secrets, so that every member applies the same ones. Rejects names that
 // are empty, too long or not printable.
 
-import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from './credentials.ts'
 import { CREDENTIAL, jsonEntry } from '../entries/entry.ts'
+import { type CredentialKind, MAX_CREDENTIAL_NAME_BYTES, type Role } from './credentials.ts'
 
 /**
  * Upper bound on a passkey's peer limit. Admitting a new peer scans all of the passkey's peers in the
@@ -54,7 +54,7 @@ export type NewCredential = {
   readonly spare: Uint8Array
 }
 
-const hex = (bytes: Uint8Array | null | undefined): string => Buffer.from(bytes ?? []).toString('hex')
+const toHex = (bytes: Uint8Array | null | undefined): string => Buffer.from(bytes ?? []).toString('hex')
 
 /** Validates a new credential. Returns an error message, or null if it is valid. */
 export function validateCredential(
@@ -71,43 +71,43 @@ export function validateCredential(
     return 'a token needs a role'
   if (credential.infoHash != null && (kind !== 'passkey' || credential.infoHash.length !== 20))
     return 'only a passkey can be restricted to a torrent, and the info_hash must have 20 bytes'
-  if (!isCount(credential.expirySeconds ?? 0))
+  if (!isUint32(credential.expirySeconds ?? 0))
     return `the expiry time of a ${kind} must be before 2106-02-07; omit it for a ${kind} that never expires`
-  if (!isCount(credential.maxPeers ?? 0) || (credential.maxPeers ?? 0) > MAX_PEER_LIMIT)
+  if (!isUint32(credential.maxPeers ?? 0) || (credential.maxPeers ?? 0) > MAX_PEER_LIMIT)
     return `invalid peer limit ${credential.maxPeers}: use at most ${MAX_PEER_LIMIT}, or 0 for no limit`
   return null
 }
 
-const isCount = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= 0xffffffff
+const isUint32 = (n: number): boolean => Number.isInteger(n) && n >= 0 && n <= 0xffffffff
 
 /** Returns the entry that adds a credential. Throws a RangeError if the credential is invalid. */
-export function addEntry(credential: NewCredential): Uint8Array {
+export function addCredentialEntry(credential: NewCredential): Uint8Array {
   const error = validateCredential(credential)
   if (error !== null) throw new RangeError(error)
   const { kind, name, role = '' as const, expirySeconds = 0, maxPeers = 0, madeSeconds, mark } = credential
-  return entryOf({
+  return encodeCredentialEntry({
     do: 'add',
     kind: toStoredKind(kind),
     name,
-    infoHash: hex(credential.infoHash),
+    infoHash: toHex(credential.infoHash),
     role,
-    tokenHash: hex(credential.tokenHash),
+    tokenHash: toHex(credential.tokenHash),
     expirySeconds,
     peersMost: maxPeers,
     madeSeconds,
     mark,
-    spare: hex(credential.spare),
+    spare: toHex(credential.spare),
   })
 }
 
-export const revokeEntry = (credential: { kind: CredentialKind; name: string }): Uint8Array =>
-  entryOf({ do: 'revoke', kind: toStoredKind(credential.kind), name: credential.name })
+export const revokeCredentialEntry = (credential: { kind: CredentialKind; name: string }): Uint8Array =>
+  encodeCredentialEntry({ do: 'revoke', kind: toStoredKind(credential.kind), name: credential.name })
 
 /**
  * Returns the entry that rotates the passkey signing key to `key` (32 random bytes). Passkeys signed with the
  * previous key stay valid until the next rotation.
  */
-export const rotateEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
-  entryOf({ do: 'rotate', key: hex(key) })
+export const rotateKeyEntry = ({ key }: { key: Uint8Array }): Uint8Array =>
+  encodeCredentialEntry({ do: 'rotate', key: toHex(key) })
 
-const entryOf = (change: CredentialChange): Uint8Array => jsonEntry(CREDENTIAL, 0, change)
+const encodeCredentialEntry = (change: CredentialChange): Uint8Array => jsonEntry(CREDENTIAL, 0, change)

@@ -3,34 +3,34 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { bootstrapEntry, clusterVersionEntry, settingsEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
+import { rehashSnapshot, withoutKeys } from '../machine/backup-conversion.ts'
+import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { allocate, limitsFor } from '../table/layout.ts'
+import { DEFAULT_SETTINGS } from '../table/settings.ts'
+import { Store } from '../table/store.ts'
 import {
-  addEntry,
+  addCredentialEntry,
   type NewCredential,
-  revokeEntry,
-  rotateEntry,
+  revokeCredentialEntry,
+  rotateKeyEntry,
   validateCredential,
 } from './credential-entry.ts'
 import {
   CredentialLookup,
   credentialKeys,
-  credentialNamed,
-  credentialNumbered,
-  credentialsOf,
   credentialsRevision,
+  findCredentialByName,
+  findCredentialByNumber,
+  listCredentials,
   passkeyMode,
   R_NUMBER,
 } from './credentials.ts'
-import { bootstrapEntry, clusterVersionEntry, settingsEntry } from '../entries/entry.ts'
-import { allocate, limitsFor } from '../table/layout.ts'
-import { DEFAULT_SETTINGS } from '../table/settings.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { rehashSnapshot, withoutKeys } from '../machine/backup-conversion.ts'
-import { Store } from '../table/store.ts'
 
 const LIMITS = limitsFor(32 << 20, false)
 const NO_EVENTS = { onPart() {}, onBatch() {} }
-const bytes = (length: number, byte: number): Uint8Array => new Uint8Array(length).fill(byte)
+const filledBytes = (length: number, byte: number): Uint8Array => new Uint8Array(length).fill(byte)
 
 function setUp(level = 4) {
   const store = new Store(allocate(LIMITS, true))
@@ -39,24 +39,30 @@ function setUp(level = 4) {
   apply.apply(bootstrapEntry({ ...own, idKey: [11, 22], limits: LIMITS, settings: DEFAULT_SETTINGS }))
   const add = (fields: Partial<NewCredential> & { name: string }): void =>
     apply.apply(
-      addEntry({ kind: 'passkey', madeSeconds: 1_700_000_000, mark: 7, spare: bytes(64, 9), ...fields }),
+      addCredentialEntry({
+        kind: 'passkey',
+        madeSeconds: 1_700_000_000,
+        mark: 7,
+        spare: filledBytes(64, 9),
+        ...fields,
+      }),
     )
   return { store, apply, add }
 }
 
 test('finds a passkey by number and by name, with all its fields', () => {
   const { store, add } = setUp()
-  add({ name: 'Anna', infoHash: bytes(20, 3), expirySeconds: 4_000_000_000, maxPeers: 3 })
+  add({ name: 'Anna', infoHash: filledBytes(20, 3), expirySeconds: 4_000_000_000, maxPeers: 3 })
   add({ name: 'Ümit' })
-  const anna = credentialNamed(store, 'passkey', 'Anna')!
+  const anna = findCredentialByName(store, 'passkey', 'Anna')!
   assert.deepEqual(
     [anna.number, anna.expirySeconds, anna.maxPeers, anna.madeSeconds, anna.mark, anna.seenSecondsAgo],
     [0x10000, 4_000_000_000, 3, 1_700_000_000, 7, null],
   )
-  assert.deepEqual(anna.infoHash, bytes(20, 3))
-  assert.deepEqual(credentialNumbered(store, anna.number), anna)
+  assert.deepEqual(anna.infoHash, filledBytes(20, 3))
+  assert.deepEqual(findCredentialByNumber(store, anna.number), anna)
   assert.deepEqual(
-    credentialsOf(store, 'passkey').map(({ name, infoHash }) => [name, infoHash === null]),
+    listCredentials(store, 'passkey').map(({ name, infoHash }) => [name, infoHash === null]),
     [
       ['Anna', false],
       ['Ümit', true],
@@ -72,13 +78,13 @@ test('finds a passkey by number and by name, with all its fields', () => {
 test('a revoked passkey stays invalid when its slot is reused', () => {
   const { store, apply, add } = setUp()
   add({ name: 'old' })
-  const { number } = credentialNamed(store, 'passkey', 'old')!
+  const { number } = findCredentialByName(store, 'passkey', 'old')!
   const revision = credentialsRevision(store)
-  apply.apply(revokeEntry({ kind: 'passkey', name: 'old' }))
+  apply.apply(revokeCredentialEntry({ kind: 'passkey', name: 'old' }))
   assert.notEqual(credentialsRevision(store), revision)
   assert.equal(new CredentialLookup(store).find(number), false)
   add({ name: 'new' })
-  assert.equal(credentialNamed(store, 'passkey', 'new')!.number, number + 0x10000)
+  assert.equal(findCredentialByName(store, 'passkey', 'new')!.number, number + 0x10000)
   assert.equal(new CredentialLookup(store).find(number), false)
 })
 
@@ -86,11 +92,11 @@ test('retires a slot that has used all generations, so that old passkeys cannot 
   const { store, apply, add } = setUp()
   add({ name: 'last' })
   store.credentials[R_NUMBER] = 0xffff0000
-  assert.equal(credentialNamed(store, 'passkey', 'last')!.number, 0xffff0000)
-  apply.apply(revokeEntry({ kind: 'passkey', name: 'last' }))
+  assert.equal(findCredentialByName(store, 'passkey', 'last')!.number, 0xffff0000)
+  apply.apply(revokeCredentialEntry({ kind: 'passkey', name: 'last' }))
   for (const name of ['new', 'newer']) add({ name })
   assert.deepEqual(
-    credentialsOf(store, 'passkey').map(({ number }) => number),
+    listCredentials(store, 'passkey').map(({ number }) => number),
     [0x10001, 0x10002],
   )
 })
@@ -100,36 +106,36 @@ test('names are unique per kind, and invalid operations are counted and ignored'
   add({ name: 'a' })
   add({ name: 'a', mark: 8 })
   add({ name: 'a', kind: 'key' })
-  apply.apply(revokeEntry({ kind: 'token', name: 'a' }))
-  assert.equal(credentialNamed(store, 'passkey', 'a')!.mark, 7)
-  assert.equal(credentialsOf(store, 'key').length, 1)
+  apply.apply(revokeCredentialEntry({ kind: 'token', name: 'a' }))
+  assert.equal(findCredentialByName(store, 'passkey', 'a')!.mark, 7)
+  assert.equal(listCredentials(store, 'key').length, 1)
   assert.equal(store.counter('credentials_refused'), 2)
 })
 
 test("stores a token's role and SHA-256", () => {
   const { store, add } = setUp()
-  add({ name: 'ops', kind: 'token', role: 'operator', tokenHash: bytes(32, 5) })
-  add({ name: 'passkey', infoHash: bytes(20, 6) })
-  const [token] = credentialsOf(store, 'token')
-  assert.deepEqual([token?.role, token?.tokenHash], ['operator', bytes(32, 5)])
+  add({ name: 'ops', kind: 'token', role: 'operator', tokenHash: filledBytes(32, 5) })
+  add({ name: 'passkey', infoHash: filledBytes(20, 6) })
+  const [token] = listCredentials(store, 'token')
+  assert.deepEqual([token?.role, token?.tokenHash], ['operator', filledBytes(32, 5)])
 })
 
 test('the first credential sets the signing keys, and a rotation keeps the previous key', () => {
   const { store, apply, add } = setUp()
   assert.deepEqual(credentialKeys(store).passkeyKey, null)
   add({ name: 'a', spare: Uint8Array.from({ length: 64 }, (_, i) => (i < 32 ? 1 : 2)) })
-  add({ name: 'b', spare: bytes(64, 3) })
+  add({ name: 'b', spare: filledBytes(64, 3) })
   const first = credentialKeys(store)
   assert.deepEqual(first, {
     generation: 1,
-    passkeyKey: bytes(32, 1),
+    passkeyKey: filledBytes(32, 1),
     previousPasskeyKey: null,
-    clientSecret: bytes(32, 2),
+    clientSecret: filledBytes(32, 2),
   })
-  apply.apply(rotateEntry({ key: bytes(32, 4) }))
+  apply.apply(rotateKeyEntry({ key: filledBytes(32, 4) }))
   const { generation, passkeyKey, previousPasskeyKey, clientSecret } = credentialKeys(store)
-  assert.deepEqual([generation, passkeyKey, previousPasskeyKey], [2, bytes(32, 4), bytes(32, 1)])
-  assert.deepEqual(clientSecret, bytes(32, 2))
+  assert.deepEqual([generation, passkeyKey, previousPasskeyKey], [2, filledBytes(32, 4), filledBytes(32, 1)])
+  assert.deepEqual(clientSecret, filledBytes(32, 2))
 })
 
 test('ignores credentials and the passkey setting below cluster version 4', () => {
@@ -148,20 +154,26 @@ test('accepts credentials once a restored older cluster is raised to version 4',
   for (const chunk of takeSnapshot(store).chunks()) restorer.add(chunk)
   restorer.finish()
   const apply = new EntryApplier(copy, NO_EVENTS)
-  const add = addEntry({ kind: 'passkey', name: 'a', madeSeconds: 0, mark: 0, spare: bytes(64, 1) })
+  const add = addCredentialEntry({
+    kind: 'passkey',
+    name: 'a',
+    madeSeconds: 0,
+    mark: 0,
+    spare: filledBytes(64, 1),
+  })
   apply.apply(add)
-  assert.equal(credentialNamed(copy, 'passkey', 'a'), null)
+  assert.equal(findCredentialByName(copy, 'passkey', 'a'), null)
   apply.apply(clusterVersionEntry(4, [0, 0, 0, 0]))
   apply.apply(add)
   apply.apply(settingsEntry({ passkeys: 'required' }))
-  assert.equal(credentialNamed(copy, 'passkey', 'a')?.number, 0x10000)
+  assert.equal(findCredentialByName(copy, 'passkey', 'a')?.number, 0x10000)
   assert.equal(passkeyMode(copy), 2)
 })
 
 test('a snapshot keeps all credentials, and a backup drops keys and tokens but keeps passkey numbers', async () => {
   const { store, add } = setUp()
-  add({ name: 'gone', kind: 'token', role: 'admin', tokenHash: bytes(32, 0x5c) })
-  add({ name: 'stays', spare: bytes(64, 0xc5) })
+  add({ name: 'gone', kind: 'token', role: 'admin', tokenHash: filledBytes(32, 0x5c) })
+  add({ name: 'stays', spare: filledBytes(64, 0xc5) })
   const copy = new Store(allocate(LIMITS, true))
   const restorer = new Restorer(copy)
   const chunks = Array.from(takeSnapshot(store).chunks(), (chunk) => chunk.slice())
@@ -170,7 +182,7 @@ test('a snapshot keeps all credentials, and a backup drops keys and tokens but k
   assert.equal(digest(copy), digest(store))
 
   const left = Buffer.concat(chunks.map(withoutKeys))
-  for (const keys of [bytes(8, 0x5c), bytes(8, 9)]) assert.equal(left.includes(keys), false)
+  for (const keys of [filledBytes(8, 0x5c), filledBytes(8, 9)]) assert.equal(left.includes(keys), false)
 
   async function* all(): AsyncGenerator<Uint8Array> {
     yield* chunks
@@ -179,8 +191,8 @@ test('a snapshot keeps all credentials, and a backup drops keys and tokens but k
   const again = new Restorer(restored)
   for await (const chunk of rehashSnapshot(all(), { level: 4, seed: 5, key: [1, 2, 3, 4] })) again.add(chunk)
   again.finish()
-  assert.deepEqual(credentialsOf(restored, 'token'), [])
-  assert.deepEqual(credentialsOf(restored, 'passkey'), credentialsOf(store, 'passkey'))
+  assert.deepEqual(listCredentials(restored, 'token'), [])
+  assert.deepEqual(listCredentials(restored, 'passkey'), listCredentials(store, 'passkey'))
   assert.deepEqual([credentialKeys(restored).passkeyKey, credentialKeys(restored).generation], [null, 1])
 })
 

@@ -38,9 +38,9 @@ export const CREDENTIALS_MIN_VERSION = 4
 export const MAX_CREDENTIAL_NAME_BYTES = 32
 
 export const KIND_PASSKEY = 1
-export const KEY = 2
-export const TOKEN = 3
-export const KINDS = ['', 'passkey', 'key', 'token'] as const
+export const KIND_KEY = 2
+export const KIND_TOKEN = 3
+export const CREDENTIAL_KINDS = ['', 'passkey', 'key', 'token'] as const
 export const ROLES = ['', 'reader', 'operator', 'admin'] as const
 export type CredentialKind = 'passkey' | 'key' | 'token'
 export type Role = 'reader' | 'operator' | 'admin'
@@ -112,7 +112,7 @@ export const credentialsRevision = (store: Store): number => Atomics.load(store.
  * Returns the word offset of the record with this number, or -1 if there is none. The read is unsynchronized,
  * so other threads than the writer may use it only as a hint.
  */
-export function recordOf(store: Store, number: number): number {
+export function credentialOffsetOf(store: Store, number: number): number {
   const k = (number & 0xffff) * CREDENTIAL_WORDS
   const C = store.credentials
   return C[k + R_KIND] !== 0 && C[k + R_NUMBER] === (number | 0) ? k : -1
@@ -172,18 +172,18 @@ function readRecord(store: Store, k: number, to: Int32Array): boolean {
   return false
 }
 
-export const credentialNumbered = (store: Store, number: number): Credential | null => {
+export const findCredentialByNumber = (store: Store, number: number): Credential | null => {
   const words = new Int32Array(CREDENTIAL_WORDS)
   const found = readRecord(store, (number & 0xffff) * CREDENTIAL_WORDS, words)
-  return found && words[R_NUMBER] === (number | 0) ? credentialOf(store, words) : null
+  return found && words[R_NUMBER] === (number | 0) ? decodeCredential(store, words) : null
 }
 
-export const credentialNamed = (store: Store, kind: CredentialKind, name: string): Credential | null =>
-  search(store, kind, nameWords(name)).found.find((found) => found.name === name) ?? null
+export const findCredentialByName = (store: Store, kind: CredentialKind, name: string): Credential | null =>
+  scanCredentials(store, kind, encodeName(name)).found.find((found) => found.name === name) ?? null
 
 /** Returns all credentials of a kind, sorted by name. */
-export const credentialsOf = (store: Store, kind: CredentialKind): Credential[] =>
-  search(store, kind, null).found.sort((a, b) => (a.name < b.name ? -1 : 1))
+export const listCredentials = (store: Store, kind: CredentialKind): Credential[] =>
+  scanCredentials(store, kind, null).found.sort((a, b) => (a.name < b.name ? -1 : 1))
 
 /** One page of credentials. `next` is the first slot of the next page, or 0 on the last page. */
 export type CredentialPage = { readonly found: Credential[]; readonly next: number }
@@ -192,15 +192,15 @@ export type CredentialPage = { readonly found: Credential[]; readonly next: numb
  * Returns up to `limit` credentials of a kind, starting at `slot`. Paging yields exactly once every
  * credential that exists throughout.
  */
-export const credentialsFrom = (
+export const readCredentialPage = (
   store: Store,
   kind: CredentialKind,
   slot: number,
   limit: number,
-): CredentialPage => search(store, kind, null, slot, limit)
+): CredentialPage => scanCredentials(store, kind, null, slot, limit)
 
 /** Scans the table for credentials of a kind. If `name` is not null, returns only those with that name. */
-function search(
+function scanCredentials(
   store: Store,
   kind: CredentialKind,
   name: Int32Array | null,
@@ -210,26 +210,26 @@ function search(
   const words = new Int32Array(CREDENTIAL_WORDS)
   const found: Credential[] = []
   const C = store.credentials
-  const wanted = KINDS.indexOf(kind)
+  const wanted = CREDENTIAL_KINDS.indexOf(kind)
   const end = Math.min(store.control[C_CREDENTIALS + 1]!, MAX_CREDENTIALS)
   for (let slot = from; slot < end; slot++) {
     const k = slot * CREDENTIAL_WORDS
     if ((C[k + R_KIND]! & 0xff) !== wanted) continue
-    if (name !== null && !isSame(C, k + R_NAME, name)) continue
+    if (name !== null && !wordsEqual(C, k + R_NAME, name)) continue
     if (found.length === limit) return { found, next: slot }
-    const credential = readRecord(store, k, words) ? credentialOf(store, words) : null
+    const credential = readRecord(store, k, words) ? decodeCredential(store, words) : null
     if (credential?.kind === kind) found.push(credential)
   }
   return { found, next: 0 }
 }
 
-function isSame(words: Int32Array, at: number, other: Int32Array): boolean {
+function wordsEqual(words: Int32Array, at: number, other: Int32Array): boolean {
   for (let i = 0; i < other.length; i++) if (words[at + i] !== other[i]) return false
   return true
 }
 
-function credentialOf(store: Store, words: Int32Array<ArrayBuffer>): Credential | null {
-  const kind = KINDS[words[R_KIND]! & 0xff] ?? ''
+function decodeCredential(store: Store, words: Int32Array<ArrayBuffer>): Credential | null {
+  const kind = CREDENTIAL_KINDS[words[R_KIND]! & 0xff] ?? ''
   if (kind === '') return null
   const amounts = new Float64Array(words.buffer)
   const hash = words.subarray(R_HASH, R_HASH + HASH_WORDS)
@@ -237,7 +237,7 @@ function credentialOf(store: Store, words: Int32Array<ArrayBuffer>): Credential 
   return {
     kind,
     number: words[R_NUMBER]! >>> 0,
-    name: nameIn(words),
+    name: decodeName(words),
     infoHash:
       kind !== 'passkey' || hash.every((word) => word === 0) ? null : new Uint8Array(hash.slice().buffer),
     role: ROLES[words[R_KIND]! >>> 8] || null,
@@ -255,7 +255,7 @@ function credentialOf(store: Store, words: Int32Array<ArrayBuffer>): Credential 
 }
 
 /** Decodes the name of a record. */
-function nameIn(words: Int32Array<ArrayBuffer>): string {
+function decodeName(words: Int32Array<ArrayBuffer>): string {
   const bytes = new Uint8Array(words.buffer, R_NAME * 4, NAME_WORDS * 4)
   const end = bytes.indexOf(0)
   return decoder.decode(end < 0 ? bytes : bytes.subarray(0, end))
@@ -264,7 +264,7 @@ function nameIn(words: Int32Array<ArrayBuffer>): string {
 const decoder = new TextDecoder()
 
 /** Encodes a name as it is stored in a record. */
-export function nameWords(name: string): Int32Array<ArrayBuffer> {
+export function encodeName(name: string): Int32Array<ArrayBuffer> {
   const bytes = new Uint8Array(MAX_CREDENTIAL_NAME_BYTES)
   new TextEncoder().encodeInto(name, bytes)
   return new Int32Array(bytes.buffer)

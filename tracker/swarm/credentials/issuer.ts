@@ -15,10 +15,11 @@ import {
 import { bufferNumber, type Store } from '../table/store.ts'
 import { type CredentialChange, fromStoredKind } from './credential-entry.ts'
 import {
+  CREDENTIAL_KINDS,
   CREDENTIALS_MIN_VERSION,
   credentialsRevision,
-  KINDS,
-  nameWords,
+  encodeName,
+  KIND_TOKEN,
   R_CREATED,
   R_EXPIRY,
   R_FREE,
@@ -29,41 +30,42 @@ import {
   R_NAME,
   R_NUMBER,
   ROLES,
-  TOKEN,
 } from './credentials.ts'
 
-const TOP = C_CREDENTIALS + 1
-const FREE = C_CREDENTIALS + 2
-const IN_USE = C_CREDENTIALS + 3
+const CREDENTIAL_TOP_WORD = C_CREDENTIALS + 1
+const FREE_LIST_WORD = C_CREDENTIALS + 2
+const IN_USE_COUNT_WORD = C_CREDENTIALS + 3
 /**
  * Size of each key in `control`: the passkey signing key, its predecessor, and the secret for client keys.
  */
 const KEY_WORDS = 8
-const PREVIOUS = C_CREDENTIAL_KEYS + KEY_WORDS
-const CLIENT_SECRET = C_CREDENTIAL_KEYS + 2 * KEY_WORDS
+const PREVIOUS_KEY_OFFSET = C_CREDENTIAL_KEYS + KEY_WORDS
+const CLIENT_SECRET_OFFSET = C_CREDENTIAL_KEYS + 2 * KEY_WORDS
 /** Number of times that a slot can be used. */
-const GENERATIONS = 0xffff
-const BUFFER = bufferNumber('credentials')
+const MAX_SLOT_GENERATIONS = 0xffff
+const CREDENTIALS_BUFFER = bufferNumber('credentials')
 
 export class CredentialIssuer {
   private readonly store: Store
   /** Index from kind and name to record offset, valid for the table at `revision`. */
-  private readonly names = new Map<string, number>()
+  private readonly offsetsByName = new Map<string, number>()
   private revision = -1
 
   constructor(store: Store) {
     this.store = store
   }
 
-  change(change: CredentialChange): void {
+  applyChange(change: CredentialChange): void {
     const { store } = this
     if (store.clusterVersion < CREDENTIALS_MIN_VERSION) return
-    if (this.revision !== credentialsRevision(store)) this.readNames()
+    if (this.revision !== credentialsRevision(store)) this.rebuildNameIndex()
     Atomics.add(store.control, C_CREDENTIALS, 1)
     if (change.do === 'add') this.add(change)
     else if (change.do === 'revoke')
-      this.revoke(keyOf(KINDS.indexOf(fromStoredKind(change.kind)), nameWords(change.name)))
-    else if (change.do === 'rotate') this.rotate(wordsOfHex(change.key, KEY_WORDS))
+      this.revoke(
+        nameIndexKey(CREDENTIAL_KINDS.indexOf(fromStoredKind(change.kind)), encodeName(change.name)),
+      )
+    else if (change.do === 'rotate') this.rotateKey(wordsOfHex(change.key, KEY_WORDS))
     Atomics.add(store.control, C_CREDENTIALS, 1)
     this.revision = credentialsRevision(store)
   }
@@ -71,10 +73,10 @@ export class CredentialIssuer {
   private add(request: CredentialChange & { do: 'add' }): void {
     const { store } = this
     const c = store.control
-    const kind = KINDS.indexOf(fromStoredKind(request.kind))
-    const name = nameWords(request.name)
-    const key = keyOf(kind, name)
-    const k = kind <= 0 || name[0] === 0 || this.names.has(key) ? -1 : this.allocate()
+    const kind = CREDENTIAL_KINDS.indexOf(fromStoredKind(request.kind))
+    const name = encodeName(request.name)
+    const key = nameIndexKey(kind, name)
+    const k = kind <= 0 || name[0] === 0 || this.offsetsByName.has(key) ? -1 : this.allocateSlot()
     if (k < 0) {
       store.count('credentials_refused')
       return
@@ -92,64 +94,64 @@ export class CredentialIssuer {
       R_HASH,
     )
     words.set(name, R_NAME)
-    this.write(k, words)
-    this.names.set(key, k)
-    c[IN_USE]!++
+    this.writeRecord(k, words)
+    this.offsetsByName.set(key, k)
+    c[IN_USE_COUNT_WORD]!++
     const spare = wordsOfHex(request.spare, 2 * KEY_WORDS)
-    if (isZero(c, C_CREDENTIAL_KEYS)) this.rotate(spare.subarray(0, KEY_WORDS))
-    if (isZero(c, CLIENT_SECRET)) c.set(spare.subarray(KEY_WORDS), CLIENT_SECRET)
+    if (isKeyUnset(c, C_CREDENTIAL_KEYS)) this.rotateKey(spare.subarray(0, KEY_WORDS))
+    if (isKeyUnset(c, CLIENT_SECRET_OFFSET)) c.set(spare.subarray(KEY_WORDS), CLIENT_SECRET_OFFSET)
   }
 
   /** Allocates a record and returns its word offset, or -1 if the table is full. */
-  private allocate(): number {
+  private allocateSlot(): number {
     const c = this.store.control
-    const free = c[FREE]! - 1
+    const free = c[FREE_LIST_WORD]! - 1
     if (free >= 0) {
-      c[FREE] = this.store.credentials[free * CREDENTIAL_WORDS + R_FREE]!
+      c[FREE_LIST_WORD] = this.store.credentials[free * CREDENTIAL_WORDS + R_FREE]!
       return free * CREDENTIAL_WORDS
     }
-    if (c[TOP]! >= MAX_CREDENTIALS) return -1
-    return c[TOP]!++ * CREDENTIAL_WORDS
+    if (c[CREDENTIAL_TOP_WORD]! >= MAX_CREDENTIALS) return -1
+    return c[CREDENTIAL_TOP_WORD]!++ * CREDENTIAL_WORDS
   }
 
   private revoke(key: string): void {
     const { store } = this
     const c = store.control
-    const k = this.names.get(key)
+    const k = this.offsetsByName.get(key)
     if (k === undefined) {
       store.count('credentials_refused')
       return
     }
-    this.write(k, emptied(store.credentials[k + R_NUMBER]!, c))
-    c[IN_USE]!--
+    this.writeRecord(k, releaseCredentialSlot(store.credentials[k + R_NUMBER]!, c))
+    c[IN_USE_COUNT_WORD]!--
     c[C_REVOKED] = c[C_ACCOUNTS]!
-    this.names.delete(key)
+    this.offsetsByName.delete(key)
   }
 
-  private rotate(key: Int32Array): void {
+  private rotateKey(key: Int32Array): void {
     const c = this.store.control
-    c.copyWithin(PREVIOUS, C_CREDENTIAL_KEYS, PREVIOUS)
+    c.copyWithin(PREVIOUS_KEY_OFFSET, C_CREDENTIAL_KEYS, PREVIOUS_KEY_OFFSET)
     c.set(key, C_CREDENTIAL_KEYS)
     c[C_PASSKEY_GENERATION]!++
   }
 
   /** Overwrites a record under its seqlock. */
-  private write(k: number, words: Int32Array): void {
+  private writeRecord(k: number, words: Int32Array): void {
     const { credentials, cow } = this.store
-    if (cow.active) cow.beforeWrite(BUFFER, k * 4, (k + CREDENTIAL_WORDS) * 4)
+    if (cow.active) cow.beforeWrite(CREDENTIALS_BUFFER, k * 4, (k + CREDENTIAL_WORDS) * 4)
     Atomics.add(credentials, k, 1)
     credentials.set(words.subarray(1), k + 1)
     Atomics.add(credentials, k, 1)
   }
 
-  private readNames(): void {
+  private rebuildNameIndex(): void {
     const { credentials, control } = this.store
-    this.names.clear()
-    for (let slot = 0; slot < control[TOP]!; slot++) {
+    this.offsetsByName.clear()
+    for (let slot = 0; slot < control[CREDENTIAL_TOP_WORD]!; slot++) {
       const k = slot * CREDENTIAL_WORDS
       const kind = credentials[k + R_KIND]! & 0xff
       if (kind === 0) continue
-      this.names.set(keyOf(kind, credentials.subarray(k + R_NAME, k + R_NAME + KEY_WORDS)), k)
+      this.offsetsByName.set(nameIndexKey(kind, credentials.subarray(k + R_NAME, k + R_NAME + KEY_WORDS)), k)
     }
   }
 }
@@ -162,13 +164,14 @@ export class CredentialIssuer {
 export function copyCredentials(from: Store, to: Store): void {
   const [a, b] = [from.control, to.control]
   b[C_PASSKEY_GENERATION] = a[C_PASSKEY_GENERATION]!
-  for (const word of [C_CREDENTIALS, TOP, FREE, IN_USE]) b[word] = a[word]!
-  to.credentials.set(from.credentials.subarray(0, a[TOP]! * CREDENTIAL_WORDS))
-  for (let slot = 0; slot < a[TOP]!; slot++) {
+  for (const word of [C_CREDENTIALS, CREDENTIAL_TOP_WORD, FREE_LIST_WORD, IN_USE_COUNT_WORD])
+    b[word] = a[word]!
+  to.credentials.set(from.credentials.subarray(0, a[CREDENTIAL_TOP_WORD]! * CREDENTIAL_WORDS))
+  for (let slot = 0; slot < a[CREDENTIAL_TOP_WORD]!; slot++) {
     const k = slot * CREDENTIAL_WORDS
-    if ((to.credentials[k + R_KIND]! & 0xff) !== TOKEN) continue
-    to.credentials.set(emptied(to.credentials[k + R_NUMBER]!, b), k)
-    b[IN_USE]!--
+    if ((to.credentials[k + R_KIND]! & 0xff) !== KIND_TOKEN) continue
+    to.credentials.set(releaseCredentialSlot(to.credentials[k + R_NUMBER]!, b), k)
+    b[IN_USE_COUNT_WORD]!--
   }
 }
 
@@ -177,12 +180,12 @@ export function copyCredentials(from: Store, to: Store): void {
  * slot that has used all generations is retired instead, because reusing a number would make its first
  * passkey valid again.
  */
-function emptied(number: number, control: Int32Array): Int32Array {
+function releaseCredentialSlot(number: number, control: Int32Array): Int32Array {
   const words = new Int32Array(CREDENTIAL_WORDS)
   words[R_NUMBER] = number
-  if (number >>> 16 < GENERATIONS) {
-    words[R_FREE] = control[FREE]!
-    control[FREE] = (number & 0xffff) + 1
+  if (number >>> 16 < MAX_SLOT_GENERATIONS) {
+    words[R_FREE] = control[FREE_LIST_WORD]!
+    control[FREE_LIST_WORD] = (number & 0xffff) + 1
   }
   return words
 }
@@ -192,13 +195,13 @@ export function withoutTokens(records: Uint8Array): Uint8Array {
   const copy = Uint8Array.from(records)
   const words = new Int32Array(copy.buffer)
   for (let k = 0; k < words.length; k += CREDENTIAL_WORDS)
-    if ((words[k + R_KIND]! & 0xff) === TOKEN) words.fill(0, k + R_HASH, k + R_NAME)
+    if ((words[k + R_KIND]! & 0xff) === KIND_TOKEN) words.fill(0, k + R_HASH, k + R_NAME)
   return copy
 }
 
-const keyOf = (kind: number, name: Int32Array): string => `${kind} ${name.join()}`
+const nameIndexKey = (kind: number, name: Int32Array): string => `${kind} ${name.join()}`
 
-const isZero = (c: Int32Array, at: number): boolean =>
+const isKeyUnset = (c: Int32Array, at: number): boolean =>
   c.subarray(at, at + KEY_WORDS).every((word) => word === 0)
 
 function wordsOfHex(text: string, words: number): Int32Array {

@@ -20,10 +20,10 @@
 // tracker/swarm/credentials/credential-entry.ts.
 
 import type { AccessList, AccessOperation } from '../table/access.ts'
-import { compact, loggedWords } from '../table/change.ts'
+import { compactRecord, loggedWords } from '../table/change.ts'
 import type { Limits } from '../table/layout.ts'
 import type { Settings } from '../table/settings.ts'
-import { MAX_REFRESH_BYTES, PADDING, packRefreshes } from './refreshes.ts'
+import { MAX_REFRESH_BYTES, PADDING_BYTE, packRefreshes } from './refreshes.ts'
 
 export const BATCH = 1
 export const SETTINGS = 2
@@ -36,16 +36,16 @@ export const REPLACE = 8
 export const CREDENTIAL = 9
 export const NETWORKS = 10
 export const AUDIT_EVENT = 11
-const VERSION = 1
+const ENTRY_FORMAT_VERSION = 1
 
 export const ENTRY_WORDS = 4
 export const SECTION_WORDS = 6
 export const PART_WORDS = 4
-export const CHANGES = 0
-export const REFRESHES = 1
-export const PUBLICATIONS = 2
+export const PART_CHANGES = 0
+export const PART_REFRESHES = 1
+export const PART_PUBLICATIONS = 2
 
-export const OPERATIONS: readonly AccessOperation[] = ['replace', 'add', 'remove', 'off']
+export const ACCESS_OPERATIONS: readonly AccessOperation[] = ['replace', 'add', 'remove', 'off']
 
 /** Secret key of the hash tables: four random words. */
 export type HashKey = readonly [number, number, number, number]
@@ -75,13 +75,13 @@ export type BootstrapRecord = {
 /** Builds one member's numbered batch from the changes, refreshes and publications of its front ends. */
 export class BatchWriter {
   private readonly words: Int32Array<ArrayBuffer>
-  private readonly packed: Uint8Array
-  private keys = new Uint32Array(1024)
-  private at = SECTION_WORDS
+  private readonly packedBytes: Uint8Array
+  private refreshSortKeys = new Uint32Array(1024)
+  private writeOffset = SECTION_WORDS
 
   constructor(maxBytes: number) {
     this.words = new Int32Array(maxBytes >>> 2)
-    this.packed = new Uint8Array(this.words.buffer)
+    this.packedBytes = new Uint8Array(this.words.buffer)
   }
 
   begin(member: number, incarnation: number, number: number): void {
@@ -91,11 +91,11 @@ export class BatchWriter {
     w[2] = incarnation
     w[3] = number
     w[5] = 0
-    this.at = SECTION_WORDS
+    this.writeOffset = SECTION_WORDS
   }
 
   get empty(): boolean {
-    return this.at === SECTION_WORDS
+    return this.writeOffset === SECTION_WORDS
   }
 
   /**
@@ -107,46 +107,46 @@ export class BatchWriter {
     first: number,
     count: number,
   ): number {
-    const part = this.at
+    const part = this.writeOffset
     let at = part + PART_WORDS
     let n = 0
     for (; n < count; n++) {
       const from = ring.at((first + n) | 0)
       if (at + loggedWords(ring.words[from]!) > this.words.length) break
-      at += compact(ring.words, from, this.words, at)
+      at += compactRecord(ring.words, from, this.words, at)
     }
-    if (n > 0) this.part(part, producer, CHANGES, first, n, at)
+    if (n > 0) this.writePartHeader(part, producer, PART_CHANGES, first, n, at)
     return n
   }
 
   /** Adds refresh words. Returns how many fitted. */
   addRefreshes(producer: number, words: Int32Array, count: number): number {
-    const part = this.at
+    const part = this.writeOffset
     const from = (part + PART_WORDS) * 4
-    const n = Math.min(count, Math.floor((this.packed.length - from) / MAX_REFRESH_BYTES))
+    const n = Math.min(count, Math.floor((this.packedBytes.length - from) / MAX_REFRESH_BYTES))
     if (n <= 0) return 0
-    if (n > this.keys.length) this.keys = new Uint32Array(2 * n)
-    const to = packRefreshes(words, n, this.keys, this.packed, from)
+    if (n > this.refreshSortKeys.length) this.refreshSortKeys = new Uint32Array(2 * n)
+    const to = packRefreshes(words, n, this.refreshSortKeys, this.packedBytes, from)
     const end = (to + 3) >>> 2
-    this.packed.fill(PADDING, to, end * 4)
-    this.part(part, producer, REFRESHES, 0, n, end)
+    this.packedBytes.fill(PADDING_BYTE, to, end * 4)
+    this.writePartHeader(part, producer, PART_REFRESHES, 0, n, end)
     return n
   }
 
   /** Adds publication records, numbered from `first`. Returns how many fitted. */
   addPublications(producer: number, records: readonly Int32Array[], first: number): number {
-    const part = this.at
+    const part = this.writeOffset
     let at = part + PART_WORDS
     let n = 0
     for (; n < records.length && at + records[n]!.length <= this.words.length; n++) {
       this.words.set(records[n]!, at)
       at += records[n]!.length
     }
-    if (n > 0) this.part(part, producer, PUBLICATIONS, first, n, at)
+    if (n > 0) this.writePartHeader(part, producer, PART_PUBLICATIONS, first, n, at)
     return n
   }
 
-  private part(
+  private writePartHeader(
     part: number,
     producer: number,
     what: number,
@@ -160,19 +160,19 @@ export class BatchWriter {
     w[part + 2] = count
     w[part + 3] = end - part - PART_WORDS
     w[5]!++
-    this.at = end
+    this.writeOffset = end
   }
 
   /** Returns the encoded section as a view, which is valid until the next `begin`. */
   bytes(): Uint8Array {
-    this.words[4] = this.at
-    return new Uint8Array(this.words.buffer, 0, this.at * 4)
+    this.words[4] = this.writeOffset
+    return new Uint8Array(this.words.buffer, 0, this.writeOffset * 4)
   }
 }
 
-function header(kind: number, timeMs: number, words: number): { bytes: Uint8Array; view: Int32Array } {
+function allocateEntry(kind: number, timeMs: number, words: number): { bytes: Uint8Array; view: Int32Array } {
   const view = new Int32Array(words)
-  view[0] = kind | (VERSION << 8)
+  view[0] = kind | (ENTRY_FORMAT_VERSION << 8)
   view[1] = timeMs
   view[2] = Math.floor(timeMs / 2 ** 32)
   return { bytes: new Uint8Array(view.buffer), view }
@@ -182,7 +182,7 @@ function header(kind: number, timeMs: number, words: number): { bytes: Uint8Arra
 export function batchEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
   let words = ENTRY_WORDS
   for (const s of sections) words += s.length >>> 2
-  const { bytes, view } = header(BATCH, timeMs, words)
+  const { bytes, view } = allocateEntry(BATCH, timeMs, words)
   view[3] = sections.length
   let at = ENTRY_WORDS * 4
   for (const s of sections) {
@@ -194,7 +194,7 @@ export function batchEntry(timeMs: number, sections: readonly Uint8Array[]): Uin
 
 export function jsonEntry(kind: number, timeMs: number, value: unknown): Uint8Array {
   const text = new TextEncoder().encode(JSON.stringify(value))
-  const { bytes, view } = header(kind, timeMs, ENTRY_WORDS + Math.ceil(text.length / 4))
+  const { bytes, view } = allocateEntry(kind, timeMs, ENTRY_WORDS + Math.ceil(text.length / 4))
   view[3] = text.length
   bytes.set(text, ENTRY_WORDS * 4)
   return bytes
@@ -204,15 +204,15 @@ const renameKey = (object: object, from: string, to: string): object =>
   Object.fromEntries(Object.entries(object).map(([key, value]) => [key === from ? to : key, value]))
 
 /** The log stores the `passkeys` setting under the key `tickets`, which every release reads. */
-const toStored = (settings: Partial<Settings>): object => renameKey(settings, 'passkeys', 'tickets')
-const fromStored = (stored: object): Partial<Settings> => renameKey(stored, 'tickets', 'passkeys')
+const toStoredSettings = (settings: Partial<Settings>): object => renameKey(settings, 'passkeys', 'tickets')
+const fromStoredSettings = (stored: object): Partial<Settings> => renameKey(stored, 'tickets', 'passkeys')
 
 export const bootstrapEntry = (bootstrap: BootstrapRecord): Uint8Array =>
-  jsonEntry(BOOTSTRAP, 0, { ...bootstrap, settings: toStored(bootstrap.settings) })
+  jsonEntry(BOOTSTRAP, 0, { ...bootstrap, settings: toStoredSettings(bootstrap.settings) })
 
 /** Returns the entry that updates the given settings and leaves the others unchanged. */
 export const settingsEntry = (settings: Partial<Settings>): Uint8Array =>
-  jsonEntry(SETTINGS, 0, toStored(settings))
+  jsonEntry(SETTINGS, 0, toStoredSettings(settings))
 
 /**
  * Returns the entry that raises the cluster version. Propose it only when every member supports that version.
@@ -248,8 +248,8 @@ export function accessEntry(
 ): Uint8Array {
   if (hashes.length % 20 !== 0)
     throw new RangeError(`the info_hash list has ${hashes.length} bytes, which is not a multiple of 20`)
-  const { bytes, view } = header(ACCESS, 0, ENTRY_WORDS + 1 + hashes.length / 4)
-  view[3] = list | (OPERATIONS.indexOf(operation) << 8)
+  const { bytes, view } = allocateEntry(ACCESS, 0, ENTRY_WORDS + 1 + hashes.length / 4)
+  view[3] = list | (ACCESS_OPERATIONS.indexOf(operation) << 8)
   view[4] = revision
   bytes.set(hashes, (ENTRY_WORDS + 1) * 4)
   return bytes
@@ -263,8 +263,8 @@ export function networksEntry(
 ): Uint8Array {
   if (networks.length % 20 !== 0)
     throw new RangeError(`the network list has ${networks.length} bytes, which is not a multiple of 20`)
-  const { bytes, view } = header(NETWORKS, 0, ENTRY_WORDS + 1 + networks.length / 4)
-  view[3] = OPERATIONS.indexOf(operation)
+  const { bytes, view } = allocateEntry(NETWORKS, 0, ENTRY_WORDS + 1 + networks.length / 4)
+  view[3] = ACCESS_OPERATIONS.indexOf(operation)
   view[4] = revision
   bytes.set(networks, (ENTRY_WORDS + 1) * 4)
   return bytes
@@ -276,7 +276,7 @@ export function restoreChunkEntry(
   number: number,
   chunk: Int32Array,
 ): Uint8Array {
-  const { bytes, view } = header(RESTORE_CHUNK, 0, ENTRY_WORDS + 2 + chunk.length)
+  const { bytes, view } = allocateEntry(RESTORE_CHUNK, 0, ENTRY_WORDS + 2 + chunk.length)
   view.set([number, ...restore], 3)
   view.set(chunk, ENTRY_WORDS + 2)
   return bytes
@@ -288,7 +288,7 @@ export function replaceEntry(
   chunks: number,
   onlyEmpty: boolean,
 ): Uint8Array {
-  const { bytes, view } = header(REPLACE, 0, ENTRY_WORDS + 3)
+  const { bytes, view } = allocateEntry(REPLACE, 0, ENTRY_WORDS + 3)
   view.set([chunks, ...restore, onlyEmpty ? 1 : 0], 3)
   return bytes
 }
@@ -296,23 +296,24 @@ export function replaceEntry(
 const entryKind = (data: Uint8Array): number => (data.length >= 16 ? data[0]! : 0)
 
 /** Parses the JSON payload of an entry. */
-export function jsonOf(words: Int32Array): unknown {
+export function decodeJsonEntry(words: Int32Array): unknown {
   const text = new Uint8Array(words.buffer, words.byteOffset + ENTRY_WORDS * 4, words[3]!).slice()
   return JSON.parse(new TextDecoder().decode(text))
 }
 
 /** Parses the payload of a settings entry. */
-export const settingsOf = (words: Int32Array): Partial<Settings> => fromStored(jsonOf(words) as object)
+export const decodeSettingsEntry = (words: Int32Array): Partial<Settings> =>
+  fromStoredSettings(decodeJsonEntry(words) as object)
 
 /** Parses the payload of a bootstrap entry. */
-export function bootstrapOf(words: Int32Array): BootstrapRecord {
-  const stored = jsonOf(words) as BootstrapRecord
-  return { ...stored, settings: fromStored(stored.settings) as Settings }
+export function decodeBootstrapEntry(words: Int32Array): BootstrapRecord {
+  const stored = decodeJsonEntry(words) as BootstrapRecord
+  return { ...stored, settings: fromStoredSettings(stored.settings) as Settings }
 }
 
 /** Returns the bootstrap record in `data`, or null if it is another kind of entry. */
 export function readBootstrapRecord(data: Uint8Array): BootstrapRecord | null {
   if (entryKind(data) !== BOOTSTRAP) return null
   const copy = data.slice()
-  return bootstrapOf(new Int32Array(copy.buffer, 0, copy.length >>> 2))
+  return decodeBootstrapEntry(new Int32Array(copy.buffer, 0, copy.length >>> 2))
 }

@@ -17,13 +17,13 @@ const unpack = (bytes: Uint8Array, count: number): number[] => {
   unpackRefreshes(bytes, 0, bytes.length, count, (some, n) => void words.push(...some.subarray(0, n)))
   return words
 }
-const ordered = (words: readonly number[]): number[] => [...words].sort((a, b) => a - b)
+const sortAscending = (words: readonly number[]): number[] => [...words].sort((a, b) => a - b)
 
 test('round-trips arbitrary words', () => {
   fc.assert(
     fc.property(fc.array(fc.integer()), (words) => {
       const bytes = pack(words)
-      assert.deepEqual(ordered(unpack(bytes, words.length)), ordered(words))
+      assert.deepEqual(sortAscending(unpack(bytes, words.length)), sortAscending(words))
       assert.ok(areValidRefreshes(bytes, words.length))
       assert.ok(!areValidRefreshes(bytes, words.length + 1))
       assert.ok(words.length === 0 || !areValidRefreshes(bytes.subarray(0, bytes.length - 1), words.length))

@@ -28,16 +28,16 @@ export const refreshedUnit = (family: Family, word: number): number =>
  */
 export const MAX_REFRESH_BYTES = 5
 
-const MORE = 0x80
+const VARINT_CONTINUATION_BIT = 0x80
 /** Pads the last word. It is a continuation byte, so it cannot be read as a complete refresh. */
-export const PADDING = MORE
+export const PADDING_BYTE = VARINT_CONTINUATION_BIT
 
 /**
  * Rotates a refresh word so that family and unit are the high bits, which makes neighbors in the table
  * numerically close.
  */
-const keyOf = (word: number): number => (word << 6) | (word >>> 26)
-const wordOf = (key: number): number => (key >>> 6) | (key << 26)
+const toSortKey = (word: number): number => (word << 6) | (word >>> 26)
+const fromSortKey = (key: number): number => (key >>> 6) | (key << 26)
 
 /**
  * Packs words[0..count) into `bytes` at `at` and returns the end offset. `bytes` needs MAX_REFRESH_BYTES per
@@ -51,7 +51,7 @@ export function packRefreshes(
   at: number,
 ): number {
   const sorted = keys.subarray(0, count)
-  for (let i = 0; i < count; i++) sorted[i] = keyOf(words[i]!)
+  for (let i = 0; i < count; i++) sorted[i] = toSortKey(words[i]!)
   sorted.sort()
   let to = at
   let last = 0
@@ -59,13 +59,13 @@ export function packRefreshes(
     const key = sorted[i]!
     let rest = key - last
     last = key
-    for (; rest >= MORE; rest >>>= 7) bytes[to++] = (rest & 0x7f) | MORE
+    for (; rest >= VARINT_CONTINUATION_BIT; rest >>>= 7) bytes[to++] = (rest & 0x7f) | VARINT_CONTINUATION_BIT
     bytes[to++] = rest
   }
   return to
 }
 
-const unpacked = new Int32Array(256)
+const unpackBuffer = new Int32Array(256)
 
 /** Unpacks `count` refreshes from bytes[from..to) and passes them to `take` in batches, as words[0..n). */
 export function unpackRefreshes(
@@ -81,17 +81,17 @@ export function unpackRefreshes(
   for (let i = 0; i < count && at < to; i++) {
     let byte = bytes[at++]!
     let distance = byte & 0x7f
-    for (let shift = 7; byte >= MORE && at < to; shift += 7) {
+    for (let shift = 7; byte >= VARINT_CONTINUATION_BIT && at < to; shift += 7) {
       byte = bytes[at++]!
       distance |= (byte & 0x7f) << shift
     }
     key = (key + distance) | 0
-    unpacked[n++] = wordOf(key)
-    if (n < unpacked.length) continue
-    take(unpacked, n)
+    unpackBuffer[n++] = fromSortKey(key)
+    if (n < unpackBuffer.length) continue
+    take(unpackBuffer, n)
     n = 0
   }
-  take(unpacked, n)
+  take(unpackBuffer, n)
 }
 
 /** True if `bytes` holds exactly `count` packed refreshes, followed only by padding. */
@@ -99,10 +99,10 @@ export function areValidRefreshes(bytes: Uint8Array, count: number): boolean {
   let at = 0
   for (let i = 0; i < count; i++) {
     const from = at
-    while (at < bytes.length && bytes[at]! >= MORE) at++
+    while (at < bytes.length && bytes[at]! >= VARINT_CONTINUATION_BIT) at++
     at++
     if (at > bytes.length || at - from > MAX_REFRESH_BYTES) return false
   }
   if (count < 0 || bytes.length - at >= 4) return false
-  return bytes.subarray(at).every((byte) => byte === PADDING)
+  return bytes.subarray(at).every((byte) => byte === PADDING_BYTE)
 }

@@ -9,7 +9,7 @@ import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 import { EntryApplier } from './apply.ts'
 
-const MEMBER = 2 ** 40 + 5
+const MEMBER_ID = 2 ** 40 + 5
 
 test('applies the next batch and ignores duplicates and gaps across number wraparound', () => {
   const limits = limitsFor(16 * 1024 * 1024, false)
@@ -25,7 +25,7 @@ test('applies the next batch and ignores duplicates and gaps across number wrapa
   )
   const writer = new BatchWriter(1024)
   const apply = (number: number): void => {
-    writer.begin(MEMBER, 1, number)
+    writer.begin(MEMBER_ID, 1, number)
     log.apply(batchEntry(0, [writer.bytes()]))
   }
   apply(1)
@@ -35,5 +35,5 @@ test('applies the next batch and ignores duplicates and gaps across number wrapa
   }
   const round = [2 ** 31 - 1, -(2 ** 31), -(2 ** 31) + 1, -1, 0, 1]
   assert.deepEqual(taken, [1, ...round])
-  assert.deepEqual(log.lastBatch(MEMBER), { incarnation: 1, number: 1 })
+  assert.deepEqual(log.lastBatch(MEMBER_ID), { incarnation: 1, number: 1 })
 })

@@ -7,34 +7,34 @@ import type { CredentialChange } from '../credentials/credential-entry.ts'
 import { CredentialIssuer } from '../credentials/issuer.ts'
 import {
   ACCESS,
+  ACCESS_OPERATIONS,
   AUDIT_EVENT,
   type AuditEvent,
   BATCH,
   BOOTSTRAP,
   type BootstrapRecord,
-  bootstrapOf,
-  CHANGES,
   CLUSTER_VERSION,
   CREDENTIAL,
+  decodeBootstrapEntry,
+  decodeJsonEntry,
+  decodeSettingsEntry,
   ENTRY_WORDS,
   type HashKey,
   ID_KEY,
-  jsonOf,
   NETWORKS,
-  OPERATIONS,
+  PART_CHANGES,
+  PART_PUBLICATIONS,
   PART_WORDS,
-  PUBLICATIONS,
   REPLACE,
   RESTORE_CHUNK,
   SECTION_WORDS,
   SETTINGS,
-  settingsOf,
 } from '../entries/entry.ts'
 import { unpackRefreshes } from '../entries/refreshes.ts'
 import { sweep } from '../peers/expiry.ts'
 import { closeSocketOwner, removeSocketOwners, renewSocketOwner } from '../peers/socket-owners.ts'
 import { Table } from '../peers/table.ts'
-import { FIRST_LEVEL } from '../peers/torrent-index.ts'
+import { INITIAL_INDEX_LEVEL } from '../peers/torrent-index.ts'
 import { rehash } from '../snapshot/rehash.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
 import { Staging } from '../snapshot/staging.ts'
@@ -63,7 +63,7 @@ import {
   DEFAULT_SETTINGS,
   readSettings,
   type Settings,
-  settingsAt,
+  settingsForClusterVersion,
   validateSettings,
   writeSettings,
 } from '../table/settings.ts'
@@ -71,7 +71,7 @@ import type { Store } from '../table/store.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
 /** Maximum advance of cluster time per entry, in milliseconds. */
-export const MAX_STEP_MS = 2000
+export const MAX_CLOCK_STEP_MS = 2000
 
 export type ApplierEvents = {
   /**
@@ -122,48 +122,48 @@ export class EntryApplier {
     }
     this.bytes.set(data)
     const w = this.words
-    this.advance((w[1]! >>> 0) + w[2]! * 2 ** 32)
+    this.advanceClusterTime((w[1]! >>> 0) + w[2]! * 2 ** 32)
     switch (w[0]! & 0xff) {
       case BATCH:
         this.applyBatch(w)
         break
       case SETTINGS:
-        this.settings(settingsOf(w))
+        this.applySettings(decodeSettingsEntry(w))
         break
       case ACCESS:
         changeAccess(
           this.store,
           (w[3]! & 0xff) as AccessList,
-          OPERATIONS[w[3]! >>> 8]!,
+          ACCESS_OPERATIONS[w[3]! >>> 8]!,
           w[4]! >>> 0,
           w.slice(ENTRY_WORDS + 1, n),
         )
         break
       case NETWORKS: {
         const networks = this.bytes.slice((ENTRY_WORDS + 1) * 4, n * 4)
-        changeNetworks(this.store, OPERATIONS[w[3]!]!, w[4]! >>> 0, networks)
+        changeNetworks(this.store, ACCESS_OPERATIONS[w[3]!]!, w[4]! >>> 0, networks)
         break
       }
       case BOOTSTRAP:
-        this.bootstrap(bootstrapOf(w))
+        this.applyBootstrap(decodeBootstrapEntry(w))
         break
       case CLUSTER_VERSION:
-        this.raiseClusterVersion(jsonOf(w) as { level: number; hashKey?: HashKey })
+        this.raiseClusterVersion(decodeJsonEntry(w) as { level: number; hashKey?: HashKey })
         break
       case ID_KEY:
-        this.idKey((jsonOf(w) as { key: [number, number] }).key)
+        this.applyConnectionIdKey((decodeJsonEntry(w) as { key: [number, number] }).key)
         break
       case CREDENTIAL:
-        this.issuer.change(jsonOf(w) as CredentialChange)
+        this.issuer.applyChange(decodeJsonEntry(w) as CredentialChange)
         break
       case AUDIT_EVENT:
-        this.events.onAuditEvent?.(jsonOf(w) as AuditEvent)
+        this.events.onAuditEvent?.(decodeJsonEntry(w) as AuditEvent)
         break
       case RESTORE_CHUNK:
         this.staging.add(index, w, n, this.store.timeMs)
         break
       case REPLACE:
-        this.replace(w[3]!, w[4]!, w[5]!, w[6] === 1)
+        this.applyRestore(w[3]!, w[4]!, w[5]!, w[6] === 1)
     }
   }
 
@@ -171,11 +171,11 @@ export class EntryApplier {
    * Advances cluster time, which is carried in the log and moves forward by a bounded step per entry, and
    * expires inactive peers.
    */
-  private advance(timeMs: number): void {
+  private advanceClusterTime(timeMs: number): void {
     const times = this.store.times
     const was = times[C_TIME / 2]!
     if (timeMs <= was) return
-    const now = Math.min(timeMs, was + MAX_STEP_MS)
+    const now = Math.min(timeMs, was + MAX_CLOCK_STEP_MS)
     times[C_TIME / 2] = now
     Atomics.store(this.store.control, C_BUCKET, Math.floor(now / BUCKET_MS) & 0xffff)
     this.staging.expire(now)
@@ -191,14 +191,14 @@ export class EntryApplier {
       const number = w[at + 3]!
       const accepted = this.acceptIfNext(member, incarnation, number)
       if (accepted) renewSocketOwner(this.store, member, incarnation)
-      if (accepted) this.parts(w, at + SECTION_WORDS, w[at + 5]!, member, incarnation)
+      if (accepted) this.applyParts(w, at + SECTION_WORDS, w[at + 5]!, member, incarnation)
       else this.store.count('duplicate_batches')
       this.events.onBatch(member, incarnation, number, accepted)
       at += w[at + 4]!
     }
   }
 
-  private parts(w: Int32Array, from: number, parts: number, member: number, incarnation: number): void {
+  private applyParts(w: Int32Array, from: number, parts: number, member: number, incarnation: number): void {
     const table = this.table
     table.member = member
     table.incarnation = incarnation
@@ -206,11 +206,11 @@ export class EntryApplier {
     for (let part = 0; part < parts; part++) {
       const count = w[at + 2]!
       const end = at + PART_WORDS + w[at + 3]!
-      if (w[at]! >>> 16 === CHANGES) {
+      if (w[at]! >>> 16 === PART_CHANGES) {
         for (let o = at + PART_WORDS, i = 0; i < count; i += MAX_PREFETCH_BATCH)
-          o = this.changes(w, o, Math.min(count - i, MAX_PREFETCH_BATCH))
+          o = this.applyChanges(w, o, Math.min(count - i, MAX_PREFETCH_BATCH))
         this.events.onPart(member, incarnation, w[at]! & 0xffff, w[at + 1]!, count)
-      } else if (w[at]! >>> 16 === PUBLICATIONS) {
+      } else if (w[at]! >>> 16 === PART_PUBLICATIONS) {
         for (let o = at + PART_WORDS, i = 0; i < count; i++) {
           table.publish(w, o)
           o += publicationWords(w[o]!)
@@ -222,12 +222,12 @@ export class EntryApplier {
   }
 
   private readonly applyRefreshes = (words: Int32Array, count: number): void => {
-    this.prefetcher.forRefreshes(words, count)
+    this.prefetcher.prefetchForRefreshes(words, count)
     for (let i = 0; i < count; i++) this.table.refresh(words[i]!)
   }
 
   /** Applies `count` logged records starting at w[from]. Returns the offset after them. */
-  private changes(w: Int32Array, from: number, count: number): number {
+  private applyChanges(w: Int32Array, from: number, count: number): number {
     const { table, prefetcher } = this
     let o = from
     for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
@@ -235,7 +235,7 @@ export class EntryApplier {
       const infoHash = o + (v6 ? 5 : 2)
       prefetcher.register(i, w, infoHash, w[o + 1]!, w[o]!, w[infoHash + 5]!)
     }
-    prefetcher.forChanges()
+    prefetcher.prefetchForChanges()
     o = from
     for (let i = 0; i < count; i++, o += loggedWords(w[o]!)) {
       const kind = w[o]! & KIND_MASK
@@ -295,12 +295,15 @@ export class EntryApplier {
     }
   }
 
-  private settings(change: Partial<Settings>): void {
-    const next = settingsAt(this.store.clusterVersion, { ...readSettings(this.store.control), ...change })
+  private applySettings(change: Partial<Settings>): void {
+    const next = settingsForClusterVersion(this.store.clusterVersion, {
+      ...readSettings(this.store.control),
+      ...change,
+    })
     if (validateSettings(next) === null) writeSettings(this.store.control, next)
   }
 
-  private bootstrap(bootstrap: BootstrapRecord): void {
+  private applyBootstrap(bootstrap: BootstrapRecord): void {
     const c = this.store.control
     if (c[C_BOOTSTRAP + 6] !== 0) return
     for (let i = 0; i < 4; i++)
@@ -314,7 +317,10 @@ export class EntryApplier {
     c[C_ID_KEYS] = bootstrap.idKey[0]
     c[C_ID_KEYS + 1] = bootstrap.idKey[1]
     // A bootstrap entry from an older release lacks newer settings.
-    writeSettings(c, settingsAt(bootstrap.level, { ...DEFAULT_SETTINGS, ...bootstrap.settings }))
+    writeSettings(
+      c,
+      settingsForClusterVersion(bootstrap.level, { ...DEFAULT_SETTINGS, ...bootstrap.settings }),
+    )
     this.store.hashing.refresh()
   }
 
@@ -334,7 +340,7 @@ export class EntryApplier {
   }
 
   /** Replaces the swarms with the staged restore chunks, if they match the given ID and count. */
-  private replace(chunks: number, low: number, high: number, onlyEmpty: boolean): void {
+  private applyRestore(chunks: number, low: number, high: number, onlyEmpty: boolean): void {
     const { staging, store } = this
     if (!staging.has(low, high, chunks)) return
     if (!onlyEmpty || store.torrentCount === 0) {
@@ -345,7 +351,7 @@ export class EntryApplier {
     staging.clear()
   }
 
-  private idKey(key: readonly [number, number]): void {
+  private applyConnectionIdKey(key: readonly [number, number]): void {
     const c = this.store.control
     c[C_ID_KEYS + 2] = c[C_ID_KEYS]!
     c[C_ID_KEYS + 3] = c[C_ID_KEYS + 1]!
@@ -358,7 +364,7 @@ export class EntryApplier {
 /** Initializes the control words of an empty table. */
 export function initializeTable(store: Store): void {
   store.control[C_MAGIC] = MAGIC
-  store.control[C_INDEX_LEVEL] = FIRST_LEVEL
+  store.control[C_INDEX_LEVEL] = INITIAL_INDEX_LEVEL
 }
 
 /** Returns the cluster ID as 32 hex digits, or '' before bootstrap. */

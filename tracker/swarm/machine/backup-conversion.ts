@@ -27,9 +27,9 @@ import { bufferNumber, Store } from '../table/store.ts'
 import { initializeTable } from './apply.ts'
 import { copyTable, type HashParameters } from './copy.ts'
 
-const CONTROL = 0
-const CREDENTIALS = bufferNumber('credentials')
-const ID_WORDS = 4
+const CONTROL_BUFFER = 0
+const CREDENTIALS_BUFFER = bufferNumber('credentials')
+const CLUSTER_ID_WORDS = 4
 const HASH_KEY_WORDS = 4
 
 /**
@@ -38,8 +38,8 @@ const HASH_KEY_WORDS = 4
  */
 export function withoutKeys(chunk: Uint8Array): Uint8Array {
   const { buffer, block, data } = openChunk(chunk)
-  if (buffer === CREDENTIALS) return sealChunk(buffer, block, withoutTokens(data))
-  return editControl(chunk, (words) => {
+  if (buffer === CREDENTIALS_BUFFER) return sealChunk(buffer, block, withoutTokens(data))
+  return editControlChunk(chunk, (words) => {
     words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
     words.fill(0, C_HASH_KEY, C_HASH_KEY + HASH_KEY_WORDS)
     words.fill(0, C_CREDENTIAL_KEYS, C_CREDENTIAL_KEYS + CREDENTIAL_KEY_WORDS)
@@ -55,18 +55,18 @@ function withClusterIdentity(
   clusterId: string,
   idKey: readonly [number, number],
 ): Uint8Array {
-  return editControl(chunk, (words) => {
+  return editControlChunk(chunk, (words) => {
     words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
     words.set(idKey, C_ID_KEYS)
     words.fill(0, C_BATCHES, C_BATCHES + BATCH_MEMBERS * 4)
-    for (let i = 0; i < ID_WORDS; i++)
+    for (let i = 0; i < CLUSTER_ID_WORDS; i++)
       words[C_BOOTSTRAP + i] = Number.parseInt(clusterId.slice(i * 8, i * 8 + 8), 16)
   })
 }
 
-function editControl(chunk: Uint8Array, change: (words: Int32Array) => void): Uint8Array {
+function editControlChunk(chunk: Uint8Array, change: (words: Int32Array) => void): Uint8Array {
   const { buffer, block, data } = openChunk(chunk)
-  if (buffer !== CONTROL || block !== 0) return chunk
+  if (buffer !== CONTROL_BUFFER || block !== 0) return chunk
   const copy = Uint8Array.from(data)
   change(new Int32Array(copy.buffer))
   return sealChunk(buffer, block, copy)
@@ -86,7 +86,7 @@ export async function* anonymizeSnapshot(
 /**
  * Builds a table from snapshot chunks. If they lack the hash key, the table can be scanned but not searched.
  */
-export async function tableOf(chunks: AsyncIterable<Uint8Array>): Promise<Store> {
+export async function loadTableFromChunks(chunks: AsyncIterable<Uint8Array>): Promise<Store> {
   let store: Store | null = null
   let restorer: Restorer | null = null
   for await (const chunk of chunks) {
@@ -105,7 +105,7 @@ export async function* rehashSnapshot(
   chunks: AsyncIterable<Uint8Array>,
   keys: HashParameters,
 ): AsyncGenerator<Uint8Array> {
-  yield* takeSnapshot(rehashTable(await tableOf(chunks), keys)).chunks()
+  yield* takeSnapshot(rehashTable(await loadTableFromChunks(chunks), keys)).chunks()
 }
 
 /** Returns a copy of the table, rebuilt with other hash parameters. */

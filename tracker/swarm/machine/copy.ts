@@ -5,7 +5,7 @@
 
 import { Accounting } from '../credentials/accounting.ts'
 import { copyCredentials } from '../credentials/issuer.ts'
-import { countPairs, indexTags } from '../peers/dual-stack.ts'
+import { countDualStackPairs, indexTags } from '../peers/dual-stack.ts'
 import { insertIndex } from '../peers/torrent-index.ts'
 import { ALLOW, accessEntries, accessState, changeAccess, DENY } from '../table/access.ts'
 import type { Family } from '../table/family.ts'
@@ -27,7 +27,7 @@ import {
   E_DUAL_STACK_LEECHERS,
   E_DUAL_STACK_SEEDERS,
   E_SEEDERS,
-  RECORD,
+  HAS_TAG_INDEX,
   T_COMPLETED,
   T_EMPTY_SINCE,
   T_EXTENSION,
@@ -35,7 +35,7 @@ import {
   T_LEECHERS,
   T_SEEDERS,
   T_STATE,
-  TAGGED,
+  TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
 import { changeNetworks, deniedNetworks, networksState } from '../table/networks.ts'
 import { copyPublication } from '../table/publications.ts'
@@ -65,7 +65,8 @@ export function copyTable(from: Store, to: Store, keys: HashParameters): void {
   copyCredentials(from, to)
   new Accounting(to).copyFrom(from)
   for (let number = 0; number < a[C_TORRENT_TOP]!; number++)
-    if (from.torrents[number * RECORD + T_STATE] === 1) copySwarm(from, to, number * RECORD)
+    if (from.torrents[number * TORRENT_RECORD_WORDS + T_STATE] === 1)
+      copySwarm(from, to, number * TORRENT_RECORD_WORDS)
   for (const list of [ALLOW, DENY] as const) copyList(from, to, list)
   const { active, revision } = networksState(from)
   if (revision > 0)
@@ -75,26 +76,26 @@ export function copyTable(from: Store, to: Store, keys: HashParameters): void {
 function copySwarm(from: Store, to: Store, k: number): void {
   const number = to.control[C_TORRENT_TOP]!++
   to.control[C_TORRENTS]!++
-  const at = number * RECORD
+  const at = number * TORRENT_RECORD_WORDS
   const T = to.torrents
   T.set(from.torrents.subarray(k, k + 5), at)
   for (const word of [T_COMPLETED, T_FLAGS, T_STATE, T_EMPTY_SINCE]) T[at + word] = from.torrents[k + word]!
-  T[at + T_FLAGS]! &= ~TAGGED
+  T[at + T_FLAGS]! &= ~HAS_TAG_INDEX
   insertIndex(to, number + 1)
   copyPublication(from, k, to, at)
   let lost = copySet(from.peers4, from.torrents, k + T_LEECHERS, to.peers4, T, at + T_LEECHERS)
   lost += copySet(from.peers4, from.torrents, k + T_SEEDERS, to.peers4, T, at + T_SEEDERS)
   if (from.torrents[k + T_EXTENSION] !== 0) {
-    const e = from.extension(k)
-    const own = to.extend(at)
+    const e = from.extensionOffsetOf(k)
+    const own = to.ensureExtension(at)
     const E = to.extensions
     lost += copySet(from.peers6, from.extensions, e, to.peers6, E, own)
     lost += copySet(from.peers6, from.extensions, e + E_SEEDERS, to.peers6, E, own + E_SEEDERS)
     for (const word of [E_DUAL_STACK_LEECHERS, E_DUAL_STACK_SEEDERS])
       E[own + word] = from.extensions[e + word]!
-    if ((from.torrents[k + T_FLAGS]! & TAGGED) !== 0) indexTags(to, at)
+    if ((from.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) !== 0) indexTags(to, at)
   }
-  if (lost > 0) countPairs(to, at)
+  if (lost > 0) countDualStackPairs(to, at)
   const onlyBrowsers = T[at + T_EMPTY_SINCE] === 0 && to.seeders(at) + to.leechers(at) === 0
   if (onlyBrowsers) T[at + T_EMPTY_SINCE] = to.control[C_BUCKET]! | 0x10000
 }

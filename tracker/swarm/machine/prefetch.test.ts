@@ -3,16 +3,16 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { Announcer } from '../queries/announce.ts'
 import { bootstrappedTable } from '../bootstrap.case.ts'
-import { compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../table/change.ts'
+import { Announcer } from '../queries/announce.ts'
+import { compactRecord, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../table/change.ts'
 import { C_INDEX_OLD, limitsFor, T_SEEDERS } from '../table/layout.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
 /**
  * Builds a record. Peers share addresses, and those with the same port differ only in the first address byte.
  */
-function record(torrent: number, peer: number): Int32Array {
+function buildChangeRecord(torrent: number, peer: number): Int32Array {
   const words = new Int32Array(24)
   words[0] = PUT | (peer % 3 === 0 ? 0 : SEEDER) | ((1 + (peer >> 2)) << 16)
   words[WORD_ADDRESS] = 11 + (peer & 3)
@@ -22,23 +22,24 @@ function record(torrent: number, peer: number): Int32Array {
 }
 
 /** Builds a table in which torrent n has n peers. */
-function tableOf(sizes: readonly number[]): ReturnType<typeof bootstrappedTable> {
+function tableWithSwarmSizes(sizes: readonly number[]): ReturnType<typeof bootstrappedTable> {
   const table = bootstrappedTable(limitsFor(16 << 20, false))
   const logged = new Int32Array(24)
   for (const size of sizes)
     for (let peer = 0; peer < size; peer++) {
-      compact(record(size, peer), 0, logged, 0)
+      compactRecord(buildChangeRecord(size, peer), 0, logged, 0)
       table.apply.table.put(logged, 0)
     }
   return table
 }
 
 test('prefetching finds the same torrent records as individual lookups', () => {
-  const { store } = tableOf(Array.from({ length: 100 }, (_, n) => n + 1))
+  const { store } = tableWithSwarmSizes(Array.from({ length: 100 }, (_, n) => n + 1))
   const prefetcher = new Prefetcher(store)
-  const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => record(n, 0))
-  for (const [position, words] of requests.entries()) prefetcher.register(position, words, WORD_HASH, 11, words[0]!, 1)
-  prefetcher.forChanges()
+  const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => buildChangeRecord(n, 0))
+  for (const [position, words] of requests.entries())
+    prefetcher.register(position, words, WORD_HASH, 11, words[0]!, 1)
+  prefetcher.prefetchForChanges()
   assert.deepEqual(
     [...prefetcher.torrentHints],
     requests.map((words) => store.torrent(words, WORD_HASH)),
@@ -46,13 +47,14 @@ test('prefetching finds the same torrent records as individual lookups', () => {
 })
 
 test('prefetching finds torrents while the index is being resized', () => {
-  const { store, apply } = tableOf([])
+  const { store, apply } = tableWithSwarmSizes([])
   let count = 0
-  while (store.control[C_INDEX_OLD] === 0) apply.table.create(record(++count, 0), WORD_HASH)
+  while (store.control[C_INDEX_OLD] === 0) apply.table.createTorrent(buildChangeRecord(++count, 0), WORD_HASH)
   const prefetcher = new Prefetcher(store)
-  const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => record(count + 1 - n, 0))
-  for (const [position, words] of requests.entries()) prefetcher.register(position, words, WORD_HASH, 11, words[0]!, 1)
-  prefetcher.forResponses()
+  const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => buildChangeRecord(count + 1 - n, 0))
+  for (const [position, words] of requests.entries())
+    prefetcher.register(position, words, WORD_HASH, 11, words[0]!, 1)
+  prefetcher.prefetchForResponses()
   const records = requests.map((words) => store.torrent(words, WORD_HASH))
   assert.ok(prefetcher.torrentHints.every((k, position) => k === -1 || k === records[position]))
   // The old index is nearly full, so a few entries lie beyond the probe limit.
@@ -60,17 +62,17 @@ test('prefetching finds torrents while the index is being resized', () => {
 })
 
 test('ignores a hint that points to another torrent or to a free record', () => {
-  const { store, apply } = tableOf([1, 2])
-  const [one, two] = [1, 2].map((n) => store.torrent(record(n, 0), WORD_HASH))
-  assert.equal(store.torrent(record(2, 0), WORD_HASH, one), two)
-  apply.table.drop(one!)
+  const { store, apply } = tableWithSwarmSizes([1, 2])
+  const [one, two] = [1, 2].map((n) => store.torrent(buildChangeRecord(n, 0), WORD_HASH))
+  assert.equal(store.torrent(buildChangeRecord(2, 0), WORD_HASH, one), two)
+  apply.table.dropTorrent(one!)
   // A free record has an all-zero info_hash, which a client could announce.
-  for (const n of [0, 1]) assert.equal(store.torrent(record(n, 0), WORD_HASH, one), -1)
+  for (const n of [0, 1]) assert.equal(store.torrent(buildChangeRecord(n, 0), WORD_HASH, one), -1)
 })
 
 test('the bulk copy returns the same peers as the per-peer path', () => {
   const sizes = [1, 2, 3, 7, 31, 96, 97, 150, 600]
-  const { store } = tableOf(sizes)
+  const { store } = tableWithSwarmSizes(sizes)
   const [quick, slow] = [new Announcer(store, 5), new Announcer(store, 5)]
   // The last client is not in the swarm.
   for (const size of sizes)
@@ -80,7 +82,7 @@ test('the bulk copy returns the same peers as the per-peer path', () => {
         const peersOf = (announcer: Announcer, handles: Int32Array | null): string[] => {
           // Size the buffer exactly, to catch overruns.
           const out = new Uint16Array(count * 3)
-          assert.ok(announcer.buildResponse(record(size, peer), 0, want, 1, out, 0, handles))
+          assert.ok(announcer.buildResponse(buildChangeRecord(size, peer), 0, want, 1, out, 0, handles))
           assert.equal(announcer.count4, count)
           return Array.from({ length: count }, (_, i) => `${out[i * 3]}:${out[i * 3 + 2]}`).sort()
         }
@@ -91,15 +93,15 @@ test('the bulk copy returns the same peers as the per-peer path', () => {
 })
 
 test('does not throw when it reads a partly written set', () => {
-  const { store } = tableOf([20])
-  const words = record(20, 1)
+  const { store } = tableWithSwarmSizes([20])
+  const words = buildChangeRecord(20, 1)
   const at = store.torrent(words, WORD_HASH) + T_SEEDERS
   const [announcer, prefetcher] = [new Announcer(store, 1), new Prefetcher(store)]
   for (const root of [-1, store.peers4.words.length / 3 - 2, 2 ** 31 - 1])
     for (const form of [12, 32, 56]) {
       store.torrents.set([root, 40 | (form << 26)], at)
       prefetcher.register(0, words, WORD_HASH, 11, words[0]!, 1)
-      prefetcher.forResponses()
+      prefetcher.prefetchForResponses()
       assert.ok(announcer.buildResponse(words, 0, 30, 1, new Uint16Array(90), 0))
     }
 })

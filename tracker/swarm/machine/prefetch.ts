@@ -21,10 +21,10 @@ const { WHOLE } = pages
 const BATCH_SIZE = 128
 export const MAX_PREFETCH_BATCH = BATCH_SIZE
 /** Maximum number of index slots probed per torrent. */
-const PROBES = 8
+const MAX_INDEX_PROBES = 8
 /** Maximum number of leaves prefetched per set. */
 const MAX_LEAVES = 8
-const LINE_WORDS = 16
+const CACHE_LINE_WORDS = 16
 
 // These arrays hold state for one batch only. As module constants, they exist once per thread and V8 inlines
 // their addresses.
@@ -32,8 +32,8 @@ const LINE_WORDS = 16
  * Indexed by batch position: the first word of the info_hash, its hash, and the other arguments of
  * `register`.
  */
-const heads = new Int32Array(BATCH_SIZE)
-const hashes = new Int32Array(BATCH_SIZE)
+const infoHashFirstWords = new Int32Array(BATCH_SIZE)
+const torrentHashes = new Int32Array(BATCH_SIZE)
 const addresses = new Int32Array(BATCH_SIZE)
 const kinds = new Int32Array(BATCH_SIZE)
 const marks = new Int32Array(BATCH_SIZE)
@@ -41,24 +41,24 @@ const marks = new Int32Array(BATCH_SIZE)
  * `registered`: the positions in this batch. `open`: those whose torrent has not been found yet. `slots`: the
  * index slot that each probes next. `records`: the record that the slot points to.
  */
-const registered = new Int32Array(BATCH_SIZE)
-const open = new Int32Array(BATCH_SIZE)
-const slots = new Int32Array(BATCH_SIZE)
-const records = new Int32Array(BATCH_SIZE)
+const registeredPositions = new Int32Array(BATCH_SIZE)
+const unresolvedPositions = new Int32Array(BATCH_SIZE)
+const nextIndexSlots = new Int32Array(BATCH_SIZE)
+const candidateRecords = new Int32Array(BATCH_SIZE)
 /**
  * `leaves` holds directory offsets, later replaced by their page numbers. `sizes` holds the unit counts of
  * those pages.
  */
 const leaves = new Int32Array(BATCH_SIZE * 2 * MAX_LEAVES)
-const sizes = new Int32Array(leaves.length)
+const leafUnitCounts = new Int32Array(leaves.length)
 /** One word offset per cache line to load. A page has 12 lines, and `listRun` writes a few extra entries. */
-const lines = new Int32Array(leaves.length * 13 + 4)
+const cacheLineOffsets = new Int32Array(leaves.length * 13 + 4)
 
 export class Prefetcher {
   declare private readonly store: Store
   /** For each batch position, the likely record offset of its torrent, or -1 if none was found. */
   readonly torrentHints = new Int32Array(BATCH_SIZE).fill(-1)
-  private count = 0
+  private registeredCount = 0
   /** Keeps the compiler from eliminating the loads. */
   loadSink = 0
 
@@ -80,100 +80,102 @@ export class Prefetcher {
     word0: number,
     mark: number,
   ): void {
-    const n = this.count++
-    registered[n] = open[n] = position
-    heads[position] = words[at]!
+    const n = this.registeredCount++
+    registeredPositions[n] = unresolvedPositions[n] = position
+    infoHashFirstWords[position] = words[at]!
     addresses[position] = address | 0
     kinds[position] = word0 | 0
     marks[position] = mark | 0
-    slots[n] = hashes[position] = this.store.hashOf(words, at)
+    nextIndexSlots[n] = torrentHashes[position] = this.store.hashOf(words, at)
   }
 
   /**
    * Prefetches for building responses. Each `mark` is the random number that selects the peers
    * (`PeerSelector.nextRandom`).
    */
-  forResponses(): void {
-    this.peers(this.torrents(), false)
+  prefetchForResponses(): void {
+    this.prefetchPeers(this.prefetchTorrents(), false)
   }
 
   /** Prefetches for applying changes. Each `mark` is the peer's tag. */
-  forChanges(): void {
-    const n = this.torrents()
-    this.peers(n, true)
-    this.tags(n)
+  prefetchForChanges(): void {
+    const n = this.prefetchTorrents()
+    this.prefetchPeers(n, true)
+    this.prefetchTags(n)
   }
 
   /** Fills in `torrentHints` and returns the number of registered lookups. */
-  private torrents(): number {
-    const { count } = this
-    this.count = 0
+  private prefetchTorrents(): number {
+    const { registeredCount } = this
+    this.registeredCount = 0
     const { control } = this.store
-    this.search(count, control[C_INDEX_LEVEL]!)
+    this.searchIndex(registeredCount, control[C_INDEX_LEVEL]!)
     // The index migrates only as torrents are added, so it may stay half migrated indefinitely.
     const old = control[C_INDEX_OLD]!
-    if (old === 0) return count
+    if (old === 0) return registeredCount
     let missed = 0
-    for (let j = 0; j < count; j++) {
-      const position = registered[j]!
-      open[missed] = position
-      slots[missed] = hashes[position]!
+    for (let j = 0; j < registeredCount; j++) {
+      const position = registeredPositions[j]!
+      unresolvedPositions[missed] = position
+      nextIndexSlots[missed] = torrentHashes[position]!
       missed += this.torrentHints[position]! >>> 31
     }
-    this.search(missed, old)
-    return count
+    this.searchIndex(missed, old)
+    return registeredCount
   }
 
-  private search(count: number, level: number): void {
-    for (let probe = 0, n = count; probe < PROBES && n > 0; probe++) n = this.probe(n, 1 << level)
+  private searchIndex(count: number, level: number): void {
+    for (let probe = 0, n = count; probe < MAX_INDEX_PROBES && n > 0; probe++)
+      n = this.probeIndex(n, 1 << level)
   }
 
   /**
    * Probes one slot for each of `n` unresolved lookups and returns how many remain. It is branchless, so that
    * no branch waits for a load.
    */
-  private probe(n: number, base: number): number {
+  private probeIndex(n: number, base: number): number {
     const { torrentHints } = this
     const { index, torrents: T } = this.store
-    for (let j = 0; j < n; j++) records[j] = (index[base | (slots[j]! & (base - 1))]! - 1) * RECORD
+    for (let j = 0; j < n; j++)
+      candidateRecords[j] = (index[base | (nextIndexSlots[j]! & (base - 1))]! - 1) * RECORD
     let sum = 0
     for (let j = 0; j < n; j++) {
       // malloc starts a large buffer 16 bytes into a cache line, so each record spans two lines.
-      const k = Math.max(records[j]!, 0)
+      const k = Math.max(candidateRecords[j]!, 0)
       sum ^= T[k]! ^ T[k | T_EXTENSION]!
     }
     this.loadSink = sum
     let left = 0
     for (let j = 0; j < n; j++) {
-      const position = open[j]!
-      const k = records[j]!
+      const position = unresolvedPositions[j]!
+      const k = candidateRecords[j]!
       const empty = k >> 31
-      const differs = T[k & ~empty]! ^ heads[position]!
+      const differs = T[k & ~empty]! ^ infoHashFirstWords[position]!
       const other = (differs | (0 - differs)) >> 31
       torrentHints[position] = k | other | empty
-      open[left] = position
-      slots[left] = slots[j]! + 1
+      unresolvedPositions[left] = position
+      nextIndexSlots[left] = nextIndexSlots[j]! + 1
       left += other & ~empty & 1
     }
     return left
   }
 
   /** Prefetches the peers of `count` refresh words. IPv6 peers are skipped. */
-  forRefreshes(words: Int32Array, count: number): void {
+  prefetchForRefreshes(words: Int32Array, count: number): void {
     const { peers4 } = this.store
     for (let i = 0; i < count; i++) {
       const word = words[i]!
-      lines[i] = (word & REFRESH_IPV6) === 0 ? refreshedUnit(peers4, word) * 3 + 1 : 0
+      cacheLineOffsets[i] = (word & REFRESH_IPV6) === 0 ? refreshedUnit(peers4, word) * 3 + 1 : 0
     }
-    this.loadSink = readLines(peers4.words, count)
+    this.loadSink = loadCacheLines(peers4.words, count)
   }
 
-  private peers(n: number, changes: boolean): void {
+  private prefetchPeers(n: number, changes: boolean): void {
     const { torrents: T, peers4, hashing } = this.store
     let count = 0
     let listed = 0
     for (let j = 0; j < n; j++) {
-      const position = registered[j]!
+      const position = registeredPositions[j]!
       const k = this.torrentHints[position]!
       const word0 = kinds[position]!
       if (k < 0 || (word0 & IPV6) !== 0) continue
@@ -197,21 +199,22 @@ export class Prefetcher {
         }
       }
     }
-    this.loadSink = readLines(peers4.words, listLeaves(listed, peers4, count))
+    this.loadSink = loadCacheLines(peers4.words, listLeaves(listed, peers4, count))
   }
 
-  private tags(n: number): void {
+  private prefetchTags(n: number): void {
     const { store } = this
     let count = 0
     for (let j = 0; j < n; j++) {
-      const k = this.torrentHints[registered[j]!]!
+      const k = this.torrentHints[registeredPositions[j]!]!
       if (k < 0 || (store.torrents[k + T_FLAGS]! & TAGGED) === 0) continue
-      const at = store.extension(k) + E_TAGS
+      const at = store.extensionOffsetOf(k) + E_TAGS
       const depth = formOf(store.extensions[at + 1]!) - 32
       if (depth >= 0)
-        leaves[count++] = store.extensions[at]! + slotOf(store.hashing.words(marks, registered[j]!, 1), depth)
+        leaves[count++] =
+          store.extensions[at]! + slotOf(store.hashing.words(marks, registeredPositions[j]!, 1), depth)
     }
-    this.loadSink = readLines(store.tags.words, listLeaves(0, store.tags, count))
+    this.loadSink = loadCacheLines(store.tags.words, listLeaves(0, store.tags, count))
   }
 }
 
@@ -219,10 +222,10 @@ export class Prefetcher {
 function listLeaves(listed: number, { directory, pages, stride }: sets.Family, count: number): number {
   const unitWords = stride >> 1
   for (let i = 0; i < count; i++) leaves[i] = directory.words[leaves[i]!]!
-  for (let i = 0; i < count; i++) sizes[i] = pages.count(leaves[i]!)
+  for (let i = 0; i < count; i++) leafUnitCounts[i] = pages.count(leaves[i]!)
   let n = listed
   for (let i = 0; i < count; i++)
-    n = listRun(n, Math.imul(leaves[i]!, PAGE * unitWords), sizes[i]!, unitWords)
+    n = listRun(n, Math.imul(leaves[i]!, PAGE * unitWords), leafUnitCounts[i]!, unitWords)
   return n
 }
 
@@ -232,18 +235,18 @@ function listLeaves(listed: number, { directory, pages, stride }: sets.Family, c
  */
 function listRun(listed: number, from: number, units: number, unitWords: number): number {
   const length = Math.min(units, PAGE) * unitWords
-  const end = listed + ((length + LINE_WORDS - 1) >> 4)
+  const end = listed + ((length + CACHE_LINE_WORDS - 1) >> 4)
   let n = listed
   let q = from
   do {
-    lines[n] = q
-    lines[n + 1] = q + LINE_WORDS
-    lines[n + 2] = q + 2 * LINE_WORDS
-    lines[n + 3] = q + 3 * LINE_WORDS
+    cacheLineOffsets[n] = q
+    cacheLineOffsets[n + 1] = q + CACHE_LINE_WORDS
+    cacheLineOffsets[n + 2] = q + 2 * CACHE_LINE_WORDS
+    cacheLineOffsets[n + 3] = q + 3 * CACHE_LINE_WORDS
     n += 4
-    q += 4 * LINE_WORDS
+    q += 4 * CACHE_LINE_WORDS
   } while (n < end)
-  lines[end] = from + length
+  cacheLineOffsets[end] = from + length
   return end + 1
 }
 
@@ -251,9 +254,9 @@ function listRun(listed: number, from: number, units: number, unitWords: number)
  * Loads the listed lines. The loop does nothing else, because a CPU executes only a few hundred instructions
  * past a stalled load.
  */
-function readLines(words: Int32Array, listed: number): number {
+function loadCacheLines(words: Int32Array, listed: number): number {
   const last = (words.length - 1) | 0
   let sum = 0
-  for (let i = 0; i < listed; i++) sum ^= words[Math.min(lines[i]! & 0x7fffffff, last)]!
+  for (let i = 0; i < listed; i++) sum ^= words[Math.min(cacheLineOffsets[i]! & 0x7fffffff, last)]!
   return sum
 }

@@ -2,14 +2,14 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { allocate, C_FAMILIES, C_TORRENTS, F_UNITS, limitsFor, PAGE } from '../table/layout.ts'
-import { maxPeersPerAddress } from './address-limit.ts'
+import { allocate, C_FAMILIES, C_TORRENTS, F_UNITS, limitsFor, UNITS_PER_PAGE } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
+import { maxPeersPerAddress } from './address-limit.ts'
 
 test('limits peers per address only when the table is nearly full, and to no fewer than 1,000', () => {
   const limits = limitsFor(64 << 20, false)
   const store = new Store(allocate(limits, true))
-  const capacity = limits.pages4 * PAGE
+  const capacity = limits.pages4 * UNITS_PER_PAGE
   store.control[C_FAMILIES + F_UNITS] = capacity * 0.7
   assert.equal(maxPeersPerAddress(store), Number.POSITIVE_INFINITY)
   store.control[C_FAMILIES + F_UNITS] = capacity * 0.8

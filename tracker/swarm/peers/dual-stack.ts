@@ -6,7 +6,7 @@
 
 import { type Family, formOf, sizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import { WHOLE } from '../table/pages.ts'
+import { WHOLE_PAGE_KIND } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
 
 const {
@@ -33,11 +33,11 @@ export const tagOf = (family: Family, unit: number): number => {
   return family.units[q]! | (family.units[q + 1]! << 16)
 }
 
-export type Found = { readonly unit: number; readonly seeder: boolean }
+export type FoundPeer = { readonly unit: number; readonly seeder: boolean }
 
 /** Returns the peer with this tag in one address family, or null if there is none. */
-export function findTagged(store: Store, k: number, v6: boolean, tag: number): Found | null {
-  const base = v6 ? store.extension(k) : k
+export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number): FoundPeer | null {
+  const base = v6 ? store.extensionOffsetOf(k) : k
   if (base < 0) return null
   const family = v6 ? store.peers6 : store.peers4
   const set = v6 ? store.extensions : store.torrents
@@ -48,7 +48,7 @@ export function findTagged(store: Store, k: number, v6: boolean, tag: number): F
     const unit =
       form === 0
         ? -1
-        : form <= WHOLE
+        : form <= WHOLE_PAGE_KIND
           ? scanTags(family, set[at]!, sizeOf(set[at + 1]!), tag)
           : (store.torrents[k + T_FLAGS]! & TAGGED) === 0
             ? scanLeaves(family, set, at, tag)
@@ -83,12 +83,12 @@ function findInLeaves(
   at: number,
   tag: number,
 ): number {
-  const e = store.extension(k)
+  const e = store.extensionOffsetOf(k)
   if (e < 0) return -1
   const { tags, extensions } = store
   let first = extensions[e + E_TAGS]!
   let count = sizeOf(extensions[e + E_TAGS + 1]!)
-  if (formOf(extensions[e + E_TAGS + 1]!) > WHOLE) {
+  if (formOf(extensions[e + E_TAGS + 1]!) > WHOLE_PAGE_KIND) {
     // All index entries of a tag are in one leaf, because only the tag is hashed.
     setTagKey(tags, tag, 0)
     const leaf = tags.leafOf(extensions, e + E_TAGS, tags.hashKey())
@@ -127,12 +127,12 @@ export function rememberTag(
   hash: number,
 ): boolean {
   if ((store.torrents[k + T_FLAGS]! & TAGGED) === 0) {
-    if (hasSetOf(store, k, TAG_INDEX_MIN_PEERS)) indexAll(store, k)
+    if (hasPeerSetOfSize(store, k, TAG_INDEX_MIN_PEERS)) buildTagIndex(store, k)
   } else if (tag !== 0) addTag(store, k, tag, hash)
   if (tag === 0) return false
-  const counterpart = findTagged(store, k, !v6, tag)
+  const counterpart = findPeerByTag(store, k, !v6, tag)
   if (counterpart !== null) {
-    countPair(store, k, seeder, counterpart.seeder, 1)
+    countDualStackPair(store, k, seeder, counterpart.seeder, 1)
     store.count('dual_stack_peers')
   }
   return counterpart?.seeder === true
@@ -148,27 +148,27 @@ export function forgetTag(
   hash: number,
 ): void {
   if (tag === 0) return
-  const counterpart = findTagged(store, k, !v6, tag)
-  if (counterpart !== null) countPair(store, k, seeder, counterpart.seeder, -1)
+  const counterpart = findPeerByTag(store, k, !v6, tag)
+  if (counterpart !== null) countDualStackPair(store, k, seeder, counterpart.seeder, -1)
   if ((store.torrents[k + T_FLAGS]! & TAGGED) === 0) return
-  const e = store.extension(k)
+  const e = store.extensionOffsetOf(k)
   setTagKey(store.tags, tag, hash)
   const unit = store.tags.find(store.extensions, e + E_TAGS)
   if (unit >= 0) store.tags.remove(store.extensions, e + E_TAGS, unit)
-  if (!hasSetOf(store, k, TAG_INDEX_DROP_PEERS)) {
+  if (!hasPeerSetOfSize(store, k, TAG_INDEX_DROP_PEERS)) {
     store.tags.clear(store.extensions, e + E_TAGS)
     store.torrents[k + T_FLAGS]! &= ~TAGGED
   }
 }
 
-function countPair(store: Store, k: number, a: boolean, b: boolean, by: number): void {
-  const e = store.extension(k)
+function countDualStackPair(store: Store, k: number, a: boolean, b: boolean, by: number): void {
+  const e = store.extensionOffsetOf(k)
   store.extensions[e + (a && b ? E_TWIN_SEEDERS : E_TWIN_LEECHERS)]! += by
 }
 
 function addTag(store: Store, k: number, tag: number, hash: number): void {
   setTagKey(store.tags, tag, hash)
-  const e = store.extension(k)
+  const e = store.extensionOffsetOf(k)
   if (
     store.tags.find(store.extensions, e + E_TAGS) < 0 &&
     store.tags.insert(store.extensions, e + E_TAGS) < 0
@@ -176,16 +176,16 @@ function addTag(store: Store, k: number, tag: number, hash: number): void {
     store.count('tag_index_full')
 }
 
-function hasSetOf(store: Store, k: number, size: number): boolean {
+function hasPeerSetOfSize(store: Store, k: number, size: number): boolean {
   const T = store.torrents
   if (sizeOf(T[k + T_LEECHERS + 1]!) >= size || sizeOf(T[k + T_SEEDERS + 1]!) >= size) return true
-  const e = store.extension(k)
+  const e = store.extensionOffsetOf(k)
   return e >= 0 && (sizeOf(store.extensions[e + 1]!) >= size || sizeOf(store.extensions[e + 3]!) >= size)
 }
 
 /** Builds the tag index of a torrent whose set has become large. */
-function indexAll(store: Store, k: number): void {
-  const e = store.extend(k)
+function buildTagIndex(store: Store, k: number): void {
+  const e = store.ensureExtension(k)
   if (e < 0) {
     store.count('tag_index_full')
     return
@@ -204,26 +204,26 @@ function indexAll(store: Store, k: number): void {
 
 /** Rebuilds the tag index after the hash function has changed. */
 export function indexTags(store: Store, k: number): void {
-  store.tags.clear(store.extensions, store.extension(k) + E_TAGS)
-  indexAll(store, k)
+  store.tags.clear(store.extensions, store.extensionOffsetOf(k) + E_TAGS)
+  buildTagIndex(store, k)
 }
 
 /** Recounts a swarm's dual-stack pairs after peers were added or removed without tag bookkeeping. */
-export function countPairs(store: Store, k: number): void {
-  const e = store.extension(k)
+export function countDualStackPairs(store: Store, k: number): void {
+  const e = store.extensionOffsetOf(k)
   if (e < 0) return
   store.extensions[e + E_TWIN_LEECHERS] = 0
   store.extensions[e + E_TWIN_SEEDERS] = 0
   for (const seeder of [false, true])
     store.peers6.each(store.extensions, e + (seeder ? 2 : 0), (unit) => {
       const tag = tagOf(store.peers6, unit)
-      const counterpart = tag === 0 ? null : findTagged(store, k, false, tag)
-      if (counterpart !== null) countPair(store, k, seeder, counterpart.seeder, 1)
+      const counterpart = tag === 0 ? null : findPeerByTag(store, k, false, tag)
+      if (counterpart !== null) countDualStackPair(store, k, seeder, counterpart.seeder, 1)
     })
 }
 
 /** Builds the tag index if needed and recounts the pairs, after peers were loaded without tag bookkeeping. */
 export function rebuildTagState(store: Store, k: number): void {
-  if (hasSetOf(store, k, TAG_INDEX_MIN_PEERS)) indexAll(store, k)
-  countPairs(store, k)
+  if (hasPeerSetOfSize(store, k, TAG_INDEX_MIN_PEERS)) buildTagIndex(store, k)
+  countDualStackPairs(store, k)
 }

@@ -1,7 +1,7 @@
 // Expires inactive peers. For each second of cluster time, the state machine checks a bounded share of the
 // torrents, so every member removes the same peers at the same log entry.
 
-import { allowed } from '../table/access.ts'
+import { isTorrentAllowed } from '../table/access.ts'
 import { type Family, formOf, sizeOf } from '../table/family.ts'
 import {
   BUCKET_MS,
@@ -9,15 +9,15 @@ import {
   C_SETTINGS,
   C_SWEEP,
   C_TORRENT_TOP,
-  PAGE,
-  RECORD,
   T_STATE,
+  TORRENT_RECORD_WORDS,
+  UNITS_PER_PAGE,
 } from '../table/layout.ts'
-import { WHOLE } from '../table/pages.ts'
+import { WHOLE_PAGE_KIND } from '../table/pages.ts'
 import type { Store } from '../table/store.ts'
-import { expireSocketOwners, sweptRound } from './socket-owners.ts'
+import { expireSocketOwners, onSweepRoundFinished } from './socket-owners.ts'
 import type { Table } from './table.ts'
-import { hasWeb, isOrphaned, removeWeb, webSetAt } from './web-peers.ts'
+import { hasWebPeers, isOrphaned, removeWebUnit, webPeerSetOffset } from './web-peers.ts'
 
 /** A sweep stops once it has removed this many peers, and the next one continues from there. */
 const MAX_SWEEP_PEERS = 8192
@@ -29,7 +29,7 @@ const SWEEP_ROUND_MS = 60_000
  * tolerates an announce that is late by a quarter of the maximum interval. Applies from cluster version
  * SOLE_PEER_MIN_VERSION.
  */
-const SOLE_PEER_LIFETIME = 0.625
+const SOLE_PEER_LIFETIME_FRACTION = 0.625
 const SOLE_PEER_MIN_VERSION = 2
 
 /**
@@ -47,18 +47,18 @@ export function sweep(table: Table, stepMs: number): void {
   const life = lifetimeBucketsOf(store)
   const soleLifetime =
     store.clusterVersion >= SOLE_PEER_MIN_VERSION && store.isNearlyFull
-      ? Math.ceil(life * SOLE_PEER_LIFETIME)
+      ? Math.ceil(life * SOLE_PEER_LIFETIME_FRACTION)
       : life
   let remaining = Math.min(top, Math.max(MIN_SWEEP_TORRENTS, share))
   let removalsLeft = MAX_SWEEP_PEERS
   let at = c[C_SWEEP]! % top
   for (; remaining > 0 && removalsLeft > 0; remaining--) {
-    if (store.torrents[at * RECORD + T_STATE] === 1)
-      removalsLeft -= sweepTorrent(table, at * RECORD, life, soleLifetime)
+    if (store.torrents[at * TORRENT_RECORD_WORDS + T_STATE] === 1)
+      removalsLeft -= sweepTorrent(table, at * TORRENT_RECORD_WORDS, life, soleLifetime)
     at++
     if (at < top) continue
     at = 0
-    sweptRound(store)
+    onSweepRoundFinished(store)
   }
   c[C_SWEEP] = at
 }
@@ -76,37 +76,39 @@ function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifet
   const life =
     soleLifetime < normalLifetime && s.seeders(k) + s.leechers(k) === 1 ? soleLifetime : normalLifetime
   const now = s.control[C_BUCKET]!
-  const denied = s.accessActive && !allowed(s, s.torrents, k)
+  const denied = s.accessActive && !isTorrentAllowed(s, s.torrents, k)
   const isExpired = (family: Family, unit: number): boolean =>
     denied || ((now - family.units[unit * family.stride + family.keyLength]!) & 0xffff) > life
   let gone = 0
-  const e = s.extension(k)
+  const e = s.extensionOffsetOf(k)
   for (let i = 0; i < 4; i++) {
     const v6 = i > 1
     if (v6 && e < 0) break
     const family = v6 ? s.peers6 : s.peers4
     const set = v6 ? s.extensions : s.torrents
     const seeder = (i & 1) === 1
-    const at = table.setAt(v6 ? e : k, v6, seeder)
-    if (!denied && oldestIn(family, set, at, now) <= life) continue
-    gone += removeAll(table, k, family, set, at, isExpired, (unit) => table.removePeer(k, v6, seeder, unit))
+    const at = table.peerSetOffset(v6 ? e : k, v6, seeder)
+    if (!denied && maxPeerAgeInSet(family, set, at, now) <= life) continue
+    gone += removeMatchingPeers(table, k, family, set, at, isExpired, (unit) =>
+      table.removePeer(k, v6, seeder, unit),
+    )
   }
-  if (e >= 0 && hasWeb(s, e))
+  if (e >= 0 && hasWebPeers(s, e))
     for (const seeder of [false, true])
-      gone += removeAll(
+      gone += removeMatchingPeers(
         table,
         k,
         s.peers6,
         s.extensions,
-        webSetAt(e, seeder),
+        webPeerSetOffset(e, seeder),
         (family, unit) => isOrphaned(s, unit) || isExpired(family, unit),
         (unit) => {
-          removeWeb(s, e, seeder, unit)
-          if (table.isEmpty(k)) table.markEmpty(k)
+          removeWebUnit(s, e, seeder, unit)
+          if (table.isSwarmEmpty(k)) table.markEmpty(k)
         },
       )
   if (gone > 0) s.count('expired', gone)
-  if (table.isEmpty(k)) table.dropIfUnused(k)
+  if (table.isSwarmEmpty(k)) table.dropIfUnused(k)
   return gone
 }
 
@@ -114,16 +116,22 @@ function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifet
  * Returns the age in buckets of the least recently seen peer of a set. This runs for every peer, so that the
  * slower removal runs for few sets.
  */
-function oldestIn(family: Family, set: Int32Array, at: number, now: number): number {
-  if (formOf(set[at + 1]!) <= WHOLE) return oldestOf(family, set[at]!, sizeOf(set[at + 1]!), now)
+function maxPeerAgeInSet(family: Family, set: Int32Array, at: number, now: number): number {
+  if (formOf(set[at + 1]!) <= WHOLE_PAGE_KIND)
+    return maxPeerAgeInUnits(family, set[at]!, sizeOf(set[at + 1]!), now)
   let oldest = 0
   family.eachLeaf(set, at, (page) => {
-    oldest = Math.max(oldest, oldestOf(family, page * PAGE, family.pages.count(page), now))
+    oldest = Math.max(oldest, maxPeerAgeInUnits(family, page * UNITS_PER_PAGE, family.pages.count(page), now))
   })
   return oldest
 }
 
-function oldestOf({ units, stride, keyLength }: Family, first: number, count: number, now: number): number {
+function maxPeerAgeInUnits(
+  { units, stride, keyLength }: Family,
+  first: number,
+  count: number,
+  now: number,
+): number {
   let oldest = 0
   for (let q = first * stride + keyLength, end = q + count * stride; q < end; q += stride) {
     const age = (now - units[q]!) & 0xffff
@@ -133,7 +141,7 @@ function oldestOf({ units, stride, keyLength }: Family, first: number, count: nu
 }
 
 /** Removes the peers of a set for which `isGone` is true, and returns their number. */
-function removeAll(
+function removeMatchingPeers(
   table: Table,
   k: number,
   family: Family,

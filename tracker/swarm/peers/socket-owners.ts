@@ -26,10 +26,10 @@ export const WEBSOCKET_MIN_VERSION = 3
  */
 const OWNER_TIMEOUT_MS = 48_000
 
-const LIVE = 1 << 16
-const ENDED = 1 << 17
+const OWNER_LIVE_FLAG = 1 << 16
+const OWNER_ENDED_FLAG = 1 << 17
 /** Sweep rounds before an ended slot is reused: the one in progress and one full round. */
-const ROUNDS = 2
+const SWEEP_ROUNDS_BEFORE_REUSE = 2
 
 /** Returns the owner bit of a member incarnation, or 0 if it has none. */
 export function socketOwnerBit(store: Store, member: number, incarnation: number): number {
@@ -41,17 +41,17 @@ export function socketOwnerBit(store: Store, member: number, incarnation: number
 
 function isOwner(c: Int32Array, i: number, member: number, incarnation: number): boolean {
   const at = C_SOCKET_OWNERS + i * 4
-  return (c[at + 3]! & LIVE) !== 0 && isOf(c, at, member) && c[at + 2] === incarnation
+  return (c[at + 3]! & OWNER_LIVE_FLAG) !== 0 && slotBelongsTo(c, at, member) && c[at + 2] === incarnation
 }
 
-const isOf = (c: Int32Array, at: number, member: number): boolean =>
+const slotBelongsTo = (c: Int32Array, at: number, member: number): boolean =>
   c[at] === (member | 0) && c[at + 1] === Math.floor(member / 2 ** 32)
 
 /** Returns the member ID for an owner bit, or 0 if that owner has ended. */
-export function memberAt(store: Store, bit: number): number {
+export function memberOfOwnerBit(store: Store, bit: number): number {
   const c = store.control
   const at = C_SOCKET_OWNERS + (31 - Math.clz32(bit)) * 4
-  return (c[at + 3]! & LIVE) === 0 ? 0 : (c[at]! >>> 0) + c[at + 1]! * 2 ** 32
+  return (c[at + 3]! & OWNER_LIVE_FLAG) === 0 ? 0 : (c[at]! >>> 0) + c[at + 1]! * 2 ** 32
 }
 
 /**
@@ -68,7 +68,7 @@ export function openSocketOwner(store: Store, member: number, incarnation: numbe
     c[at] = member
     c[at + 1] = Math.floor(member / 2 ** 32)
     c[at + 2] = incarnation
-    c[at + 3] = c[C_BUCKET]! | LIVE
+    c[at + 3] = c[C_BUCKET]! | OWNER_LIVE_FLAG
     Atomics.store(c, C_LIVE_OWNERS, c[C_LIVE_OWNERS]! | (1 << i))
     return 1 << i
   }
@@ -84,8 +84,8 @@ export function renewSocketOwner(store: Store, member: number, incarnation: numb
   if (c[C_LIVE_OWNERS] === 0) return
   for (let i = 0; i < MAX_SOCKET_OWNERS; i++) {
     const at = C_SOCKET_OWNERS + i * 4
-    if ((c[at + 3]! & LIVE) === 0 || !isOf(c, at, member)) continue
-    if (c[at + 2] === incarnation) c[at + 3] = c[C_BUCKET]! | LIVE
+    if ((c[at + 3]! & OWNER_LIVE_FLAG) === 0 || !slotBelongsTo(c, at, member)) continue
+    if (c[at + 2] === incarnation) c[at + 3] = c[C_BUCKET]! | OWNER_LIVE_FLAG
     else endOwner(store, i)
   }
 }
@@ -100,7 +100,10 @@ export function closeSocketOwner(store: Store, member: number, incarnation: numb
 export function removeSocketOwners(store: Store, member: number): void {
   const c = store.control
   for (let i = 0; i < MAX_SOCKET_OWNERS; i++)
-    if ((c[C_SOCKET_OWNERS + i * 4 + 3]! & LIVE) !== 0 && isOf(c, C_SOCKET_OWNERS + i * 4, member))
+    if (
+      (c[C_SOCKET_OWNERS + i * 4 + 3]! & OWNER_LIVE_FLAG) !== 0 &&
+      slotBelongsTo(c, C_SOCKET_OWNERS + i * 4, member)
+    )
       endOwner(store, i)
 }
 
@@ -110,14 +113,14 @@ export function expireSocketOwners(store: Store): void {
   if (c[C_LIVE_OWNERS] === 0) return
   for (let i = 0; i < MAX_SOCKET_OWNERS; i++) {
     const word = c[C_SOCKET_OWNERS + i * 4 + 3]!
-    if ((word & LIVE) === 0) continue
+    if ((word & OWNER_LIVE_FLAG) === 0) continue
     if (((c[C_BUCKET]! - word) & 0xffff) * BUCKET_MS > OWNER_TIMEOUT_MS) endOwner(store, i)
   }
 }
 
 function endOwner(store: Store, i: number): void {
   const c = store.control
-  c[C_SOCKET_OWNERS + i * 4 + 3] = ENDED | ROUNDS
+  c[C_SOCKET_OWNERS + i * 4 + 3] = OWNER_ENDED_FLAG | SWEEP_ROUNDS_BEFORE_REUSE
   Atomics.store(c, C_LIVE_OWNERS, c[C_LIVE_OWNERS]! & ~(1 << i))
   c[C_ENDED_OWNERS]! |= 1 << i
   store.count('websocket_owners_ended')
@@ -127,12 +130,12 @@ function endOwner(store: Store, i: number): void {
  * Called by the writer after each sweep round. Frees the slots that ended two rounds ago, since no peer has
  * their bit any more.
  */
-export function sweptRound(store: Store): void {
+export function onSweepRoundFinished(store: Store): void {
   const c = store.control
   if (c[C_ENDED_OWNERS] === 0) return
   for (let i = 0; i < MAX_SOCKET_OWNERS; i++) {
     const at = C_SOCKET_OWNERS + i * 4
-    if ((c[at + 3]! & ENDED) === 0 || (--c[at + 3]! & 0xffff) !== 0) continue
+    if ((c[at + 3]! & OWNER_ENDED_FLAG) === 0 || (--c[at + 3]! & 0xffff) !== 0) continue
     c.fill(0, at, at + 4)
     c[C_ENDED_OWNERS]! &= ~(1 << i)
   }

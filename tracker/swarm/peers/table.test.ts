@@ -4,14 +4,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Announcer } from '../queries/announce.ts'
-import { EntryApplier } from '../machine/apply.ts'
-import { COMPLETED, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
-import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
+import { EntryApplier } from '../machine/apply.ts'
+import { Announcer } from '../queries/announce.ts'
 import { Model } from '../reference-model.ts'
-import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { COMPLETED, IPV6, LEAVE, PUT, SEEDER } from '../table/change.ts'
+import { allocate, BUCKET_MS, type Limits, limitsFor } from '../table/layout.ts'
+import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
 
 const LIMITS: Limits = limitsFor(64 << 20, false)
@@ -34,33 +34,33 @@ function setUp(limits: Limits = LIMITS, ordered = true, level = 1) {
 
 type Change = { kind: number; flags: number; port: number; address: number[]; hash: number; tag: number }
 
-const RING = 24
-function record(c: Change, words: Int32Array, at: number): void {
-  words.fill(0, at, at + RING)
+const RECORD_WORDS = 24
+function writeChangeRecord(c: Change, words: Int32Array, at: number): void {
+  words.fill(0, at, at + RECORD_WORDS)
   words[at] = c.kind | c.flags | (c.port << 16)
   for (let i = 0; i < c.address.length; i++) words[at + 1 + i] = c.address[i]!
   for (let i = 0; i < 5; i++) words[at + 5 + i] = Math.imul(c.hash + 1, 0x9e3779b1 + i)
   words[at + 10] = c.tag
 }
 
-class Driver {
+class EntryBuilder {
   readonly writer = new BatchWriter(1 << 20)
-  readonly words = new Int32Array(RING * 4096)
+  readonly words = new Int32Array(RECORD_WORDS * 4096)
   number = 0
   timeMs = 0
-  entry(changes: readonly Change[], refreshes: readonly number[] = []): Uint8Array {
+  encodeBatchEntry(changes: readonly Change[], refreshes: readonly number[] = []): Uint8Array {
     changes.forEach((c, i) => {
-      record(c, this.words, i * RING)
+      writeChangeRecord(c, this.words, i * RECORD_WORDS)
     })
     this.writer.begin(2 ** 40 + 5, 1, ++this.number)
-    const ring = { words: this.words, at: (n: number) => n * RING }
+    const ring = { words: this.words, at: (n: number) => n * RECORD_WORDS }
     assert.equal(this.writer.addChanges(0, ring, 0, changes.length), changes.length)
     if (refreshes.length > 0) this.writer.addRefreshes(0, Int32Array.from(refreshes), refreshes.length)
     return batchEntry(this.timeMs, [this.writer.bytes()])
   }
 }
 
-const name = (c: Change): string => `${c.flags & IPV6 ? 6 : 4}:${c.address.join('.')}:${c.port}`
+const endpointNameOf = (c: Change): string => `${c.flags & IPV6 ? 6 : 4}:${c.address.join('.')}:${c.port}`
 
 /**
  * Returns a random change. Most addresses use one fixed port, and the occasional other port simulates a port
@@ -80,8 +80,12 @@ function randomChange(r: Random, o: { hashes: number; addresses: number; tags: n
 }
 
 function readSwarm(w: ReturnType<typeof setUp>, hash: number, seeder: boolean) {
-  const words = new Int32Array(RING)
-  record({ kind: PUT, flags: seeder ? SEEDER : 0, port: 9999, address: [0x09090909], hash, tag: 0 }, words, 0)
+  const words = new Int32Array(RECORD_WORDS)
+  writeChangeRecord(
+    { kind: PUT, flags: seeder ? SEEDER : 0, port: 9999, address: [0x09090909], hash, tag: 0 },
+    words,
+    0,
+  )
   const out = new Uint16Array(200_000)
   assert.equal(w.announcer.buildResponse(words, 0, 20_000, 3, out, 0), true)
   const peers = new Set<string>()
@@ -122,7 +126,7 @@ function assertMatchesModel(w: ReturnType<typeof setUp>, model: Model, hashes: n
   }
 }
 
-function churn(
+function runRandomChurn(
   seed: number,
   level: number,
   o: { hashes: number; addresses: number; tags: number; v6: number; rounds: number },
@@ -131,15 +135,15 @@ function churn(
   const w = setUp(LIMITS, true, level)
   const model = new Model()
   model.clusterVersion = level
-  const driver = new Driver()
+  const driver = new EntryBuilder()
   for (let round = 0; round < o.rounds; round++) {
     const changes = Array.from({ length: 200 }, () => randomChange(r, o))
     const shrink = round > o.rounds * 0.7
     if (shrink) for (const c of changes) if (r.chance(0.8)) c.kind = LEAVE
-    w.apply.apply(driver.entry(changes))
+    w.apply.apply(driver.encodeBatchEntry(changes))
     for (const c of changes) {
       const hash = String(c.hash)
-      const key = c.flags & IPV6 ? `6:${c.address.join('.')}:${c.port}` : name(c)
+      const key = c.flags & IPV6 ? `6:${c.address.join('.')}:${c.port}` : endpointNameOf(c)
       if (c.kind === LEAVE) model.leave(hash, key, (c.flags & IPV6) !== 0, c.tag)
       else
         model.put(
@@ -160,17 +164,17 @@ function churn(
 
 test('small swarms hold exactly the peers that joined and did not leave', () => {
   for (let seed = 1; seed <= 16; seed++)
-    churn(seed, 1 + (seed % 2), { hashes: 40, addresses: 60, tags: 50, v6: 0.3, rounds: 20 })
+    runRandomChurn(seed, 1 + (seed % 2), { hashes: 40, addresses: 60, tags: 50, v6: 0.3, rounds: 20 })
 })
 
 test('large swarms grow into directories and shrink back, with correct dual-stack and move counts', () => {
   for (let seed = 1; seed <= 6; seed++)
-    churn(seed, 1 + (seed % 2), { hashes: 2, addresses: 3000, tags: 1500, v6: 0.4, rounds: 60 })
+    runRandomChurn(seed, 1 + (seed % 2), { hashes: 2, addresses: 3000, tags: 1500, v6: 0.4, rounds: 60 })
 })
 
 test('frees all pages when all peers have left', () => {
   const w = setUp()
-  const driver = new Driver()
+  const driver = new EntryBuilder()
   const joins = Array.from({ length: 4000 }, (_, i) => ({
     kind: PUT,
     flags: i % 3 === 0 ? SEEDER : 0,
@@ -179,21 +183,21 @@ test('frees all pages when all peers have left', () => {
     hash: i % 3,
     tag: i + 1,
   }))
-  w.apply.apply(driver.entry(joins))
+  w.apply.apply(driver.encodeBatchEntry(joins))
   assert.equal(w.store.peerCount, 4000)
   assert.equal(w.store.torrentCount, 3)
-  w.apply.apply(driver.entry(joins.map((c) => ({ ...c, kind: LEAVE }))))
+  w.apply.apply(driver.encodeBatchEntry(joins.map((c) => ({ ...c, kind: LEAVE }))))
   assert.equal(w.store.peerCount, 0)
   assert.equal(w.store.torrentCount, 0)
   assert.equal(w.store.tags.inUse, 0)
-  const before = w.store.peers4.pages.top
-  w.apply.apply(driver.entry(joins))
-  assert.equal(w.store.peers4.pages.top, before, 'freed pages are reused')
+  const before = w.store.peers4.pages.highWaterMark
+  w.apply.apply(driver.encodeBatchEntry(joins))
+  assert.equal(w.store.peers4.pages.highWaterMark, before, 'freed pages are reused')
 })
 
 test('expires a peer after twice the maximum interval unless it refreshes', () => {
   const w = setUp()
-  const driver = new Driver()
+  const driver = new EntryBuilder()
   const join = (n: number): Change => ({
     kind: PUT,
     flags: 0,
@@ -202,9 +206,9 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
     hash: 1,
     tag: 0,
   })
-  w.apply.apply(driver.entry([join(1), join(2)]))
-  const words = new Int32Array(RING)
-  record(join(2), words, 0)
+  w.apply.apply(driver.encodeBatchEntry([join(1), join(2)]))
+  const words = new Int32Array(RECORD_WORDS)
+  writeChangeRecord(join(2), words, 0)
   let refreshed = 0
   for (let s = 0; s <= 3600 + 60; s += 2) {
     driver.timeMs = s * 1000
@@ -214,7 +218,7 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
       refreshes.push(w.announcer.refreshWord)
       refreshed++
     }
-    w.apply.apply(driver.entry([], refreshes))
+    w.apply.apply(driver.encodeBatchEntry([], refreshes))
   }
   assert.ok(refreshed > 200, `refreshed once per bucket of ${BUCKET_MS} ms: ${refreshed}`)
   assert.equal(w.store.peerCount, 1)
@@ -230,19 +234,19 @@ test('a snapshot taken during concurrent changes restores the state at its start
   ] as const) {
     const r = new Random(seed)
     const w = setUp()
-    const driver = new Driver()
+    const driver = new EntryBuilder()
     const o = { hashes, addresses, tags: 800, v6: 0.3 }
     for (let turn = 0; turn < 6; turn++) {
       for (let i = 0; i < 30; i++) {
         driver.timeMs += 900
-        w.apply.apply(driver.entry(Array.from({ length: 300 }, () => randomChange(r, o))))
+        w.apply.apply(driver.encodeBatchEntry(Array.from({ length: 300 }, () => randomChange(r, o))))
       }
       const then = digest(w.store)
       const chunks: Uint8Array[] = []
       for (const c of takeSnapshot(w.store).chunks()) {
         chunks.push(c.slice())
         driver.timeMs += 900
-        w.apply.apply(driver.entry(Array.from({ length: 100 }, () => randomChange(r, o))))
+        w.apply.apply(driver.encodeBatchEntry(Array.from({ length: 100 }, () => randomChange(r, o))))
       }
       assert.notEqual(digest(w.store), then)
       const other = setUp()
@@ -256,10 +260,10 @@ test('a snapshot taken during concurrent changes restores the state at its start
 
 test('rejects a snapshot with corrupted or missing chunks', () => {
   const w = setUp()
-  const driver = new Driver()
+  const driver = new EntryBuilder()
   const r = new Random(3)
   w.apply.apply(
-    driver.entry(
+    driver.encodeBatchEntry(
       Array.from({ length: 300 }, () => randomChange(r, { hashes: 9, addresses: 90, tags: 9, v6: 0.1 })),
     ),
   )
@@ -286,10 +290,10 @@ test('replaying the same entries gives the same bytes, also when readers lock', 
   const make = (ordered: boolean) => {
     const r = new Random(5)
     const w = setUp(LIMITS, ordered)
-    const driver = new Driver()
+    const driver = new EntryBuilder()
     for (let i = 0; i < 20; i++)
       w.apply.apply(
-        driver.entry(
+        driver.encodeBatchEntry(
           Array.from({ length: 200 }, () =>
             randomChange(r, { hashes: 5, addresses: 500, tags: 99, v6: 0.2 }),
           ),
@@ -304,7 +308,7 @@ test('replaying the same entries gives the same bytes, also when readers lock', 
 
 test('a full table keeps and serves known peers and does not store new ones', () => {
   const w = setUp({ ...LIMITS, pages4: 3 })
-  const driver = new Driver()
+  const driver = new EntryBuilder()
   const joins = Array.from({ length: 400 }, (_, i) => ({
     kind: PUT,
     flags: 0,
@@ -313,23 +317,27 @@ test('a full table keeps and serves known peers and does not store new ones', ()
     hash: 0,
     tag: 0,
   }))
-  w.apply.apply(driver.entry(joins))
+  w.apply.apply(driver.encodeBatchEntry(joins))
   const stored = w.store.peerCount
   assert.ok(stored >= 64 && stored < 400, `${stored}`)
   assert.equal(w.store.counter('peers_refused_full'), 400 - stored)
   const first = readSwarm(w, 0, false)
   assert.equal(first.count, stored)
-  w.apply.apply(driver.entry(joins.slice(0, 10).map((c) => ({ ...c, flags: SEEDER | COMPLETED }))))
+  w.apply.apply(driver.encodeBatchEntry(joins.slice(0, 10).map((c) => ({ ...c, flags: SEEDER | COMPLETED }))))
   assert.equal(w.store.peerCount, stored, 'no peer is lost by a state change at capacity')
   const few = setUp({ ...LIMITS, torrents: 4 })
-  few.apply.apply(new Driver().entry(Array.from({ length: 10 }, (_, i) => ({ ...joins[0]!, hash: i + 1 }))))
+  few.apply.apply(
+    new EntryBuilder().encodeBatchEntry(
+      Array.from({ length: 10 }, (_, i) => ({ ...joins[0]!, hash: i + 1 })),
+    ),
+  )
   assert.equal(few.store.counter('torrents_refused_full'), 6)
   assert.equal(few.store.torrentCount, 4)
 })
 
 test('a seeder gets leechers first, a leecher gets both, and no peer gets itself', () => {
   const w = setUp()
-  const driver = new Driver()
+  const driver = new EntryBuilder()
   const joins = Array.from({ length: 300 }, (_, i) => ({
     kind: PUT,
     flags: i < 240 ? SEEDER : 0,
@@ -338,11 +346,11 @@ test('a seeder gets leechers first, a leecher gets both, and no peer gets itself
     hash: 0,
     tag: 0,
   }))
-  w.apply.apply(driver.entry(joins))
-  const words = new Int32Array(RING)
+  w.apply.apply(driver.encodeBatchEntry(joins))
+  const words = new Int32Array(RECORD_WORDS)
   const out = new Uint16Array(4000)
   const announce = (c: Change, want: number) => {
-    record(c, words, 0)
+    writeChangeRecord(c, words, 0)
     const what = w.announcer.announce(words, 0, want, 1, out, 0)
     const ports = Array.from({ length: w.announcer.count4 }, (_, i) => out[i * 3 + 2]!)
     const self = Array.from(

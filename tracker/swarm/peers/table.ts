@@ -4,20 +4,20 @@
 // requests before they are logged.
 
 import { Accounting } from '../credentials/accounting.ts'
-import { tagIn } from '../credentials/accounts.ts'
+import { peerTagIn } from '../credentials/accounts.ts'
 import { PASSKEYS_OFF, passkeyMode } from '../credentials/credentials.ts'
 import { REFRESH_IPV6, refreshedUnit, refreshWordOf } from '../entries/refreshes.ts'
-import { allowed } from '../table/access.ts'
+import { isTorrentAllowed } from '../table/access.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import * as change from '../table/change.ts'
 import { type Family, sizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import { freePublication, isByToken, mayPublish, writePublication } from '../table/publications.ts'
 import { bufferNumber, lock, type Store } from '../table/store.ts'
-import { type Found, findTagged, forgetTag, rememberTag, tagOf } from './dual-stack.ts'
+import { type FoundPeer, findPeerByTag, forgetTag, rememberTag, tagOf } from './dual-stack.ts'
 import { openSocketOwner, socketOwnerBit } from './socket-owners.ts'
 import { insertIndex, removeIndex } from './torrent-index.ts'
-import { clearWeb, hasWeb, putWeb, releaseOwner, removeWeb } from './web-peers.ts'
+import { clearWebPeers, hasWebPeers, putWebPeer, releaseOwner, removeWebUnit } from './web-peers.ts'
 
 const { COMPLETED, DETAIL_WORDS, DETAILS, IPV6, SEEDER, WEB } = change
 const {
@@ -52,9 +52,9 @@ const EMPTY_TORRENT_TTL_MS = 86_400_000
  * one that keeps its port and changes its address. A `stopped` from a moved client's new endpoint then
  * removes it.
  */
-const MOVES_BY_ADDRESS = 2
+const PORT_MOVE_MIN_VERSION = 2
 
-const T_BUFFER = bufferNumber('torrents')
+const TORRENTS_BUFFER = bufferNumber('torrents')
 
 export class Table {
   declare readonly store: Store
@@ -76,7 +76,7 @@ export class Table {
     const s = this.store
     const word0 = words[at]!
     const hash = at + ((word0 & IPV6) !== 0 ? 5 : 2)
-    if (s.accessActive && !allowed(s, words, hash)) {
+    if (s.accessActive && !isTorrentAllowed(s, words, hash)) {
       this.store.count('changes_denied')
       return
     }
@@ -86,7 +86,7 @@ export class Table {
       s.count('peers_refused_by_passkey')
       return
     }
-    if (k < 0) k = this.create(words, hash)
+    if (k < 0) k = this.createTorrent(words, hash)
     if (k < 0) {
       this.store.count('torrents_refused_full')
       return
@@ -94,8 +94,8 @@ export class Table {
     this.beginWrite(k)
     if (!this.putPeer(k, words, at, hash)) {
       this.store.count('peers_refused_full')
-      if (this.isEmpty(k)) this.markEmpty(k)
-    } else if (passkeysEnabled) this.accounting.count(words, at, hash, false)
+      if (this.isSwarmEmpty(k)) this.markEmpty(k)
+    } else if (passkeysEnabled) this.accounting.recordAnnounce(words, at, hash, false)
     this.endWrite(k)
     this.dropIfUnused(k)
   }
@@ -106,7 +106,7 @@ export class Table {
    */
   publish(words: Int32Array, at: number): void {
     const s = this.store
-    if (!mayPublish(s, isByToken(words, at)) || (s.accessActive && !allowed(s, words, at + 1))) {
+    if (!mayPublish(s, isByToken(words, at)) || (s.accessActive && !isTorrentAllowed(s, words, at + 1))) {
       s.count('changes_denied')
       return
     }
@@ -115,14 +115,14 @@ export class Table {
       s.count('duplicate_publications')
       return
     }
-    if (k < 0) k = this.create(words, at + 1)
+    if (k < 0) k = this.createTorrent(words, at + 1)
     if (k < 0) {
       s.count('torrents_refused_full')
       return
     }
     this.beginWrite(k)
     s.count(writePublication(s, k, words, at) ? 'publications' : 'publications_refused_full')
-    if (this.isEmpty(k)) this.markEmpty(k)
+    if (this.isSwarmEmpty(k)) this.markEmpty(k)
     this.endWrite(k)
     this.dropIfUnused(k)
   }
@@ -131,17 +131,17 @@ export class Table {
     const s = this.store
     if ((words[at]! & WEB) !== 0) {
       this.readKey(words, at)
-      return putWeb(s, k, words, at, openSocketOwner(s, this.member, this.incarnation))
+      return putWebPeer(s, k, words, at, openSocketOwner(s, this.member, this.incarnation))
     }
     const v6 = (words[at]! & IPV6) !== 0
-    const base = v6 ? s.extend(k) : k
+    const base = v6 ? s.ensureExtension(k) : k
     if (base < 0) return false
     const family = this.readKey(words, at)
     const set = v6 ? s.extensions : s.torrents
     const seeder = (words[at]! & SEEDER) !== 0
-    let tag = tagIn(words, at, hash)
-    const target = this.setAt(base, v6, seeder)
-    const other = this.setAt(base, v6, !seeder)
+    let tag = peerTagIn(words, at, hash)
+    const target = this.peerSetOffset(base, v6, seeder)
+    const other = this.peerSetOffset(base, v6, !seeder)
     let unit = family.find(set, target)
     const here = unit >= 0
     const old = here ? unit : family.find(set, other)
@@ -154,7 +154,7 @@ export class Table {
     let wasSeeder = known && here === seeder
     if (known) forgetTag(this.store, k, v6, oldTag, wasSeeder, family.hashOf(old))
     if (tag !== 0 && oldTag !== tag) {
-      const sameTag = findTagged(s, k, v6, tag)
+      const sameTag = findPeerByTag(s, k, v6, tag)
       if (sameTag !== null && !this.hasMoved(family, sameTag.unit)) {
         // Two clients have the same tag by chance. Keep both, and store this one without a tag.
         tag = 0
@@ -207,16 +207,17 @@ export class Table {
    */
   private hasMoved(family: Family, unit: number): boolean {
     return (
-      samePort(family, unit) || (this.store.clusterVersion >= MOVES_BY_ADDRESS && sameAddress(family, unit))
+      hasSamePort(family, unit) ||
+      (this.store.clusterVersion >= PORT_MOVE_MIN_VERSION && hasSameAddress(family, unit))
     )
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.key`. */
-  private removeMovedEntry(k: number, v6: boolean, family: Family, tag: number, from: Found): void {
+  private removeMovedEntry(k: number, v6: boolean, family: Family, tag: number, from: FoundPeer): void {
     forgetTag(this.store, k, v6, tag, from.seeder, family.hashOf(from.unit))
     const set = v6 ? this.store.extensions : this.store.torrents
-    const base = v6 ? this.store.extension(k) : k
-    family.remove(set, this.setAt(base, v6, from.seeder), from.unit)
+    const base = v6 ? this.store.extensionOffsetOf(k) : k
+    family.remove(set, this.peerSetOffset(base, v6, from.seeder), from.unit)
     this.store.count('moves')
   }
 
@@ -244,10 +245,10 @@ export class Table {
     const s = this.store
     const v6 = (words[at]! & IPV6) !== 0
     const hash = at + (v6 ? 5 : 2)
-    if (passkeyMode(s) !== PASSKEYS_OFF) this.accounting.count(words, at, hash, true)
+    if (passkeyMode(s) !== PASSKEYS_OFF) this.accounting.recordAnnounce(words, at, hash, true)
     const k = s.torrent(words, hash)
     if (k < 0) return
-    const base = v6 ? s.extension(k) : k
+    const base = v6 ? s.extensionOffsetOf(k) : k
     if (base < 0) return
     const family = this.readKey(words, at)
     if ((words[at]! & WEB) !== 0) {
@@ -257,14 +258,14 @@ export class Table {
     const set = v6 ? s.extensions : s.torrents
     let known = false
     for (const seeder of [true, false]) {
-      const setAt = this.setAt(base, v6, seeder)
+      const setAt = this.peerSetOffset(base, v6, seeder)
       const unit = family.find(set, setAt)
       if (unit < 0) continue
       known = true
       this.removeFromSet(k, v6, seeder, unit)
     }
-    if (!known && s.clusterVersion >= MOVES_BY_ADDRESS)
-      this.removeMovedPeer(k, v6, family, tagIn(words, at, hash))
+    if (!known && s.clusterVersion >= PORT_MOVE_MIN_VERSION)
+      this.removeMovedPeer(k, v6, family, peerTagIn(words, at, hash))
     this.dropIfUnused(k)
   }
 
@@ -273,8 +274,8 @@ export class Table {
     const gone = releaseOwner(s, e, words, at, socketOwnerBit(s, this.member, this.incarnation))
     if (gone === null) return
     this.beginWrite(k)
-    removeWeb(s, e, gone.seeder, gone.unit)
-    if (this.isEmpty(k)) this.markEmpty(k)
+    removeWebUnit(s, e, gone.seeder, gone.unit)
+    if (this.isSwarmEmpty(k)) this.markEmpty(k)
     this.endWrite(k)
     s.count('leaves')
     this.dropIfUnused(k)
@@ -289,7 +290,7 @@ export class Table {
 
   /** Removes a client that moved and sent `stopped` before any other announce from its new endpoint. */
   private removeMovedPeer(k: number, v6: boolean, family: Family, tag: number): void {
-    const sameTag = tag === 0 ? null : findTagged(this.store, k, v6, tag)
+    const sameTag = tag === 0 ? null : findPeerByTag(this.store, k, v6, tag)
     if (sameTag !== null && this.hasMoved(family, sameTag.unit))
       this.removeFromSet(k, v6, sameTag.seeder, sameTag.unit)
   }
@@ -302,7 +303,7 @@ export class Table {
     const k = this.store.torrent(infoHash, 0)
     if (k < 0) return
     for (const v6 of [false, true]) {
-      const found = findTagged(this.store, k, v6, tag)
+      const found = findPeerByTag(this.store, k, v6, tag)
       if (found !== null) this.removeFromSet(k, v6, found.seeder, found.unit)
     }
     this.dropIfUnused(k)
@@ -315,7 +316,7 @@ export class Table {
   refresh(word: number): void {
     const family = (word & REFRESH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
     const unit = refreshedUnit(family, word)
-    if (unit >= family.pages.top * 64 || refreshWordOf(family, unit) !== word) {
+    if (unit >= family.pages.highWaterMark * 64 || refreshWordOf(family, unit) !== word) {
       this.store.count('stale_refreshes')
       return
     }
@@ -330,11 +331,11 @@ export class Table {
     const tag = tagOf(family, unit)
     if (tag !== 0) forgetTag(this.store, k, v6, tag, seeder, family.hashOf(unit))
     const set = v6 ? this.store.extensions : this.store.torrents
-    family.remove(set, this.setAt(v6 ? this.store.extension(k) : k, v6, seeder), unit)
-    if (this.isEmpty(k)) this.markEmpty(k)
+    family.remove(set, this.peerSetOffset(v6 ? this.store.extensionOffsetOf(k) : k, v6, seeder), unit)
+    if (this.isSwarmEmpty(k)) this.markEmpty(k)
   }
 
-  setAt(base: number, v6: boolean, seeder: boolean): number {
+  peerSetOffset(base: number, v6: boolean, seeder: boolean): number {
     if (v6) return base + (seeder ? E_SEEDERS : E_LEECHERS)
     return base + (seeder ? T_SEEDERS : T_LEECHERS)
   }
@@ -353,7 +354,7 @@ export class Table {
   }
 
   /** Creates an empty torrent and returns its offset, or -1 if the table is full. */
-  create(words: Int32Array, hash: number): number {
+  createTorrent(words: Int32Array, hash: number): number {
     const s = this.store
     const c = s.control
     let number = c[C_TORRENT_FREE]! - 1
@@ -374,13 +375,13 @@ export class Table {
     return k
   }
 
-  isEmpty(k: number): boolean {
+  isSwarmEmpty(k: number): boolean {
     const T = this.store.torrents
-    const e = this.store.extension(k)
+    const e = this.store.extensionOffsetOf(k)
     const v4 = sizeOf(T[k + T_LEECHERS + 1]!) + sizeOf(T[k + T_SEEDERS + 1]!)
     if (v4 > 0 || e < 0) return v4 === 0
     const E = this.store.extensions
-    return sizeOf(E[e + E_LEECHERS + 1]!) + sizeOf(E[e + E_SEEDERS + 1]!) === 0 && !hasWeb(this.store, e)
+    return sizeOf(E[e + E_LEECHERS + 1]!) + sizeOf(E[e + E_SEEDERS + 1]!) === 0 && !hasWebPeers(this.store, e)
   }
 
   markEmpty(k: number): void {
@@ -398,19 +399,19 @@ export class Table {
     const age = (s.control[C_BUCKET]! - since) & 0xffff
     const kept = s.torrents[k + T_COMPLETED]! > 0 || s.torrents[k + T_PUBLICATION] !== 0
     if (kept && age * BUCKET_MS < EMPTY_TORRENT_TTL_MS && !this.isDenied(k)) return
-    this.drop(k)
+    this.dropTorrent(k)
   }
 
   /** Removes a torrent and frees everything that it holds. */
-  drop(k: number): void {
+  dropTorrent(k: number): void {
     const s = this.store
     this.beginWrite(k)
     removeIndex(s, k / RECORD + 1)
-    const e = s.extension(k)
+    const e = s.extensionOffsetOf(k)
     for (const at of [T_LEECHERS, T_SEEDERS]) s.peers4.clear(s.torrents, k + at)
     if (e >= 0) {
       for (const at of [E_LEECHERS, E_SEEDERS]) s.peers6.clear(s.extensions, e + at)
-      clearWeb(s, e)
+      clearWebPeers(s, e)
       s.tags.clear(s.extensions, e + E_TAGS)
       s.extensions[e + E_FREE] = s.control[C_EXTENSION_FREE]!
       s.control[C_EXTENSION_FREE] = e / RECORD + 1
@@ -425,7 +426,7 @@ export class Table {
   }
 
   private isDenied(k: number): boolean {
-    return this.store.accessActive && !allowed(this.store, this.store.torrents, k)
+    return this.store.accessActive && !isTorrentAllowed(this.store, this.store.torrents, k)
   }
 
   /** Flags a swarm that has a non-public address, so that responses to public clients filter its peers. */
@@ -441,8 +442,8 @@ export class Table {
   beginWrite(k: number): void {
     const s = this.store
     if (s.cow.active) {
-      s.cow.beforeWrite(T_BUFFER, k * 4, (k + RECORD) * 4)
-      const e = s.extension(k)
+      s.cow.beforeWrite(TORRENTS_BUFFER, k * 4, (k + RECORD) * 4)
+      const e = s.extensionOffsetOf(k)
       if (e >= 0) s.guardExtension(e)
     }
     s.savePreviousCounts(k)
@@ -457,13 +458,13 @@ export class Table {
 }
 
 /** True if the unit has the same port as `family.key`. */
-const samePort = (family: Family, unit: number): boolean => {
+const hasSamePort = (family: Family, unit: number): boolean => {
   const last = family.keyLength - 1
   return family.units[unit * family.stride + last] === family.key[last]
 }
 
 /** True if the unit has the same address as `family.key`. */
-const sameAddress = (family: Family, unit: number): boolean => {
+const hasSameAddress = (family: Family, unit: number): boolean => {
   const q = unit * family.stride
   for (let i = family.keyLength - 2; i >= 0; i--) if (family.units[q + i] !== family.key[i]) return false
   return true

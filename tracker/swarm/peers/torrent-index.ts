@@ -9,19 +9,19 @@ import {
   C_INDEX_SEQUENCE,
   C_TORRENT_TOP,
   C_TORRENTS,
-  RECORD,
   T_STATE,
+  TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
 import { bufferNumber, type Store } from '../table/store.ts'
 
 /** Number of old slots migrated per insert. The migration finishes long before the new table is full. */
 const SLOTS_MOVED_PER_INSERT = 16
 /** Initial size of the index, as a power of two. */
-export const FIRST_LEVEL = 8
+export const INITIAL_INDEX_LEVEL = 8
 
 const INDEX_BUFFER = bufferNumber('index')
 
-function write(store: Store, slot: number, value: number): void {
+function writeIndexSlot(store: Store, slot: number, value: number): void {
   if (store.cow.active) store.cow.beforeWrite(INDEX_BUFFER, slot * 4, slot * 4 + 4)
   Atomics.store(store.index, slot, value)
 }
@@ -44,9 +44,9 @@ function insertEntry(store: Store, entry: number): void {
   const level = store.control[C_INDEX_LEVEL]!
   const base = 2 ** level
   const mask = base - 1
-  let slot = store.hashOf(store.torrents, (entry - 1) * RECORD) & mask
+  let slot = store.hashOf(store.torrents, (entry - 1) * TORRENT_RECORD_WORDS) & mask
   while (store.index[base + slot] !== 0) slot = (slot + 1) & mask
-  write(store, base + slot, entry)
+  writeIndexSlot(store, base + slot, entry)
 }
 
 /** Copies a few entries to the new table. The old table keeps them until the migration is complete. */
@@ -83,7 +83,7 @@ export function removeIndex(store: Store, entry: number): void {
     const base = 2 ** c[C_INDEX_OLD]!
     const slot = slotOf(store, entry, c[C_INDEX_OLD]!)
     // An empty slot would end probe sequences early. The old table is temporary, so use a tombstone.
-    if (slot >= 0) write(store, base + slot, -1)
+    if (slot >= 0) writeIndexSlot(store, base + slot, -1)
   }
   const slot = slotOf(store, entry, c[C_INDEX_LEVEL]!)
   if (slot >= 0) closeGap(store, slot)
@@ -93,7 +93,7 @@ export function removeIndex(store: Store, entry: number): void {
 function slotOf(store: Store, entry: number, level: number): number {
   const base = 2 ** level
   const mask = base - 1
-  let slot = store.hashOf(store.torrents, (entry - 1) * RECORD) & mask
+  let slot = store.hashOf(store.torrents, (entry - 1) * TORRENT_RECORD_WORDS) & mask
   for (;;) {
     const found = store.index[base + slot]!
     if (found === entry) return slot
@@ -114,13 +114,13 @@ function closeGap(store: Store, gap: number): void {
     slot = (slot + 1) & mask
     const entry = store.index[base + slot]!
     if (entry === 0) break
-    const homeSlot = store.hashOf(store.torrents, (entry - 1) * RECORD) & mask
+    const homeSlot = store.hashOf(store.torrents, (entry - 1) * TORRENT_RECORD_WORDS) & mask
     if (((slot - homeSlot) & mask) >= ((slot - hole) & mask)) {
-      write(store, base + hole, entry)
+      writeIndexSlot(store, base + hole, entry)
       hole = slot
     }
   }
-  write(store, base + hole, 0)
+  writeIndexSlot(store, base + hole, 0)
 }
 
 /**
@@ -132,8 +132,8 @@ export function rehashIndex(store: Store): (whileLocked: () => void) => void {
   const base = 2 ** c[C_INDEX_LEVEL]!
   const fresh = new Int32Array(base)
   for (let number = 0; number < c[C_TORRENT_TOP]!; number++) {
-    if (store.torrents[number * RECORD + T_STATE] !== 1) continue
-    let slot = store.hashOf(store.torrents, number * RECORD) & (base - 1)
+    if (store.torrents[number * TORRENT_RECORD_WORDS + T_STATE] !== 1) continue
+    let slot = store.hashOf(store.torrents, number * TORRENT_RECORD_WORDS) & (base - 1)
     while (fresh[slot] !== 0) slot = (slot + 1) & (base - 1)
     fresh[slot] = number + 1
   }

@@ -6,28 +6,28 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
-import { MAX_OFFER_PEERS, WebAnnouncer, webRecord } from '../queries/web-announce.ts'
+import { MAX_OFFER_PEERS, WebAnnouncer, writeWebChangeRecord } from '../queries/web-announce.ts'
 import { Model } from '../reference-model.ts'
 import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { COMPLETED, LEAVE, PUT, SEEDER } from '../table/change.ts'
 import { allocate, limitsFor } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
-import { memberAt } from './socket-owners.ts'
+import { memberOfOwnerBit } from './socket-owners.ts'
 
 const LIMITS = limitsFor(32 << 20, false)
-const RING = 24
-const MEMBERS = [11, 2 ** 40 + 12, 13]
+const RECORD_WORDS = 24
+const MEMBER_IDS = [11, 2 ** 40 + 12, 13]
 
-const hashOf = (n: number): Uint8Array => new Uint8Array(Int32Array.from([n + 1, 2, 3, 4, 5]).buffer)
-const idOf = (n: number): Uint8Array => Buffer.from(`-WW0210-${String(n).padStart(12, '0')}`)
+const infoHashOf = (n: number): Uint8Array => new Uint8Array(Int32Array.from([n + 1, 2, 3, 4, 5]).buffer)
+const peerIdOf = (n: number): Uint8Array => Buffer.from(`-WW0210-${String(n).padStart(12, '0')}`)
 
-class World {
+class WebPeerHarness {
   readonly store = new Store(allocate(LIMITS, true))
   readonly apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
   readonly model = new Model()
-  readonly lives = MEMBERS.map(() => 1)
-  private readonly numbers = MEMBERS.map(() => 0)
+  readonly incarnations = MEMBER_IDS.map(() => 1)
+  private readonly lastBatchNumbers = MEMBER_IDS.map(() => 0)
   private readonly writer = new BatchWriter(1 << 20)
   private timeMs = 0
 
@@ -45,25 +45,32 @@ class World {
   }
 
   restart(member: number): void {
-    this.lives[member]!++
-    this.numbers[member] = 0
+    this.incarnations[member]!++
+    this.lastBatchNumbers[member] = 0
   }
 
   /** Applies a member's batch of random changes to both the table and the model. */
-  batch(r: Random, member: number, browsers: number, swarms: number, leaves: number): void {
-    const owner = `${member}/${this.lives[member]}`
-    if (this.numbers[member] === 0) this.model.removeOwner(`${member}/${this.lives[member]! - 1}`)
-    const words = new Int32Array(RING * 64)
+  applyRandomBatch(r: Random, member: number, browsers: number, swarms: number, leaves: number): void {
+    const owner = `${member}/${this.incarnations[member]}`
+    if (this.lastBatchNumbers[member] === 0)
+      this.model.removeOwner(`${member}/${this.incarnations[member]! - 1}`)
+    const words = new Int32Array(RECORD_WORDS * 64)
     for (let i = 0; i < 64; i++) {
       const [hash, id] = [r.below(swarms), r.below(browsers)]
       const [leave, seeder, event] = [r.chance(leaves), r.chance(0.5), r.chance(0.2)]
       const flags = (seeder ? SEEDER : 0) | (event ? COMPLETED : 0)
-      webRecord(words.subarray(i * RING), leave ? LEAVE : PUT, leave ? 0 : flags, idOf(id), hashOf(hash))
+      writeWebChangeRecord(
+        words.subarray(i * RECORD_WORDS),
+        leave ? LEAVE : PUT,
+        leave ? 0 : flags,
+        peerIdOf(id),
+        infoHashOf(hash),
+      )
       if (leave) this.model.leaveBrowser(String(hash), String(id), owner)
       else this.model.putBrowser(String(hash), String(id), seeder, event, owner)
     }
-    this.writer.begin(MEMBERS[member]!, this.lives[member]!, ++this.numbers[member]!)
-    assert.equal(this.writer.addChanges(0, { words, at: (n) => n * RING }, 0, 64), 64)
+    this.writer.begin(MEMBER_IDS[member]!, this.incarnations[member]!, ++this.lastBatchNumbers[member]!)
+    assert.equal(this.writer.addChanges(0, { words, at: (n) => n * RECORD_WORDS }, 0, 64), 64)
     this.timeMs += 100
     this.apply.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
   }
@@ -74,10 +81,10 @@ class World {
   }
 
   assertMatchesModel(swarms: number, context: string): void {
-    const a = new WebAnnouncer(this.store, 3, { id: MEMBERS[0]!, incarnation: this.lives[0]! })
-    const record = new Int32Array(RING)
+    const a = new WebAnnouncer(this.store, 3, { id: MEMBER_IDS[0]!, incarnation: this.incarnations[0]! })
+    const record = new Int32Array(RECORD_WORDS)
     for (let hash = 0; hash < swarms; hash++) {
-      webRecord(record, PUT, 0, idOf(999_999), hashOf(hash))
+      writeWebChangeRecord(record, PUT, 0, peerIdOf(999_999), infoHashOf(hash))
       assert.equal(a.buildWebResponse(record, 0, MAX_OFFER_PEERS), true)
       const swarm = this.model.swarms.get(String(hash))
       const { seeders, leechers } = this.model.counts(String(hash))
@@ -88,20 +95,24 @@ class World {
         const owners = [...Array(16).keys()]
           .map((bit) => a.owners[i]! & (1 << bit))
           .filter((bit) => bit !== 0)
-        const expected = [...swarm!.browsers.get(String(id))!.owners].map((h) => MEMBERS[Number(h[0])]!)
-        assert.deepEqual(owners.map((bit) => memberAt(this.store, bit)).sort(), expected.sort(), context)
+        const expected = [...swarm!.browsers.get(String(id))!.owners].map((h) => MEMBER_IDS[Number(h[0])]!)
+        assert.deepEqual(
+          owners.map((bit) => memberOfOwnerBit(this.store, bit)).sort(),
+          expected.sort(),
+          context,
+        )
       }
     }
   }
 }
 
-function churn(seed: number, browsers: number, swarms: number, rounds: number): World {
+function runRandomChurn(seed: number, browsers: number, swarms: number, rounds: number): WebPeerHarness {
   const r = new Random(seed)
-  const w = new World()
+  const w = new WebPeerHarness()
   for (let round = 0; round < rounds; round++) {
-    const member = r.below(MEMBERS.length)
+    const member = r.below(MEMBER_IDS.length)
     if (r.chance(0.03)) w.restart(member)
-    w.batch(r, member, browsers, swarms, round > rounds * 0.7 ? 0.9 : 0.3)
+    w.applyRandomBatch(r, member, browsers, swarms, round > rounds * 0.7 ? 0.9 : 0.3)
     if (round % 40 !== 39) continue
     w.sweep()
     w.assertMatchesModel(swarms, `seed ${seed} round ${round}`)
@@ -110,12 +121,12 @@ function churn(seed: number, browsers: number, swarms: number, rounds: number): 
 }
 
 test('counts and finds WebSocket peers and their owning members as the model does', () => {
-  for (let seed = 1; seed <= 6; seed++) churn(seed, 50, 12, 400)
-  churn(7, 900, 2, 600)
+  for (let seed = 1; seed <= 6; seed++) runRandomChurn(seed, 50, 12, 400)
+  runRandomChurn(7, 900, 2, 600)
 })
 
 test('a snapshot contains WebSocket peers and their owners, and both tables then evolve identically', () => {
-  const w = churn(8, 60, 5, 200)
+  const w = runRandomChurn(8, 60, 5, 200)
   const copy = new Store(allocate(LIMITS, true))
   const restorer = new Restorer(copy)
   for (const chunk of takeSnapshot(w.store).chunks()) restorer.add(chunk)
@@ -123,16 +134,16 @@ test('a snapshot contains WebSocket peers and their owners, and both tables then
   assert.equal(digest(copy), digest(w.store))
   const further = new EntryApplier(copy, { onPart: () => {}, onBatch: () => {} })
   for (const store of [w.apply, further]) {
-    store.forgetMember(MEMBERS[1]!)
+    store.forgetMember(MEMBER_IDS[1]!)
     for (let i = 1; i < 5; i++) store.apply(batchEntry(10_000_000 + i * 2000, []))
   }
   assert.equal(digest(copy), digest(w.store))
 })
 
 test('frees all memory when the last replica with WebSocket peers is removed', () => {
-  const w = churn(9, 700, 3, 300)
+  const w = runRandomChurn(9, 700, 3, 300)
   assert(w.store.webPeerCount > 0)
-  for (const member of MEMBERS) w.apply.forgetMember(member)
+  for (const member of MEMBER_IDS) w.apply.forgetMember(member)
   w.sweep()
   assert.deepEqual([w.store.webPeerCount, w.store.peers6.inUse], [0, 0])
 })

@@ -17,38 +17,39 @@ import {
 import type { Store } from '../table/store.ts'
 
 /** Offsets in a unit, in 16-bit elements, of the fields after the key and the timestamp. */
-const FIRST_BYTES = 10
-const OWNER_BITS = 11
+const PEER_ID_PREFIX_OFFSET = 10
+const OWNER_BITS_OFFSET = 11
 
-export const webSetAt = (e: number, seeder: boolean): number => e + (seeder ? E_WEB_SEEDERS : E_WEB_LEECHERS)
+export const webPeerSetOffset = (e: number, seeder: boolean): number =>
+  e + (seeder ? E_WEB_SEEDERS : E_WEB_LEECHERS)
 
 /** Returns the owner bits of a WebSocket peer. */
 export const ownersOf = (family: Family, unit: number): number =>
-  family.units[unit * family.stride + OWNER_BITS]!
+  family.units[unit * family.stride + OWNER_BITS_OFFSET]!
 
 /** Returns the first two bytes of the peer_id. The other 18 are the unit's key. */
-export const firstBytesOf = (family: Family, unit: number): number =>
-  family.units[unit * family.stride + FIRST_BYTES]!
+export const peerIdPrefixOf = (family: Family, unit: number): number =>
+  family.units[unit * family.stride + PEER_ID_PREFIX_OFFSET]!
 
 /**
  * True if the unit has the same key as the record at words[at] but another peer_id. In practice only an
  * impersonation attempt causes this.
  */
 export const isOtherPeer = (family: Family, unit: number, words: Int32Array, at: number): boolean =>
-  unit >= 0 && firstBytesOf(family, unit) !== (words[at + 10]! & 0xffff)
+  unit >= 0 && peerIdPrefixOf(family, unit) !== (words[at + 10]! & 0xffff)
 
 /**
  * Stores the peer in `peers6.key`, from the record at words[at], with owner bit `owner`. Returns false if
  * there is no space. The caller must hold the swarm's seqlock.
  */
-export function putWeb(store: Store, k: number, words: Int32Array, at: number, owner: number): boolean {
-  const e = owner === 0 ? -1 : store.extend(k)
+export function putWebPeer(store: Store, k: number, words: Int32Array, at: number, owner: number): boolean {
+  const e = owner === 0 ? -1 : store.ensureExtension(k)
   if (e < 0) return false
   const family = store.peers6
   const set = store.extensions
   const seeder = (words[at]! & SEEDER) !== 0
-  const other = family.find(set, webSetAt(e, !seeder))
-  let unit = family.find(set, webSetAt(e, seeder))
+  const other = family.find(set, webPeerSetOffset(e, !seeder))
+  let unit = family.find(set, webPeerSetOffset(e, seeder))
   if (isOtherPeer(family, Math.max(unit, other), words, at)) {
     store.count('tag_collisions')
     return true
@@ -56,9 +57,10 @@ export function putWeb(store: Store, k: number, words: Int32Array, at: number, o
   const known = unit >= 0 || other >= 0
   const owners = known ? ownersOf(family, unit >= 0 ? unit : other) : 0
   if (unit < 0) {
-    unit = family.insert(set, webSetAt(e, seeder))
+    unit = family.insert(set, webPeerSetOffset(e, seeder))
     if (unit < 0) return false
-    if (other >= 0) family.remove(set, webSetAt(e, !seeder), family.find(set, webSetAt(e, !seeder)))
+    if (other >= 0)
+      family.remove(set, webPeerSetOffset(e, !seeder), family.find(set, webPeerSetOffset(e, !seeder)))
     else store.control[C_WEB_PEERS]!++
     const completed = seeder && (other >= 0 || (words[at]! & COMPLETED) !== 0)
     if (completed) store.torrents[k + T_COMPLETED]!++
@@ -68,8 +70,8 @@ export function putWeb(store: Store, k: number, words: Int32Array, at: number, o
   const q = unit * family.stride
   family.guardWords(unit, 1)
   u[q + family.keyLength] = store.control[C_BUCKET]!
-  u[q + FIRST_BYTES] = words[at + 10]!
-  u[q + OWNER_BITS] = (owners & store.control[C_LIVE_OWNERS]!) | owner
+  u[q + PEER_ID_PREFIX_OFFSET] = words[at + 10]!
+  u[q + OWNER_BITS_OFFSET] = (owners & store.control[C_LIVE_OWNERS]!) | owner
   writeDetails(family, unit, words, at)
   if (!known) store.count('joins')
   store.torrents[k + T_EMPTY_SINCE] = 0
@@ -97,7 +99,7 @@ export function releaseOwner(
 ): { unit: number; seeder: boolean } | null {
   const family = store.peers6
   for (const seeder of [true, false]) {
-    const unit = family.find(store.extensions, webSetAt(e, seeder))
+    const unit = family.find(store.extensions, webPeerSetOffset(e, seeder))
     if (unit < 0 || isOtherPeer(family, unit, words, at)) continue
     const left = ownersOf(family, unit) & store.control[C_LIVE_OWNERS]! & ~owner
     if (left === 0) return { unit, seeder }
@@ -108,23 +110,23 @@ export function releaseOwner(
 
 function setOwners(family: Family, unit: number, owners: number): void {
   family.guardWords(unit, 1)
-  family.units[unit * family.stride + OWNER_BITS] = owners
+  family.units[unit * family.stride + OWNER_BITS_OFFSET] = owners
 }
 
-export function removeWeb(store: Store, e: number, seeder: boolean, unit: number): void {
-  store.peers6.remove(store.extensions, webSetAt(e, seeder), unit)
+export function removeWebUnit(store: Store, e: number, seeder: boolean, unit: number): void {
+  store.peers6.remove(store.extensions, webPeerSetOffset(e, seeder), unit)
   store.control[C_WEB_PEERS]!--
 }
 
 /** Removes all WebSocket peers of a torrent that is being dropped. */
-export function clearWeb(store: Store, e: number): void {
+export function clearWebPeers(store: Store, e: number): void {
   for (const at of [E_WEB_LEECHERS, E_WEB_SEEDERS]) {
     store.control[C_WEB_PEERS]! -= sizeOf(store.extensions[e + at + 1]!)
     store.peers6.clear(store.extensions, e + at)
   }
 }
 
-export const hasWeb = (store: Store, e: number): boolean =>
+export const hasWebPeers = (store: Store, e: number): boolean =>
   sizeOf(store.extensions[e + E_WEB_LEECHERS + 1]!) + sizeOf(store.extensions[e + E_WEB_SEEDERS + 1]!) > 0
 
 /** True if the peer has no live owner. Otherwise clears the bits of its owners that have ended. */

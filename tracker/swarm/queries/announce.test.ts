@@ -5,29 +5,39 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
-import { Announcer, CHANGE, NONE, REFRESH } from './announce.ts'
-import { EntryApplier } from '../machine/apply.ts'
-import { COMPLETED, DETAILS, IPV6, LEAVE, PUT, SEEDER, STARTED, WORD_DETAILS, WORD_TAG } from '../table/change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
-import { allocate, BUCKET_MS, limitsFor } from '../table/layout.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { Model } from '../reference-model.ts'
+import {
+  COMPLETED,
+  DETAILS,
+  IPV6,
+  LEAVE,
+  PUT,
+  SEEDER,
+  STARTED,
+  WORD_DETAILS,
+  WORD_TAG,
+} from '../table/change.ts'
+import { allocate, BUCKET_MS, limitsFor } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { Store } from '../table/store.ts'
+import { Announcer, CHANGE, NONE, REFRESH } from './announce.ts'
 
-const RECORD = 24
+const RECORD_WORDS = 24
 const INTERVAL_SECONDS = 120
-const HASH = 'a'
+const SWARM_NAME = 'a'
 const EVENTS = [0, 0, 0, 0, STARTED, COMPLETED, LEAVE]
 
-class World {
+class AnnounceHarness {
   readonly model = new Model()
   private readonly store: Store
   private readonly apply: EntryApplier
   private readonly announcer: Announcer
   private readonly writer = new BatchWriter(1 << 16)
-  private readonly words = new Int32Array(RECORD)
+  private readonly words = new Int32Array(RECORD_WORDS)
   private readonly out = new Uint16Array(4000)
-  private batches = 0
+  private batchCount = 0
   private timeMs = 0
 
   constructor(level: number, details: boolean) {
@@ -46,16 +56,19 @@ class World {
   advanceTime(ms: number): void {
     for (const until = this.timeMs + ms; this.timeMs < until; ) {
       this.timeMs += 2000
-      this.entry(() => {})
+      this.applyBatchEntry(() => {})
       this.model.bucket = Math.floor(this.timeMs / BUCKET_MS)
       this.model.expire(Math.ceil((2 * INTERVAL_SECONDS * 1000) / BUCKET_MS))
-      if (this.model.swarms.get(HASH)?.peers.size === 0 && this.model.counts(HASH).completed === 0)
-        this.model.swarms.delete(HASH)
+      if (
+        this.model.swarms.get(SWARM_NAME)?.peers.size === 0 &&
+        this.model.counts(SWARM_NAME).completed === 0
+      )
+        this.model.swarms.delete(SWARM_NAME)
     }
   }
 
-  private entry(fill: (writer: BatchWriter) => void): void {
-    this.writer.begin(7, 1, ++this.batches)
+  private applyBatchEntry(fill: (writer: BatchWriter) => void): void {
+    this.writer.begin(7, 1, ++this.batchCount)
     fill(this.writer)
     this.apply.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
   }
@@ -74,30 +87,38 @@ class World {
     if (details) words.fill(c.peerId, WORD_DETAILS, WORD_DETAILS + 5)
     const name = `${c.v6 ? 6 : 4}:${c.host}:${c.port}`
     const peerId = details ? String(c.peerId) : ''
-    const expectsChange = model.isChange(HASH, name, c.seeder, c.tag, event !== 0, peerId, INTERVAL_SECONDS)
+    const expectsChange = model.isChange(
+      SWARM_NAME,
+      name,
+      c.seeder,
+      c.tag,
+      event !== 0,
+      peerId,
+      INTERVAL_SECONDS,
+    )
     const what = announcer.announce(words, 0, 50, 3, this.out, 0)
     if (what === REFRESH) {
-      this.entry((writer) => writer.addRefreshes(0, Int32Array.of(announcer.refreshWord), 1))
-      model.refreshWord(HASH, name)
+      this.applyBatchEntry((writer) => writer.addRefreshes(0, Int32Array.of(announcer.refreshWord), 1))
+      model.refreshWord(SWARM_NAME, name)
     } else if (what === CHANGE) {
-      this.entry((writer) => writer.addChanges(0, { words, at: () => 0 }, 0, 1))
-      if (event === LEAVE) model.leave(HASH, name, c.v6, c.tag)
-      else model.put(HASH, name, c.v6, c.seeder, c.tag, event === COMPLETED, peerId)
-      const swarm = model.swarms.get(HASH)
-      if (swarm?.peers.size === 0 && swarm.completed === 0) model.swarms.delete(HASH)
+      this.applyBatchEntry((writer) => writer.addChanges(0, { words, at: () => 0 }, 0, 1))
+      if (event === LEAVE) model.leave(SWARM_NAME, name, c.v6, c.tag)
+      else model.put(SWARM_NAME, name, c.v6, c.seeder, c.tag, event === COMPLETED, peerId)
+      const swarm = model.swarms.get(SWARM_NAME)
+      if (swarm?.peers.size === 0 && swarm.completed === 0) model.swarms.delete(SWARM_NAME)
     } else assert.equal(what, NONE)
     return [what, expectsChange]
   }
 
-  counts() {
+  readSwarmCounts() {
     this.announcer.scrape(new Int32Array(5).fill(0x61616161), 0)
     const { seeders, leechers } = this.announcer
     return { peers: this.store.peerCount, seeders, leechers }
   }
 
   modelCounts() {
-    const { seeders, leechers } = this.model.counts(HASH)
-    return { peers: this.model.swarms.get(HASH)?.peers.size ?? 0, seeders, leechers }
+    const { seeders, leechers } = this.model.counts(SWARM_NAME)
+    return { peers: this.model.swarms.get(SWARM_NAME)?.peers.size ?? 0, seeders, leechers }
   }
 }
 
@@ -127,7 +148,7 @@ test('a known address and port refreshes even with a new key, and events and all
   for (let seed = 1; seed <= 12; seed++) {
     const r = new Random(seed)
     const details = seed % 3 === 0
-    const world = new World(1 + (seed % 2), details)
+    const world = new AnnounceHarness(1 + (seed % 2), details)
     const clients = Array.from({ length: 14 }, () => randomClient(r))
     for (let step = 0; step < 600; step++) {
       const c = r.pick(clients)
@@ -140,7 +161,7 @@ test('a known address and port refreshes even with a new key, and events and all
       const [what, expectsChange] = world.announce(c, event, details)
       const where = `seed ${seed} step ${step}`
       assert.equal(what === CHANGE, expectsChange, where)
-      assert.deepEqual(world.counts(), world.modelCounts(), where)
+      assert.deepEqual(world.readSwarmCounts(), world.modelCounts(), where)
       if (what === CHANGE) seen.changes++
       else if (what === REFRESH) seen.refreshes++
       else seen.none++

@@ -6,12 +6,12 @@
 import { Accounts } from '../credentials/accounts.ts'
 import { refreshWordOf } from '../entries/refreshes.ts'
 import { tagOf } from '../peers/dual-stack.ts'
-import { allowed, onAllowList } from '../table/access.ts'
+import { isOnAllowList, isTorrentAllowed } from '../table/access.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import * as change from '../table/change.ts'
 import { type Family, sizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import { OPEN, publicationKind, UNPUBLISHED } from '../table/publications.ts'
+import { PUBLISHED_PUBLIC, publicationKind, UNPUBLISHED } from '../table/publications.ts'
 import { lock, type Store } from '../table/store.ts'
 import { PeerSelector } from './peer-selection.ts'
 
@@ -109,7 +109,7 @@ export class Announcer {
         return CHANGE
       }
       if (!this.beginRead(k)) continue
-      const decision = this.classify(k, words, at, want, families, out, o)
+      const decision = this.classifyAnnounce(k, words, at, want, families, out, o)
       if (this.endRead(k)) return decision
     }
     return BUSY
@@ -120,7 +120,7 @@ export class Announcer {
    * because the local lists may have been stale.
    */
   isDenied(words: Int32Array, at: number): boolean {
-    return this.control[C_ACCESS + 1] !== 0 && !allowed(this.store, words, at + WORD_HASH)
+    return this.control[C_ACCESS + 1] !== 0 && !isTorrentAllowed(this.store, words, at + WORD_HASH)
   }
 
   /**
@@ -133,14 +133,17 @@ export class Announcer {
     const leaving = (words[at]! & KIND_MASK) === LEAVE
     for (let attempts = 0; attempts < MAX_READ_ATTEMPTS; attempts++) {
       const k = s.torrent(words, at + WORD_HASH)
-      if (k < 0) return !leaving && onAllowList(s, words, at + WORD_HASH)
+      if (k < 0) return !leaving && isOnAllowList(s, words, at + WORD_HASH)
       if (!this.beginRead(k)) continue
       const kind = publicationKind(s, k)
-      this.locate(k, words, at)
+      this.locateOwnEntry(k, words, at)
       const family = (words[at]! & IPV6) === 0 ? s.peers4 : s.peers6
       const own = this.ownSlot < 0 ? !leaving : tagOf(family, this.ownSlot) === words[at + WORD_TAG]
       if (!this.endRead(k)) continue
-      return own && (kind === OPEN || (kind === UNPUBLISHED && onAllowList(s, words, at + WORD_HASH)))
+      return (
+        own &&
+        (kind === PUBLISHED_PUBLIC || (kind === UNPUBLISHED && isOnAllowList(s, words, at + WORD_HASH)))
+      )
     }
     return false
   }
@@ -170,9 +173,9 @@ export class Announcer {
         continue
       }
       if (!this.beginRead(k)) continue
-      this.locate(k, words, at)
+      this.locateOwnEntry(k, words, at)
       this.isKnown = this.ownSlot >= 0
-      this.fill(k, words, at, want, families, out, o)
+      this.fillResponse(k, words, at, want, families, out, o)
       if (this.endRead(k)) return true
     }
     return false
@@ -192,7 +195,7 @@ export class Announcer {
         if ((before & 1) === 0 && s.indexSequence === before) break
         continue
       }
-      if (this.beginRead(k)) this.counts(k)
+      if (this.beginRead(k)) this.readSwarmCounts(k)
       else this.readPreviousCounts()
       if (this.endRead(k)) return
     }
@@ -226,7 +229,7 @@ export class Announcer {
     this.count6 = 0
   }
 
-  protected counts(k: number): void {
+  protected readSwarmCounts(k: number): void {
     this.seeders = this.store.seeders(k)
     this.leechers = this.store.leechers(k)
     this.completed = this.torrents[k + T_COMPLETED]!
@@ -260,7 +263,7 @@ export class Announcer {
   protected ownSlot = -1
   protected ownSlotInOtherSet = false
 
-  protected locate(k: number, words: Int32Array, at: number): void {
+  protected locateOwnEntry(k: number, words: Int32Array, at: number): void {
     const s = this.store
     const word0 = words[at]!
     const seeder = (word0 & SEEDER) !== 0
@@ -277,7 +280,7 @@ export class Announcer {
       }
       return
     }
-    const e = s.extension(k)
+    const e = s.extensionOffsetOf(k)
     if (e < 0) return
     const f = s.peers6
     for (let i = 0; i < 4; i++) {
@@ -292,7 +295,7 @@ export class Announcer {
     }
   }
 
-  protected classify(
+  protected classifyAnnounce(
     k: number,
     words: Int32Array,
     at: number,
@@ -301,7 +304,7 @@ export class Announcer {
     out: Uint16Array,
     o: number,
   ): number {
-    this.locate(k, words, at)
+    this.locateOwnEntry(k, words, at)
     if (this.ownSlot < 0 || this.ownSlotInOtherSet) return CHANGE
     const v6 = (words[at]! & IPV6) !== 0
     const family = v6 ? this.store.peers6 : this.store.peers4
@@ -316,7 +319,7 @@ export class Announcer {
       decision = REFRESH
       this.refreshWord = refreshWordOf(family, this.ownSlot)
     }
-    this.fill(k, words, at, want, families, out, o)
+    this.fillResponse(k, words, at, want, families, out, o)
     return decision
   }
 
@@ -334,7 +337,7 @@ export class Announcer {
   }
 
   /** Writes the counts and the peers of one or both address families. */
-  protected fill(
+  protected fillResponse(
     k: number,
     words: Int32Array,
     at: number,
@@ -343,14 +346,14 @@ export class Announcer {
     out: Uint16Array,
     o: number,
   ): void {
-    this.counts(k)
+    this.readSwarmCounts(k)
     this.count4 = 0
     this.count6 = 0
     if (want <= 0 || (words[at]! & KIND_MASK) === LEAVE) return
     const s = this.store
     const w = this.selector
     const v6 = (words[at]! & IPV6) !== 0
-    const e = families === 1 ? -1 : s.extension(k)
+    const e = families === 1 ? -1 : s.extensionOffsetOf(k)
     w.seeder = (words[at]! & SEEDER) !== 0
     w.hidePrivate = (this.torrents[k + T_FLAGS]! & HAS_PRIVATE) !== 0 && this.shouldHidePrivate(words, at)
     w.ownSlotInOtherSet = this.ownSlotInOtherSet

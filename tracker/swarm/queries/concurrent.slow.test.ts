@@ -14,7 +14,7 @@ import { Store } from '../table/store.ts'
  * Source of the reader thread. Peer n has address 1.(low byte of n).(high byte of n).0 and port n, so a torn
  * read shows up as an address that does not match its port.
  */
-const READER = `
+const READER_THREAD_SOURCE = `
 import { parentPort, workerData } from 'node:worker_threads'
 import { Announcer } from '${new URL('./announce.ts', import.meta.url)}'
 import { Store } from '${new URL('../table/store.ts', import.meta.url)}'
@@ -42,7 +42,7 @@ while (Atomics.load(stop, 0) === 0) {
 parentPort.postMessage({ answers, torn, doubles, wrongCounts, busy })
 `
 
-async function race(ordered: boolean): Promise<void> {
+async function raceReaderAgainstWriter(ordered: boolean): Promise<void> {
   const limits = limitsFor(32 << 20, false)
   const buffers: StoreBuffers = allocate(limits, ordered)
   const store = new Store(buffers)
@@ -59,7 +59,9 @@ async function race(ordered: boolean): Promise<void> {
     }),
   )
   const stop = new SharedArrayBuffer(4)
-  const readers = [0, 1].map(() => new Worker(READER, { eval: true, workerData: { buffers, stop } }))
+  const readers = [0, 1].map(
+    () => new Worker(READER_THREAD_SOURCE, { eval: true, workerData: { buffers, stop } }),
+  )
   const results = readers.map(
     (w) => new Promise<Record<string, number>>((done, fail) => w.once('message', done).once('error', fail)),
   )
@@ -90,5 +92,5 @@ async function race(ordered: boolean): Promise<void> {
   }
 }
 
-test('concurrent reads are never torn with the seqlock', () => race(true))
-test('concurrent reads are never torn when readers take the lock', () => race(false))
+test('concurrent reads are never torn with the seqlock', () => raceReaderAgainstWriter(true))
+test('concurrent reads are never torn when readers take the lock', () => raceReaderAgainstWriter(false))

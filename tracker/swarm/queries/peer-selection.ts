@@ -107,7 +107,7 @@ export class PeerSelector {
     const n = Math.min(sizeOf(word), PAGE)
     const from = n <= count ? 0 : Math.imul(start, n) >> 16
     return this.bulkCopy
-      ? this.copyRun4(f, root, n, from, count, o)
+      ? this.copyIpv4Run(f, root, n, from, count, o)
       : this.copyRun(f, root, n, from, count, o)
   }
 
@@ -129,7 +129,7 @@ export class PeerSelector {
       const n = Math.min(f.pages.count(page), PAGE)
       const from = leaves === 0 ? Math.imul(start, n) >> 16 : 0
       d = this.bulkCopy
-        ? this.copyRun4(f, page * PAGE, n, from, left, d)
+        ? this.copyIpv4Run(f, page * PAGE, n, from, left, d)
         : this.copyRun(f, page * PAGE, n, from, left, d)
       if (d === end) break
       left = (end - d) / f.keyLength
@@ -145,7 +145,7 @@ export class PeerSelector {
    * around. The loop moves 8 bytes at a time without inspecting them. If it copied the client itself, that
    * entry is overwritten afterwards.
    */
-  private copyRun4(f: Family, first: number, n: number, start: number, count: number, o: number): number {
+  private copyIpv4Run(f: Family, first: number, n: number, start: number, count: number, o: number): number {
     const { view: units } = f
     const { view: out } = this
     const me = this.ownSlot - first
@@ -159,11 +159,12 @@ export class PeerSelector {
     let d = o << 1
     for (const last = (d + Math.imul(taken, 6) - 6) | 0; d < last; d = (d + 6) | 0) {
       out.setBigInt64(d, units.getBigInt64(q, true), true)
-      q = nextUnit(q, end, bytes)
+      q = nextUnitOffset(q, end, bytes)
     }
-    copy4(units, q, out, d)
+    copyIpv4Peer(units, q, out, d)
     const selfIndex = me - start + (n & ((me - start) >> 31))
-    if (mine === 1 && selfIndex < taken) copy4(units, nextUnit(q, end, bytes), out, (o << 1) + selfIndex * 6)
+    if (mine === 1 && selfIndex < taken)
+      copyIpv4Peer(units, nextUnitOffset(q, end, bytes), out, (o << 1) + selfIndex * 6)
     return (d >> 1) + 3
   }
 
@@ -212,10 +213,10 @@ export class PeerSelector {
  * Returns the byte offset of the IPv4 unit after the one at `q`, wrapping around in a run of `bytes` that
  * ends at `end`.
  */
-const nextUnit = (q: number, end: number, bytes: number): number =>
+const nextUnitOffset = (q: number, end: number, bytes: number): number =>
   (q + 12 - (bytes & ((end - q - 13) >> 31))) | 0
 
-const copy4 = (units: DataView, q: number, out: DataView, d: number): void => {
+const copyIpv4Peer = (units: DataView, q: number, out: DataView, d: number): void => {
   out.setInt32(d, units.getInt32(q, true), true)
   out.setInt16(d + 4, units.getInt16(q + 4, true), true)
 }

@@ -1,7 +1,7 @@
 // Reads a torrent and its peers consistently, concurrently with the writer. It returns each peer's address,
 // and its details if the cluster stores them. Peers beyond a limit are only counted.
 
-import { firstBytesOf } from '../peers/web-peers.ts'
+import { peerIdPrefixOf } from '../peers/web-peers.ts'
 import { DETAIL_WORDS } from '../table/change.ts'
 import { type Family, sizeOf } from '../table/family.ts'
 import { E_WEB_LEECHERS, T_LEECHERS } from '../table/layout.ts'
@@ -12,7 +12,7 @@ import { SwarmRow } from './row.ts'
 /** Maximum number of peers read from a swarm. */
 const MAX_PEERS = 1000
 /** Size of an IPv6 address and port, in 16-bit elements. */
-const KEY = 9
+const IPV6_KEY_LENGTH = 9
 
 export type SwarmPeer = {
   readonly kind: 'v4' | 'v6' | 'web'
@@ -30,16 +30,16 @@ export class PeersRow extends SwarmRow {
   /** Number of peers that were left out. */
   omittedCount = 0
   /** Cumulative numbers of peers read: IPv4 only, IPv4 and IPv6, and all including WebSocket peers. */
-  private count4 = 0
-  private count6 = 0
-  private count = 0
+  private ipv4PeerCount = 0
+  private ipv6PeerCount = 0
+  private copiedPeerCount = 0
   private readonly selector = new PeerSelector(1)
-  private readonly peerCount = new Uint16Array(MAX_PEERS * KEY)
+  private readonly selectorOutput = new Uint16Array(MAX_PEERS * IPV6_KEY_LENGTH)
   private readonly units = new Int32Array(MAX_PEERS)
-  private readonly keys = new Uint16Array(MAX_PEERS * KEY)
+  private readonly keys = new Uint16Array(MAX_PEERS * IPV6_KEY_LENGTH)
   /** The first two bytes of each WebSocket peer's ID. The other 18 are its key. */
   private readonly idPrefixes = new Uint16Array(MAX_PEERS)
-  private readonly seeds = new Uint8Array(MAX_PEERS)
+  private readonly seederFlags = new Uint8Array(MAX_PEERS)
   private readonly details = new Int32Array(MAX_PEERS * DETAIL_WORDS)
 
   constructor(store: Store) {
@@ -51,50 +51,53 @@ export class PeersRow extends SwarmRow {
 
   protected override copy(k: number): boolean {
     const { store } = this
-    this.count = 0
+    this.copiedPeerCount = 0
     this.omittedCount = 0
     if (!super.copy(k)) return false
-    this.take(store.peers4, store.torrents, k + T_LEECHERS)
-    this.count4 = this.count
-    const e = store.extension(k)
-    if (e >= 0) this.take(store.peers6, store.extensions, e)
-    this.count6 = this.count
-    if (e >= 0) this.take(store.peers6, store.extensions, e + E_WEB_LEECHERS)
+    this.copyPeersFromSets(store.peers4, store.torrents, k + T_LEECHERS)
+    this.ipv4PeerCount = this.copiedPeerCount
+    const e = store.extensionOffsetOf(k)
+    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensions, e)
+    this.ipv6PeerCount = this.copiedPeerCount
+    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensions, e + E_WEB_LEECHERS)
     return true
   }
 
-  private take(family: Family, set: Int32Array, at: number): void {
+  private copyPeersFromSets(family: Family, set: Int32Array, at: number): void {
     const leechers = sizeOf(set[at + 1]!)
     const all = leechers + sizeOf(set[at + 3]!)
-    const want = Math.min(all, MAX_PEERS - this.count)
+    const want = Math.min(all, MAX_PEERS - this.copiedPeerCount)
     this.omittedCount += all - want
     this.selector.handle = 0
-    const { peerCount, units } = this
+    const { selectorOutput, units } = this
     const size = family.keyLength
-    const written = want === 0 ? 0 : this.selector.write(family, set, at, want, peerCount, 0) / size
-    for (let i = 0; i < written; i++, this.count++) {
-      for (let j = 0; j < size; j++) this.keys[this.count * KEY + j] = peerCount[i * size + j]!
-      this.seeds[this.count] = i < leechers ? 0 : 1
+    const written = want === 0 ? 0 : this.selector.write(family, set, at, want, selectorOutput, 0) / size
+    for (let i = 0; i < written; i++, this.copiedPeerCount++) {
+      for (let j = 0; j < size; j++)
+        this.keys[this.copiedPeerCount * IPV6_KEY_LENGTH + j] = selectorOutput[i * size + j]!
+      this.seederFlags[this.copiedPeerCount] = i < leechers ? 0 : 1
       const unit = units[i]! & 0x7fffffff
-      if (size === KEY) this.idPrefixes[this.count] = firstBytesOf(family, unit)
+      if (size === IPV6_KEY_LENGTH) this.idPrefixes[this.copiedPeerCount] = peerIdPrefixOf(family, unit)
       const from = unit * DETAIL_WORDS
       if (family.details.length === 0) continue
       for (let j = 0; j < DETAIL_WORDS; j++)
-        this.details[this.count * DETAIL_WORDS + j] = family.details[from + j]!
+        this.details[this.copiedPeerCount * DETAIL_WORDS + j] = family.details[from + j]!
     }
   }
 
   /** Returns the peers from the last `read`. */
   peers(): SwarmPeer[] {
     const hasDetails = this.store.buffers.limits.details
-    return Array.from({ length: this.count }, (_, i) => {
-      const kind = i < this.count4 ? 'v4' : i < this.count6 ? 'v6' : 'web'
-      const key = new Uint8Array(this.keys.buffer.slice(i * KEY * 2, i * KEY * 2 + (kind === 'v4' ? 6 : 18)))
+    return Array.from({ length: this.copiedPeerCount }, (_, i) => {
+      const kind = i < this.ipv4PeerCount ? 'v4' : i < this.ipv6PeerCount ? 'v6' : 'web'
+      const key = new Uint8Array(
+        this.keys.buffer.slice(i * IPV6_KEY_LENGTH * 2, i * IPV6_KEY_LENGTH * 2 + (kind === 'v4' ? 6 : 18)),
+      )
       const first = this.idPrefixes[i]!
       return {
         kind,
         bytes: kind === 'web' ? Uint8Array.of(first, first >>> 8, ...key) : key,
-        seeder: this.seeds[i] === 1,
+        seeder: this.seederFlags[i] === 1,
         details: hasDetails ? this.details.slice(i * DETAIL_WORDS, (i + 1) * DETAIL_WORDS) : null,
       }
     })

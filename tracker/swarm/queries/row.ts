@@ -1,8 +1,8 @@
 // Reads a torrent's counts and publication for listings, concurrently with the writer. A read is either
 // consistent or fails, and allocates nothing inside the seqlock.
 
-import { RECORD, T_COMPLETED, T_SEQUENCE, T_STATE } from '../table/layout.ts'
-import { READ_WORDS, readWords } from '../table/publications.ts'
+import { T_COMPLETED, T_SEQUENCE, T_STATE, TORRENT_RECORD_WORDS } from '../table/layout.ts'
+import { MAX_PUBLICATION_WORDS, readPublicationWords } from '../table/publications.ts'
 import { lock, type Store } from '../table/store.ts'
 
 /** Maximum number of read attempts on a swarm that keeps changing. */
@@ -15,7 +15,7 @@ export class SwarmRow {
   completed = 0
   published = false
   /** The publication in the format of `readWords`. Valid if `published` is true. */
-  readonly publication = new Int32Array(READ_WORDS)
+  readonly publication = new Int32Array(MAX_PUBLICATION_WORDS)
   /** The swarm's sequence number at the read. The swarm is unchanged as long as it still has this number. */
   sequence = 0
   /** True if the last read failed because the swarm kept changing. */
@@ -41,7 +41,7 @@ export class SwarmRow {
   read(k: number): boolean {
     const { torrents, buffers } = this.store
     this.busy = false
-    if (k < 0 || k + RECORD > torrents.length) return false
+    if (k < 0 || k + TORRENT_RECORD_WORDS > torrents.length) return false
     for (let attempts = 0; attempts < MAX_READ_ATTEMPTS; attempts++) {
       if (!buffers.ordered) {
         lock(torrents, k + T_SEQUENCE)
@@ -67,7 +67,7 @@ export class SwarmRow {
     this.seeders = store.seeders(k)
     this.leechers = store.leechers(k)
     this.completed = T[k + T_COMPLETED]! >>> 0
-    this.published = readWords(store, k, this.publication)
+    this.published = readPublicationWords(store, k, this.publication)
     return true
   }
 }

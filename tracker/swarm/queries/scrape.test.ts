@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedTable } from '../bootstrap.case.ts'
-import { COMPLETED, compact, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../table/change.ts'
+import { COMPLETED, compactRecord, PUT, SEEDER, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../table/change.ts'
 import { limitsFor } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
 import { Announcer } from './announce.ts'
@@ -17,7 +17,7 @@ test('counts a completing peer once in the middle of the write', (t) => {
     words[WORD_ADDRESS] = 11
     words[WORD_HASH] = torrent
     words[WORD_TAG] = peer
-    compact(words, 0, logged, 0)
+    compactRecord(words, 0, logged, 0)
     apply.table.put(logged, 0)
   }
   const reader = new Announcer(new Store(store.buffers), 1)

@@ -5,7 +5,7 @@
 
 import { refreshWordOf } from '../entries/refreshes.ts'
 import { socketOwnerBit } from '../peers/socket-owners.ts'
-import { firstBytesOf, isOtherPeer, ownersOf, webSetAt } from '../peers/web-peers.ts'
+import { isOtherPeer, ownersOf, peerIdPrefixOf, webPeerSetOffset } from '../peers/web-peers.ts'
 import { IPV6, KIND_MASK, LEAVE, type PUT, SEEDER, WEB, WORD_HASH, WORD_TAG } from '../table/change.ts'
 import { sizeOf } from '../table/family.ts'
 import { BUCKET_MS, C_BUCKET, E_WEB_LEECHERS } from '../table/layout.ts'
@@ -16,7 +16,7 @@ import { Announcer, CHANGE, NONE } from './announce.ts'
 export const MAX_OFFER_PEERS = 32
 
 /** Writes the change record of a WebSocket peer. `peerId` and `infoHash` have 20 bytes each. */
-export function webRecord(
+export function writeWebChangeRecord(
   words: Int32Array,
   kind: typeof PUT | typeof LEAVE,
   flags: number,
@@ -74,7 +74,7 @@ export class WebAnnouncer extends Announcer {
   refreshWordOf(words: Int32Array, afterMs: number): number | null {
     const k = this.store.torrent(words, WORD_HASH)
     if (k < 0) return null
-    this.locate(k, words, 0)
+    this.locateOwnEntry(k, words, 0)
     const family = this.store.peers6
     const unit = this.ownSlot
     if (unit < 0 || this.ownSlotInOtherSet || (ownersOf(family, unit) & this.ownerBit) === 0) return null
@@ -86,14 +86,14 @@ export class WebAnnouncer extends Announcer {
   ownersOf(words: Int32Array): number {
     const k = this.store.torrent(words, WORD_HASH)
     if (k < 0) return 0
-    this.locate(k, words, 0)
+    this.locateOwnEntry(k, words, 0)
     return this.ownSlot < 0 ? 0 : ownersOf(this.store.peers6, this.ownSlot)
   }
 
-  protected override locate(k: number, words: Int32Array, at: number): void {
+  protected override locateOwnEntry(k: number, words: Int32Array, at: number): void {
     this.ownSlot = -1
     this.ownSlotInOtherSet = false
-    const e = this.store.extension(k)
+    const e = this.store.extensionOffsetOf(k)
     if (e < 0) return
     const { peers6, extensions } = this.store
     const seeder = (words[at]! & SEEDER) !== 0
@@ -102,9 +102,9 @@ export class WebAnnouncer extends Announcer {
       peers6.key[2 * i + 1] = words[at + 1 + i]! >>> 16
     }
     peers6.key[8] = words[at]! >>> 16
-    this.ownSlot = peers6.find(extensions, webSetAt(e, seeder))
+    this.ownSlot = peers6.find(extensions, webPeerSetOffset(e, seeder))
     if (this.ownSlot < 0) {
-      this.ownSlot = peers6.find(extensions, webSetAt(e, !seeder))
+      this.ownSlot = peers6.find(extensions, webPeerSetOffset(e, !seeder))
       this.ownSlotInOtherSet = this.ownSlot >= 0
     }
     if (!isOtherPeer(peers6, this.ownSlot, words, at)) return
@@ -112,23 +112,23 @@ export class WebAnnouncer extends Announcer {
     this.ownSlotInOtherSet = false
   }
 
-  protected override classify(k: number, words: Int32Array, at: number, want: number): number {
-    this.locate(k, words, at)
+  protected override classifyAnnounce(k: number, words: Int32Array, at: number, want: number): number {
+    this.locateOwnEntry(k, words, at)
     if (
       this.ownSlot < 0 ||
       this.ownSlotInOtherSet ||
       (ownersOf(this.store.peers6, this.ownSlot) & this.ownerBit) === 0
     )
       return CHANGE
-    this.fill(k, words, at, want)
+    this.fillResponse(k, words, at, want)
     return NONE
   }
 
   /** Selects the peers. A seeder gets only leechers. */
-  protected override fill(k: number, words: Int32Array, at: number, want: number): void {
-    this.counts(k)
+  protected override fillResponse(k: number, words: Int32Array, at: number, want: number): void {
+    this.readSwarmCounts(k)
     this.peerCount = 0
-    const e = this.store.extension(k)
+    const e = this.store.extensionOffsetOf(k)
     if (want <= 0 || e < 0 || (words[at]! & KIND_MASK) === LEAVE) return
     const { peers6, extensions } = this.store
     const w = this.selector
@@ -145,7 +145,7 @@ export class WebAnnouncer extends Announcer {
     this.peerCount = Math.floor(end / 9)
     for (let i = 0; i < this.peerCount; i++) {
       const unit = this.handles[i]! & 0x7fffffff
-      const first = firstBytesOf(peers6, unit)
+      const first = peerIdPrefixOf(peers6, unit)
       this.peerIds[i * 20] = first
       this.peerIds[i * 20 + 1] = first >>> 8
       this.peerIds.set(this.keyBytes.subarray(i * 18, i * 18 + 18), i * 20 + 2)

@@ -30,7 +30,7 @@ const MAX_LISTED_PEERS = 10
  * Compares the current table with its replacement. `now` may lack its hash key, but `next` needs it.
  * `maxTorrents` is the number of torrents to list.
  */
-export function differenceOf(now: Store, next: Store, maxTorrents: number): RestoreDifference {
+export function computeRestoreDifference(now: Store, next: Store, maxTorrents: number): RestoreDifference {
   const examples: LostPeers[] = []
   let removed = 0
   let kept = 0
@@ -40,8 +40,8 @@ export function differenceOf(now: Store, next: Store, maxTorrents: number): Rest
     const k2 = next.torrent(now.torrents, k)
     let gone = 0
     const addresses: string[] = []
-    eachPeer(now, k, (family, unit) => {
-      if (k2 >= 0 && has(next, k2, family, unit)) kept++
+    forEachPeer(now, k, (family, unit) => {
+      if (k2 >= 0 && hasPeer(next, k2, family, unit)) kept++
       else if (gone++ < MAX_LISTED_PEERS && torrents < maxTorrents)
         addresses.push(formatEndpoint(family, unit))
     })
@@ -52,27 +52,27 @@ export function differenceOf(now: Store, next: Store, maxTorrents: number): Rest
   }
   let alive = 0
   for (const k of torrentsOf(next))
-    eachPeer(next, k, (family, unit) => {
+    forEachPeer(next, k, (family, unit) => {
       const stamp = family.units[unit * family.stride + family.keyLength]!
       if (((next.bucket - stamp) & 0xffff) <= lifetimeBuckets) alive++
     })
   return { removed, added: Math.max(0, alive - kept), kept, torrents, examples }
 }
 
-function eachPeer(store: Store, k: number, visit: (family: Family, unit: number) => void): void {
+function forEachPeer(store: Store, k: number, visit: (family: Family, unit: number) => void): void {
   for (const at of [T_LEECHERS, T_SEEDERS])
     store.peers4.each(store.torrents, k + at, (unit) => visit(store.peers4, unit))
-  const e = store.extension(k)
+  const e = store.extensionOffsetOf(k)
   if (e < 0) return
   for (const at of [E_LEECHERS, E_SEEDERS])
     store.peers6.each(store.extensions, e + at, (unit) => visit(store.peers6, unit))
 }
 
 /** True if torrent `k` contains the peer at `unit` of another table. */
-function has(store: Store, k: number, family: Family, unit: number): boolean {
+function hasPeer(store: Store, k: number, family: Family, unit: number): boolean {
   const v6 = family.keyLength > 3
   const own = v6 ? store.peers6 : store.peers4
-  const base = v6 ? store.extension(k) : k
+  const base = v6 ? store.extensionOffsetOf(k) : k
   if (base < 0) return false
   for (let i = 0; i < family.keyLength; i++) own.key[i] = family.units[unit * family.stride + i]!
   const set = v6 ? store.extensions : store.torrents

@@ -11,21 +11,21 @@ import { limitsFor } from '../table/layout.ts'
 import { filledParts } from './snapshot.ts'
 
 const PAGE_BYTES = 4096
-const PEERS = 20_000
+const PEER_COUNT = 20_000
 
 test('every page of the filled parts has been written, and they cover all torrents and peers', () => {
   const { store } = bootstrappedTable(limitsFor(64 << 20, false))
   const table = new Table(store)
   // Use the log format, where an IPv4 address takes one word instead of four.
   const logged = new Int32Array(16)
-  for (let peer = 1; peer <= PEERS; peer++) {
+  for (let peer = 1; peer <= PEER_COUNT; peer++) {
     logged[0] = PUT | (6881 << 16)
     logged[WORD_ADDRESS] = (peer << 8) | 11
     logged[WORD_HASH - 3] = mixInto(1, 1 + (peer >> 1))
     logged[WORD_TAG - 3] = peer
     table.put(logged, 0)
   }
-  assert.equal(store.peerCount, PEERS)
+  assert.equal(store.peerCount, PEER_COUNT)
   const parts = filledParts(store).filter(({ buffer }) => buffer !== store.buffers.control)
   for (const part of parts)
     for (let at = 0; at + PAGE_BYTES <= part.length; at += PAGE_BYTES)

@@ -26,9 +26,9 @@ import { RestoreChunkValidator, restoreChunksOf, torrentsOf } from './restore-ch
 import { digest } from './snapshot.ts'
 
 const LIMITS = limitsFor(24 << 20, false)
-const DETAILED = limitsFor(24 << 20, true)
-const WORDS = 24
-const RESTORE = [7, 8] as const
+const LIMITS_WITH_DETAILS = limitsFor(24 << 20, true)
+const RECORD_WORDS = 24
+const RESTORE_ID = [7, 8] as const
 
 /** A member with an in-memory log. */
 class Member {
@@ -47,7 +47,7 @@ class Member {
     )
   }
 
-  take(index: number, entry: Uint8Array): void {
+  applyEntry(index: number, entry: Uint8Array): void {
     this.machine.apply(index, 1, entry)
     this.machine.applied(index)
     // Store the entry only after applying it, because an applied entry may not be on disk yet.
@@ -55,11 +55,11 @@ class Member {
   }
 }
 
-class World {
+class RestoreHarness {
   readonly members: Member[]
   readonly random: Random
   private index = 0
-  private batches = 0
+  private batchCount = 0
   timeMs: number
 
   constructor(seed: number, limits = LIMITS, members = 2) {
@@ -68,7 +68,7 @@ class World {
     this.timeMs = 0
     const hashKey = [seed, 2, 3, 4] as const
     const bootstrap = { clusterId: 'a'.repeat(32), hashSeed: seed, hashKey, idKey: [1, 2] as const, level: 3 }
-    this.take(
+    this.applyEntry(
       bootstrapEntry({ ...bootstrap, limits, settings: { ...DEFAULT_SETTINGS, intervalMaxSeconds: 3600 } }),
     )
   }
@@ -77,21 +77,21 @@ class World {
     return this.members[0]!.store
   }
 
-  take(entry: Uint8Array): void {
+  applyEntry(entry: Uint8Array): void {
     this.index++
-    for (const member of this.members) member.take(this.index, entry)
+    for (const member of this.members) member.applyEntry(this.index, entry)
   }
 
-  write(fill: (writer: BatchWriter) => void): void {
+  applyBatch(fill: (writer: BatchWriter) => void): void {
     const writer = new BatchWriter(1 << 17)
-    writer.begin(9, 1, ++this.batches)
+    writer.begin(9, 1, ++this.batchCount)
     fill(writer)
     this.timeMs += 1500
-    this.take(batchEntry(this.timeMs, [writer.bytes()]))
+    this.applyEntry(batchEntry(this.timeMs, [writer.bytes()]))
   }
 
-  pass(buckets: number): void {
-    for (const end = this.timeMs + buckets * BUCKET_MS; this.timeMs < end; ) this.write(() => {})
+  advanceBuckets(buckets: number): void {
+    for (const end = this.timeMs + buckets * BUCKET_MS; this.timeMs < end; ) this.applyBatch(() => {})
   }
 
   /**
@@ -100,9 +100,9 @@ class World {
   applyRandomChanges(changes: number, swarms: number, detailed = false): void {
     const { random } = this
     for (let done = 0; done < changes; done += 500) {
-      const words = new Int32Array(WORDS * 500)
+      const words = new Int32Array(RECORD_WORDS * 500)
       for (let i = 0; i < 500; i++) {
-        const at = i * WORDS
+        const at = i * RECORD_WORDS
         const v6 = random.chance(0.3)
         words[at] = (random.chance(0.05) ? LEAVE : PUT) | ((1 + random.below(4)) << 16)
         words[at]! |=
@@ -115,7 +115,7 @@ class World {
         words[at]! |= DETAILS
         for (let j = 11; j < 23; j++) words[at + j] = random.nextUint32()
       }
-      this.write((writer) => writer.addChanges(0, { words, at: (n) => n * WORDS }, 0, 500))
+      this.applyBatch((writer) => writer.addChanges(0, { words, at: (n) => n * RECORD_WORDS }, 0, 500))
     }
   }
 
@@ -129,18 +129,18 @@ class World {
       private: false,
       byToken: true,
     }
-    this.write((writer) => writer.addPublications(0, [publicationRecord(hash, metadata)], 0))
+    this.applyBatch((writer) => writer.addPublications(0, [publicationRecord(hash, metadata)], 0))
   }
 
   restore(restoreChunks: readonly Int32Array[], onlyEmpty = false): void {
     this.stage(restoreChunks)
-    this.take(replaceEntry(RESTORE, restoreChunks.length, onlyEmpty))
+    this.applyEntry(replaceEntry(RESTORE_ID, restoreChunks.length, onlyEmpty))
   }
 
   /** Stages restore chunks, numbered from `first`. */
   stage(restoreChunks: readonly Int32Array[], first = 0): void {
     for (const [i, restoreChunk] of restoreChunks.entries())
-      this.take(restoreChunkEntry(RESTORE, first + i, restoreChunk))
+      this.applyEntry(restoreChunkEntry(RESTORE_ID, first + i, restoreChunk))
   }
 
   /** Asserts that all members have identical tables. */
@@ -155,21 +155,21 @@ const wordsOf = (restoreChunks: Iterable<Int32Array>): number[][] =>
 const countsOf = (store: Store): number[][] =>
   torrentsOf(store).map((k) => [store.seeders(k), store.leechers(k), store.completed(k)])
 
-for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED }))
+for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: LIMITS_WITH_DETAILS }))
   test(`${name}: replaces the swarms on every member and keeps all other state`, () => {
     for (let seed = 1; seed <= 2; seed++) {
-      const from = new World(seed, limits, 1)
-      const to = new World(seed + 100, limits)
+      const from = new RestoreHarness(seed, limits, 1)
+      const to = new RestoreHarness(seed + 100, limits)
       from.applyRandomChanges(6000, 40, limits.details)
       from.publish(3, 'three')
       from.publish(300, 'the swarm is empty')
       to.publish(3, 'other')
       to.applyRandomChanges(seed * 1000, 60, limits.details)
-      to.pass(20)
+      to.advanceBuckets(20)
       const wanted = [...restoreChunksOf(from.store)]
       const reader = new RestoreChunkValidator()
       for (const restoreChunk of wanted) assert.equal(reader.validate(restoreChunk), null)
-      assert.equal(reader.peers, from.store.peerCount)
+      assert.equal(reader.writePeers, from.store.peerCount)
       const before = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.clusterVersion }
       to.restore(wanted)
       to.assertTablesEqual()
@@ -186,11 +186,11 @@ for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: DETAILED 
   })
 
 test('a member started from a snapshot taken during a restore converges and can pass the snapshot on', async () => {
-  const from = new World(3, LIMITS, 1)
+  const from = new RestoreHarness(3, LIMITS, 1)
   from.applyRandomChanges(30_000, 300)
   const restoreChunks = [...restoreChunksOf(from.store)]
   assert.ok(restoreChunks.length > 2)
-  const to = new World(4, LIMITS, 1)
+  const to = new RestoreHarness(4, LIMITS, 1)
   to.applyRandomChanges(1000, 10)
   to.stage(restoreChunks.slice(0, 2))
   let last = to.members[0]!
@@ -208,48 +208,48 @@ test('a member started from a snapshot taken during a restore converges and can 
   }
   to.stage(restoreChunks.slice(2), 2)
   assert.ok(to.members[0]!.machine.oldestNeededIndex < 10)
-  to.take(replaceEntry(RESTORE, restoreChunks.length, false))
+  to.applyEntry(replaceEntry(RESTORE_ID, restoreChunks.length, false))
   to.assertTablesEqual()
   assert.deepEqual(wordsOf(restoreChunksOf(to.store)), wordsOf(restoreChunks))
   assert.equal(to.members[0]!.machine.oldestNeededIndex, Number.POSITIVE_INFINITY)
 })
 
 test('ignores a restore that is incomplete, has another ID, has expired or requires an empty table', () => {
-  const from = new World(5, LIMITS, 1)
+  const from = new RestoreHarness(5, LIMITS, 1)
   from.applyRandomChanges(30_000, 300)
   const restoreChunks = [...restoreChunksOf(from.store)]
-  const to = new World(6)
+  const to = new RestoreHarness(6)
   to.applyRandomChanges(1000, 10)
   const before = wordsOf(restoreChunksOf(to.store))
   const same = (): void => assert.deepEqual(wordsOf(restoreChunksOf(to.store)), before)
-  to.take(restoreChunkEntry(RESTORE, 0, restoreChunks[0]!))
-  to.take(restoreChunkEntry(RESTORE, 2, restoreChunks[2]!))
-  to.take(replaceEntry(RESTORE, 2, false))
+  to.applyEntry(restoreChunkEntry(RESTORE_ID, 0, restoreChunks[0]!))
+  to.applyEntry(restoreChunkEntry(RESTORE_ID, 2, restoreChunks[2]!))
+  to.applyEntry(replaceEntry(RESTORE_ID, 2, false))
   same()
-  to.take(restoreChunkEntry(RESTORE, 1, restoreChunks[1]!))
-  to.take(replaceEntry([7, 9], 2, false))
+  to.applyEntry(restoreChunkEntry(RESTORE_ID, 1, restoreChunks[1]!))
+  to.applyEntry(replaceEntry([7, 9], 2, false))
   same()
   to.restore(restoreChunks, true)
   same()
   to.stage(restoreChunks)
   assert.ok(to.members[0]!.machine.oldestNeededIndex < Number.POSITIVE_INFINITY)
-  to.pass(5)
+  to.advanceBuckets(5)
   assert.equal(to.members[0]!.machine.oldestNeededIndex, Number.POSITIVE_INFINITY)
-  to.take(replaceEntry(RESTORE, restoreChunks.length, false))
+  to.applyEntry(replaceEntry(RESTORE_ID, restoreChunks.length, false))
   assert.equal(to.store.torrentCount, before.length === 0 ? 0 : torrentsOf(to.store).length)
   assert.equal(to.store.counter('restores'), 0)
   to.assertTablesEqual()
 })
 
 test('skips peers that have expired under the local settings and torrents that the access lists deny', () => {
-  const from = new World(8, LIMITS, 1)
+  const from = new RestoreHarness(8, LIMITS, 1)
   from.applyRandomChanges(1000, 5)
-  from.pass(90)
+  from.advanceBuckets(90)
   from.applyRandomChanges(500, 5)
-  const to = new World(9)
+  const to = new RestoreHarness(9)
   const denied = new Uint8Array(new Int32Array(5).fill(2).buffer)
-  to.take(accessEntry(DENY, 'replace', 1, denied))
-  to.take(settingsEntry({ intervalSeconds: 300, intervalMaxSeconds: 600 }))
+  to.applyEntry(accessEntry(DENY, 'replace', 1, denied))
+  to.applyEntry(settingsEntry({ intervalSeconds: 300, intervalMaxSeconds: 600 }))
   to.restore([...restoreChunksOf(from.store)])
   to.assertTablesEqual()
   assert.ok(to.store.peerCount > 0 && to.store.peerCount < from.store.peerCount)
@@ -257,14 +257,14 @@ test('skips peers that have expired under the local settings and torrents that t
   assert.equal(accessEntries(to.store, DENY).length, 1)
   // No expired peers were restored, so the sweep removes nothing.
   const { peerCount } = to.store
-  to.pass(3)
+  to.advanceBuckets(3)
   assert.equal(to.store.peerCount, peerCount)
 })
 
 test('restores a nearly full table into a nearly full table', () => {
   const tight = { ...LIMITS, pages4: 200 }
-  const from = new World(10, tight, 1)
-  const to = new World(11, tight)
+  const from = new RestoreHarness(10, tight, 1)
+  const to = new RestoreHarness(11, tight)
   from.applyRandomChanges(12_000, 2)
   to.applyRandomChanges(12_000, 900)
   const restoreChunks = [...restoreChunksOf(from.store)]
@@ -274,7 +274,7 @@ test('restores a nearly full table into a nearly full table', () => {
 })
 
 test('the validator never throws on corrupted chunks, and the chunks that it accepts can be applied', () => {
-  const from = new World(12, LIMITS, 1)
+  const from = new RestoreHarness(12, LIMITS, 1)
   from.applyRandomChanges(2000, 30)
   from.publish(3, 'three')
   const [restoreChunk] = [...restoreChunksOf(from.store)]
@@ -294,8 +294,8 @@ test('the validator never throws on corrupted chunks, and the chunks that it acc
     // Apply a sample of the accepted chunks.
     if (error !== null || i % 50 !== 0) continue
     const to = new EntryApplier(new Store(allocate(LIMITS, true)), { onPart: () => {}, onBatch: () => {} })
-    to.apply(restoreChunkEntry(RESTORE, 0, altered), 1)
-    to.apply(replaceEntry(RESTORE, 1, false), 2)
+    to.apply(restoreChunkEntry(RESTORE_ID, 0, altered), 1)
+    to.apply(replaceEntry(RESTORE_ID, 1, false), 2)
   }
   assert.ok(errors > 1000)
 })

@@ -7,8 +7,8 @@
 import { rebuildTagState } from '../peers/dual-stack.ts'
 import { lifetimeBucketsOf } from '../peers/expiry.ts'
 import type { Table } from '../peers/table.ts'
-import { hasWeb } from '../peers/web-peers.ts'
-import { allowed } from '../table/access.ts'
+import { hasWebPeers } from '../peers/web-peers.ts'
+import { isTorrentAllowed } from '../table/access.ts'
 import { addressClass4, addressClass6, PUBLIC } from '../table/address.ts'
 import { DETAIL_WORDS } from '../table/change.ts'
 import type { Family } from '../table/family.ts'
@@ -19,30 +19,38 @@ import {
   E_DUAL_STACK_SEEDERS,
   E_TAGS,
   HAS_PRIVATE,
-  PAGE,
-  RECORD,
   T_COMPLETED,
   T_EMPTY_SINCE,
   T_FLAGS,
   T_LEECHERS,
   T_PUBLICATION,
   T_STATE,
+  TORRENT_RECORD_WORDS,
+  UNITS_PER_PAGE,
 } from '../table/layout.ts'
 import { freePublication, writePublication } from '../table/publications.ts'
-import { AGE, DETAILED, HEAD, MORE, peerWords, recordWords, SEEDS } from './restore-chunks.ts'
+import {
+  AGE_MASK,
+  CONTINUATION_FLAG,
+  HAS_DETAILS_FLAG,
+  RECORD_HEADER_WORDS,
+  recordWords,
+  SEEDER_MASK,
+  wordsPerPeer,
+} from './restore-chunks.ts'
 
 /** First cluster version that supports restoring into a running cluster. */
 export const RESTORE_MIN_VERSION = 3
 /**
  * A restore runs in a single pass if old and new peers together fill at most this fraction of the capacity.
  */
-const SINGLE_PASS_FILL = 0.7
+const SINGLE_PASS_MAX_FILL = 0.7
 /**
  * Words for the sets of a swarm under construction: IPv4 leechers and seeders, then IPv6, with two words
  * each.
  */
-const SETS = 8
-const IPV6_SETS = 4
+const PEER_SETS_WORDS = 8
+const IPV6_SETS_OFFSET = 4
 
 /**
  * Replaces all swarms. Each call of `chunks` must iterate from the first chunk. The chunks were validated
@@ -50,28 +58,28 @@ const IPV6_SETS = 4
  */
 export function replaceSwarms(table: Table, chunks: () => Iterable<Int32Array>): void {
   const plan = new RestorePlan(table)
-  for (const chunk of chunks()) eachRecord(chunk, (at) => plan.add(chunk, at))
+  for (const chunk of chunks()) forEachRecord(chunk, (at) => plan.add(chunk, at))
   plan.dropUnrestored()
   // If space is short, restore the swarms that shrink first, to make room for those that grow.
-  for (const growing of plan.fits ? [null] : [false, true]) {
+  for (const growing of plan.fitsInSinglePass ? [null] : [false, true]) {
     const builder = new SwarmBuilder(table)
     let due = false
     for (const chunk of chunks())
-      eachRecord(chunk, (at) => {
-        const more = (chunk[at]! & MORE) !== 0
+      forEachRecord(chunk, (at) => {
+        const more = (chunk[at]! & CONTINUATION_FLAG) !== 0
         if (!more) {
           builder.finish()
-          due = plan.take(chunk, at, growing)
+          due = plan.claimForPass(chunk, at, growing)
           if (due) due = builder.begin(chunk, at)
         }
-        if (due) builder.peers(chunk, at)
+        if (due) builder.addPeers(chunk, at)
       })
     builder.finish()
   }
   table.store.count('restores')
 }
 
-function eachRecord(chunk: Int32Array, visit: (at: number) => void): void {
+function forEachRecord(chunk: Int32Array, visit: (at: number) => void): void {
   for (let at = 0; at < chunk.length; at += recordWords(chunk, at)) visit(at)
 }
 
@@ -82,57 +90,58 @@ class RestorePlan {
    * For each existing torrent record, its number of restored peers + 1. 0 if it will be dropped or is already
    * done.
    */
-  private readonly known: Uint32Array
-  private readonly added = [0, 0]
-  private last = -1
+  private readonly restoredPeerCounts: Uint32Array
+  private readonly addedPeerCounts = [0, 0]
+  private lastTorrentOffset = -1
 
   constructor(table: Table) {
     this.table = table
-    this.known = new Uint32Array(table.store.control[C_TORRENT_TOP]!)
+    this.restoredPeerCounts = new Uint32Array(table.store.control[C_TORRENT_TOP]!)
   }
 
   add(chunk: Int32Array, at: number): void {
     const { store } = this.table
-    if (store.accessActive && !allowed(store, chunk, at + 1)) return
-    this.added[0]! += chunk[at + 8]!
-    this.added[1]! += chunk[at + 9]!
-    if ((chunk[at]! & MORE) === 0) {
+    if (store.accessActive && !isTorrentAllowed(store, chunk, at + 1)) return
+    this.addedPeerCounts[0]! += chunk[at + 8]!
+    this.addedPeerCounts[1]! += chunk[at + 9]!
+    if ((chunk[at]! & CONTINUATION_FLAG) === 0) {
       const k = store.torrent(chunk, at + 1)
-      this.last = k < 0 ? -1 : k / RECORD
-      if (k >= 0) this.known[this.last] = 1
+      this.lastTorrentOffset = k < 0 ? -1 : k / TORRENT_RECORD_WORDS
+      if (k >= 0) this.restoredPeerCounts[this.lastTorrentOffset] = 1
     }
-    if (this.last >= 0) this.known[this.last]! += chunk[at + 8]! + chunk[at + 9]!
+    if (this.lastTorrentOffset >= 0)
+      this.restoredPeerCounts[this.lastTorrentOffset]! += chunk[at + 8]! + chunk[at + 9]!
   }
 
   dropUnrestored(): void {
     const { torrents } = this.table.store
-    for (let number = 0; number < this.known.length; number++)
-      if (this.known[number] === 0 && torrents[number * RECORD + T_STATE] === 1)
-        this.table.drop(number * RECORD)
+    for (let number = 0; number < this.restoredPeerCounts.length; number++)
+      if (this.restoredPeerCounts[number] === 0 && torrents[number * TORRENT_RECORD_WORDS + T_STATE] === 1)
+        this.table.dropTorrent(number * TORRENT_RECORD_WORDS)
   }
 
-  get fits(): boolean {
+  get fitsInSinglePass(): boolean {
     const { peers4, peers6, buffers } = this.table.store
     const { pages4, pages6 } = buffers.limits
     const room = (family: Family, added: number, pages: number): boolean =>
-      family.inUse + added <= pages * PAGE * SINGLE_PASS_FILL
-    return room(peers4, this.added[0]!, pages4) && room(peers6, this.added[1]!, pages6)
+      family.inUse + added <= pages * UNITS_PER_PAGE * SINGLE_PASS_MAX_FILL
+    return room(peers4, this.addedPeerCounts[0]!, pages4) && room(peers6, this.addedPeerCounts[1]!, pages6)
   }
 
   /**
    * True if the torrent belongs to this pass, which happens once per torrent. `growing` is null if there is
    * only one pass.
    */
-  take(chunk: Int32Array, at: number, growing: boolean | null): boolean {
+  claimForPass(chunk: Int32Array, at: number, growing: boolean | null): boolean {
     const { store } = this.table
-    if (store.accessActive && !allowed(store, chunk, at + 1)) return false
+    if (store.accessActive && !isTorrentAllowed(store, chunk, at + 1)) return false
     const k = store.torrent(chunk, at + 1)
     if (k < 0) return growing !== false
-    const number = k / RECORD
-    const peers = (this.known[number] ?? 0) - 1
+    const number = k / TORRENT_RECORD_WORDS
+    const peers = (this.restoredPeerCounts[number] ?? 0) - 1
     if (peers < 0) return false
     if (growing === false && peers > store.seeders(k) + store.leechers(k)) return false
-    this.known[number] = 0
+    this.restoredPeerCounts[number] = 0
     return true
   }
 }
@@ -140,10 +149,10 @@ class RestorePlan {
 /** Builds one swarm at a time beside the existing one. */
 class SwarmBuilder {
   private readonly table: Table
-  private readonly sets = new Int32Array(SETS)
+  private readonly peerSets = new Int32Array(PEER_SETS_WORDS)
   private readonly lifetimeBuckets: number
   /** Record offset of the torrent being built, or -1. */
-  private k = -1
+  private torrentOffset = -1
   /** The header and publication of the torrent's first record. */
   private chunk = new Int32Array(0)
   private flags = 0
@@ -157,27 +166,27 @@ class SwarmBuilder {
   begin(chunk: Int32Array, at: number): boolean {
     const { table } = this
     const known = table.store.torrent(chunk, at + 1)
-    this.k = known >= 0 ? known : table.create(chunk, at + 1)
-    if (this.k < 0) table.store.count('torrents_refused_full')
-    this.chunk = chunk.slice(at, at + HEAD + chunk[at + 10]!)
+    this.torrentOffset = known >= 0 ? known : table.createTorrent(chunk, at + 1)
+    if (this.torrentOffset < 0) table.store.count('torrents_refused_full')
+    this.chunk = chunk.slice(at, at + RECORD_HEADER_WORDS + chunk[at + 10]!)
     this.flags = 0
-    return this.k >= 0
+    return this.torrentOffset >= 0
   }
 
-  peers(chunk: Int32Array, at: number): void {
+  addPeers(chunk: Int32Array, at: number): void {
     const { peers4, peers6 } = this.table.store
-    const detailed = (chunk[at]! & DETAILED) !== 0
-    let o = at + HEAD + chunk[at + 10]!
-    for (let i = chunk[at + 8]!; i > 0; i--, o += peerWords(false, detailed))
-      this.peer(peers4, chunk, o, 1, 0, detailed)
-    for (let i = chunk[at + 9]!; i > 0; i--, o += peerWords(true, detailed))
-      this.peer(peers6, chunk, o, 4, IPV6_SETS, detailed)
+    const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
+    let o = at + RECORD_HEADER_WORDS + chunk[at + 10]!
+    for (let i = chunk[at + 8]!; i > 0; i--, o += wordsPerPeer(false, detailed))
+      this.addPeer(peers4, chunk, o, 1, 0, detailed)
+    for (let i = chunk[at + 9]!; i > 0; i--, o += wordsPerPeer(true, detailed))
+      this.addPeer(peers6, chunk, o, 4, IPV6_SETS_OFFSET, detailed)
   }
 
   /**
    * Adds one peer. `words` is the size of its address, and `first` is the offset of its family's first set.
    */
-  private peer(
+  private addPeer(
     family: Family,
     chunk: Int32Array,
     o: number,
@@ -187,14 +196,14 @@ class SwarmBuilder {
   ): void {
     const { store } = this.table
     const stateWord = chunk[o + words]!
-    const age = stateWord & AGE
+    const age = stateWord & AGE_MASK
     if (age > this.lifetimeBuckets) return
     for (let i = 0; i < words; i++) {
       family.key[2 * i] = chunk[o + i]!
       family.key[2 * i + 1] = chunk[o + i]! >>> 16
     }
     family.key[2 * words] = stateWord >>> 16
-    const unit = family.insert(this.sets, first + ((stateWord & SEEDS) !== 0 ? 2 : 0))
+    const unit = family.insert(this.peerSets, first + ((stateWord & SEEDER_MASK) !== 0 ? 2 : 0))
     if (unit < 0) {
       store.count('peers_refused_full')
       return
@@ -214,47 +223,47 @@ class SwarmBuilder {
 
   /** Swaps the new swarm in. */
   finish(): void {
-    const { k, table, sets, chunk } = this
-    if (k < 0) return
-    this.k = -1
+    const { torrentOffset, table, peerSets, chunk } = this
+    if (torrentOffset < 0) return
+    this.torrentOffset = -1
     const { store } = table
     const { torrents, peers4, peers6 } = store
-    const old = new Int32Array(SETS)
-    table.beginWrite(k)
-    old.set(torrents.subarray(k + T_LEECHERS, k + T_LEECHERS + IPV6_SETS))
-    torrents.set(sets.subarray(0, IPV6_SETS), k + T_LEECHERS)
-    this.extend(k, old)
-    torrents[k + T_COMPLETED] = chunk[6]!
-    torrents[k + T_FLAGS] = this.flags
+    const old = new Int32Array(PEER_SETS_WORDS)
+    table.beginWrite(torrentOffset)
+    old.set(torrents.subarray(torrentOffset + T_LEECHERS, torrentOffset + T_LEECHERS + IPV6_SETS_OFFSET))
+    torrents.set(peerSets.subarray(0, IPV6_SETS_OFFSET), torrentOffset + T_LEECHERS)
+    this.swapInExtension(torrentOffset, old)
+    torrents[torrentOffset + T_COMPLETED] = chunk[6]!
+    torrents[torrentOffset + T_FLAGS] = this.flags
     // WebSocket peers are kept, because they are connected to this cluster.
-    const e = store.extension(k)
-    const empty = sets.every((word) => word === 0) && (e < 0 || !hasWeb(store, e))
+    const e = store.extensionOffsetOf(torrentOffset)
+    const empty = peerSets.every((word) => word === 0) && (e < 0 || !hasWebPeers(store, e))
     // If all its peers have expired under this cluster's settings, the swarm counts as empty from now on.
     const since = store.control[C_BUCKET]! - Math.max(0, chunk[7]! - 1)
-    torrents[k + T_EMPTY_SINCE] = empty ? (since & 0xffff) | 0x10000 : 0
-    this.publish(k)
-    rebuildTagState(store, k)
-    table.endWrite(k)
-    for (let at = 0; at < SETS; at += 2) (at < IPV6_SETS ? peers4 : peers6).clear(old, at)
-    sets.fill(0)
-    table.dropIfUnused(k)
+    torrents[torrentOffset + T_EMPTY_SINCE] = empty ? (since & 0xffff) | 0x10000 : 0
+    this.publish(torrentOffset)
+    rebuildTagState(store, torrentOffset)
+    table.endWrite(torrentOffset)
+    for (let at = 0; at < PEER_SETS_WORDS; at += 2) (at < IPV6_SETS_OFFSET ? peers4 : peers6).clear(old, at)
+    peerSets.fill(0)
+    table.dropIfUnused(torrentOffset)
   }
 
   /** Swaps in the part that lives in the extension record: the IPv6 peers and the tag index. */
-  private extend(k: number, old: Int32Array): void {
-    const { sets } = this
+  private swapInExtension(k: number, old: Int32Array): void {
+    const { peerSets } = this
     const { store } = this.table
     const { extensions, peers6 } = store
-    let e = store.extension(k)
-    if (e < 0 && sets.subarray(IPV6_SETS).some((word) => word !== 0)) e = store.extend(k)
+    let e = store.extensionOffsetOf(k)
+    if (e < 0 && peerSets.subarray(IPV6_SETS_OFFSET).some((word) => word !== 0)) e = store.ensureExtension(k)
     if (e < 0) {
       const before = peers6.inUse
-      for (let at = IPV6_SETS; at < SETS; at += 2) peers6.clear(sets, at)
+      for (let at = IPV6_SETS_OFFSET; at < PEER_SETS_WORDS; at += 2) peers6.clear(peerSets, at)
       if (before > peers6.inUse) store.count('peers_refused_full', before - peers6.inUse)
       return
     }
-    old.set(extensions.subarray(e, e + 4), IPV6_SETS)
-    extensions.set(sets.subarray(IPV6_SETS), e)
+    old.set(extensions.subarray(e, e + 4), IPV6_SETS_OFFSET)
+    extensions.set(peerSets.subarray(IPV6_SETS_OFFSET), e)
     store.tags.clear(extensions, e + E_TAGS)
     for (const word of [E_DUAL_STACK_LEECHERS, E_DUAL_STACK_SEEDERS]) extensions[e + word] = 0
   }
@@ -263,8 +272,8 @@ class SwarmBuilder {
     const { chunk } = this
     const { store } = this.table
     if (chunk[10] === 0) freePublication(store, k)
-    else if (writePublication(store, k, chunk, HEAD)) {
-      const at = (store.torrents[k + T_PUBLICATION]! - 1) * RECORD
+    else if (writePublication(store, k, chunk, RECORD_HEADER_WORDS)) {
+      const at = (store.torrents[k + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS
       store.publications[at + 6] = Math.max(0, store.publications[at + 6]! - chunk[11]!)
     } else {
       freePublication(store, k)

@@ -17,6 +17,7 @@
 // The publication follows, and then the peers, IPv4 first. Each peer has its address (1 or 4 words), `port <<
 // 16 | SEEDS | age in buckets`, its tag, and its details (0 or 12 words).
 
+import { tagOf } from '../peers/dual-stack.ts'
 import { DETAIL_WORDS } from '../table/change.ts'
 import type { Family } from '../table/family.ts'
 import {
@@ -24,33 +25,32 @@ import {
   C_TORRENT_TOP,
   E_LEECHERS,
   E_SEEDERS,
-  RECORD,
   T_COMPLETED,
   T_EMPTY_SINCE,
   T_LEECHERS,
   T_SEEDERS,
   T_STATE,
+  TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
 import { publicationRecord, publicationWords, readPublication } from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
-import { tagOf } from '../peers/dual-stack.ts'
 
 /**
  * Maximum size of a chunk in words. It fits into one Raft message and does not delay other entries for long.
  */
 const MAX_CHUNK_WORDS = 32 * 1024
 
-export const HEAD = 12
-export const MORE = 1
-export const DETAILED = 2
+export const RECORD_HEADER_WORDS = 12
+export const CONTINUATION_FLAG = 1
+export const HAS_DETAILS_FLAG = 2
 /** SEEDS and AGE are masks for the word after a peer's address. */
-export const SEEDS = 0x8000
-export const AGE = 0x7fff
+export const SEEDER_MASK = 0x8000
+export const AGE_MASK = 0x7fff
 /** Age in time buckets beyond which a peer has expired under any settings. */
 const MAX_AGE_BUCKETS = 10_800
 
 /** Returns the size of one peer in words. */
-export const peerWords = (v6: boolean, detailed: boolean): number =>
+export const wordsPerPeer = (v6: boolean, detailed: boolean): number =>
   (v6 ? 4 : 1) + 2 + (detailed ? DETAIL_WORDS : 0)
 
 /** Yields the restore chunks of a table, which must not change meanwhile. Each chunk is a new array. */
@@ -64,7 +64,8 @@ export function* restoreChunksOf(store: Store): Generator<Int32Array<ArrayBuffer
 export function torrentsOf(store: Store): number[] {
   const found: number[] = []
   for (let number = 0; number < store.control[C_TORRENT_TOP]!; number++)
-    if (store.torrents[number * RECORD + T_STATE] === 1) found.push(number * RECORD)
+    if (store.torrents[number * TORRENT_RECORD_WORDS + T_STATE] === 1)
+      found.push(number * TORRENT_RECORD_WORDS)
   return found.sort((a, b) => compareHashes(store.torrents, a, store.torrents, b))
 }
 
@@ -73,19 +74,19 @@ function compareHashes(a: Int32Array, at: number, b: Int32Array, bt: number): nu
   for (let i = 0; i < 5; i++) {
     const x = a[at + i]!
     const y = b[bt + i]!
-    if (x !== y) return bigEndian(x) - bigEndian(y)
+    if (x !== y) return toBigEndian(x) - toBigEndian(y)
   }
   return 0
 }
 
-const bigEndian = (word: number): number =>
+const toBigEndian = (word: number): number =>
   ((word << 24) | ((word & 0xff00) << 8) | ((word >>> 8) & 0xff00) | (word >>> 24)) >>> 0
 
 class RestoreChunkWriter {
   private readonly store: Store
   private readonly detailed: boolean
   private chunk = new Int32Array(MAX_CHUNK_WORDS)
-  private at = 0
+  private writeOffset = 0
 
   constructor(store: Store) {
     this.store = store
@@ -94,9 +95,10 @@ class RestoreChunkWriter {
 
   *torrent(k: number): Generator<Int32Array<ArrayBuffer>> {
     const { store, detailed } = this
-    const e = store.extension(k)
-    const peers4 = this.peersOf(store.peers4, store.torrents, k + T_LEECHERS, k + T_SEEDERS)
-    const peers6 = e < 0 ? [] : this.peersOf(store.peers6, store.extensions, e + E_LEECHERS, e + E_SEEDERS)
+    const e = store.extensionOffsetOf(k)
+    const peers4 = this.listLivePeers(store.peers4, store.torrents, k + T_LEECHERS, k + T_SEEDERS)
+    const peers6 =
+      e < 0 ? [] : this.listLivePeers(store.peers6, store.extensions, e + E_LEECHERS, e + E_SEEDERS)
     const published = readPublication(store, k)
     const publication = published === null ? null : publicationRecord(new Uint8Array(20), published)
     const ageSeconds =
@@ -104,14 +106,19 @@ class RestoreChunkWriter {
     let next4 = 0
     let next6 = 0
     let words = publication?.length ?? 0
-    for (let more = 0; more === 0 || next4 < peers4.length || next6 < peers6.length; more = MORE) {
-      if (this.at + HEAD + words + peerWords(true, detailed) > MAX_CHUNK_WORDS) yield* this.end()
+    for (
+      let more = 0;
+      more === 0 || next4 < peers4.length || next6 < peers6.length;
+      more = CONTINUATION_FLAG
+    ) {
+      if (this.writeOffset + RECORD_HEADER_WORDS + words + wordsPerPeer(true, detailed) > MAX_CHUNK_WORDS)
+        yield* this.end()
       const head = this.head(k, more, words, ageSeconds)
-      if (words > 0) this.chunk.set(publication!, this.at)
-      this.at += words
+      if (words > 0) this.chunk.set(publication!, this.writeOffset)
+      this.writeOffset += words
       words = 0
-      const taken4 = this.peers(store.peers4, peers4, next4)
-      const taken6 = next4 + taken4 < peers4.length ? 0 : this.peers(store.peers6, peers6, next6)
+      const taken4 = this.writePeers(store.peers4, peers4, next4)
+      const taken6 = next4 + taken4 < peers4.length ? 0 : this.writePeers(store.peers6, peers6, next6)
       this.chunk[head + 8] = taken4
       this.chunk[head + 9] = taken6
       next4 += taken4
@@ -120,20 +127,20 @@ class RestoreChunkWriter {
   }
 
   private head(k: number, more: number, words: number, ageSeconds: number): number {
-    const { chunk, at, store } = this
+    const { chunk, writeOffset, store } = this
     const since = store.torrents[k + T_EMPTY_SINCE]!
-    chunk[at] = more | (this.detailed ? DETAILED : 0)
-    chunk.set(store.torrents.subarray(k, k + 5), at + 1)
-    chunk[at + 6] = store.torrents[k + T_COMPLETED]!
-    chunk[at + 7] = since === 0 ? 0 : ((store.control[C_BUCKET]! - since) & 0xffff) + 1
-    chunk[at + 10] = words
-    chunk[at + 11] = ageSeconds
-    this.at += HEAD
-    return at
+    chunk[writeOffset] = more | (this.detailed ? HAS_DETAILS_FLAG : 0)
+    chunk.set(store.torrents.subarray(k, k + 5), writeOffset + 1)
+    chunk[writeOffset + 6] = store.torrents[k + T_COMPLETED]!
+    chunk[writeOffset + 7] = since === 0 ? 0 : ((store.control[C_BUCKET]! - since) & 0xffff) + 1
+    chunk[writeOffset + 10] = words
+    chunk[writeOffset + 11] = ageSeconds
+    this.writeOffset += RECORD_HEADER_WORDS
+    return writeOffset
   }
 
   /** Returns the unexpired leechers and seeders, sorted by address, each encoded as `unit * 2 + isSeeder`. */
-  private peersOf(family: Family, set: Int32Array, leechers: number, seeders: number): number[] {
+  private listLivePeers(family: Family, set: Int32Array, leechers: number, seeders: number): number[] {
     const found: number[] = []
     const now = this.store.control[C_BUCKET]!
     const take =
@@ -155,31 +162,32 @@ class RestoreChunkWriter {
   }
 
   /** Writes as many peers as fit into the current chunk and returns their number. */
-  private peers(family: Family, found: readonly number[], from: number): number {
+  private writePeers(family: Family, found: readonly number[], from: number): number {
     const { chunk, detailed } = this
     const { units, stride, keyLength, details } = family
     const now = this.store.control[C_BUCKET]!
-    const words = peerWords(keyLength > 3, detailed)
-    const count = Math.min(found.length - from, Math.floor((MAX_CHUNK_WORDS - this.at) / words))
+    const words = wordsPerPeer(keyLength > 3, detailed)
+    const count = Math.min(found.length - from, Math.floor((MAX_CHUNK_WORDS - this.writeOffset) / words))
     for (let i = from; i < from + count; i++) {
       const unit = found[i]! >>> 1
       const q = unit * stride
-      for (let j = 0; j < keyLength - 1; j += 2) chunk[this.at++] = units[q + j]! | (units[q + j + 1]! << 16)
+      for (let j = 0; j < keyLength - 1; j += 2)
+        chunk[this.writeOffset++] = units[q + j]! | (units[q + j + 1]! << 16)
       const age = (now - units[q + keyLength]!) & 0xffff
-      chunk[this.at++] = (units[q + keyLength - 1]! << 16) | ((found[i]! & 1) * SEEDS) | age
-      chunk[this.at++] = tagOf(family, unit)
+      chunk[this.writeOffset++] = (units[q + keyLength - 1]! << 16) | ((found[i]! & 1) * SEEDER_MASK) | age
+      chunk[this.writeOffset++] = tagOf(family, unit)
       if (!detailed) continue
-      chunk.set(details.subarray(unit * DETAIL_WORDS, (unit + 1) * DETAIL_WORDS), this.at)
-      this.at += DETAIL_WORDS
+      chunk.set(details.subarray(unit * DETAIL_WORDS, (unit + 1) * DETAIL_WORDS), this.writeOffset)
+      this.writeOffset += DETAIL_WORDS
     }
     return count
   }
 
   *end(): Generator<Int32Array<ArrayBuffer>> {
-    if (this.at === 0) return
-    yield this.chunk.slice(0, this.at)
+    if (this.writeOffset === 0) return
+    yield this.chunk.slice(0, this.writeOffset)
     this.chunk.fill(0)
-    this.at = 0
+    this.writeOffset = 0
   }
 }
 
@@ -189,7 +197,7 @@ class RestoreChunkWriter {
  */
 export class RestoreChunkValidator {
   torrents = 0
-  peers = 0
+  writePeers = 0
   private readonly hash = new Int32Array(5)
   /**
    * Address and port of the previous peer. `family` is its address family, or 0 if the torrent has had no
@@ -203,18 +211,20 @@ export class RestoreChunkValidator {
    * must not be used any more.
    */
   validate(chunk: Int32Array): string | null {
-    if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS) return `a restore chunk must have 1 to ${MAX_CHUNK_WORDS} words, got ${chunk.length}`
+    if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS)
+      return `a restore chunk must have 1 to ${MAX_CHUNK_WORDS} words, got ${chunk.length}`
     for (let at = 0; at < chunk.length; ) {
-      if (at + HEAD > chunk.length) return 'a torrent record is truncated'
+      if (at + RECORD_HEADER_WORDS > chunk.length) return 'a torrent record is truncated'
       const error = this.head(chunk, at)
       if (error !== null) return error
       const end = at + recordWords(chunk, at)
       if (!(end <= chunk.length)) return 'a torrent record extends beyond its restore chunk'
-      const detailed = (chunk[at]! & DETAILED) !== 0
-      let peer = at + HEAD + chunk[at + 10]!
+      const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
+      let peer = at + RECORD_HEADER_WORDS + chunk[at + 10]!
       for (const v6 of [false, true])
-        for (let i = chunk[at + (v6 ? 9 : 8)]!; i > 0; i--, peer += peerWords(v6, detailed))
-          if (!this.peer(chunk, peer, v6)) return 'the peers of a torrent are not sorted, or one has an invalid age'
+        for (let i = chunk[at + (v6 ? 9 : 8)]!; i > 0; i--, peer += wordsPerPeer(v6, detailed))
+          if (!this.validatePeer(chunk, peer, v6))
+            return 'the peers of a torrent are not sorted, or one has an invalid age'
       at = end
     }
     return null
@@ -222,15 +232,19 @@ export class RestoreChunkValidator {
 
   private head(chunk: Int32Array, at: number): string | null {
     const order = this.torrents === 0 ? 1 : compareHashes(chunk, at + 1, this.hash, 0)
-    const more = (chunk[at]! & MORE) !== 0
-    if ((chunk[at]! & ~(MORE | DETAILED)) !== 0) return 'a torrent record has unknown flags'
-    if (more ? this.torrents === 0 || order !== 0 : order <= 0) return 'the torrent records are not sorted by info_hash'
+    const more = (chunk[at]! & CONTINUATION_FLAG) !== 0
+    if ((chunk[at]! & ~(CONTINUATION_FLAG | HAS_DETAILS_FLAG)) !== 0)
+      return 'a torrent record has unknown flags'
+    if (more ? this.torrents === 0 || order !== 0 : order <= 0)
+      return 'the torrent records are not sorted by info_hash'
     const publication = chunk[at + 10]!
-    if (chunk[at + 8]! < 0 || chunk[at + 9]! < 0 || publication < 0) return 'a torrent record has a negative peer count or publication size'
+    if (chunk[at + 8]! < 0 || chunk[at + 9]! < 0 || publication < 0)
+      return 'a torrent record has a negative peer count or publication size'
     if (chunk[at + 6]! < 0 || chunk[at + 7]! < 0 || chunk[at + 7]! > 0x10000 || chunk[at + 11]! < 0)
       return 'a torrent record has an invalid download count or age'
-    if (publication > 0 && (more || at + HEAD >= chunk.length)) return 'a publication is not in the first record of its torrent'
-    const first = chunk[at + HEAD]!
+    if (publication > 0 && (more || at + RECORD_HEADER_WORDS >= chunk.length))
+      return 'a publication is not in the first record of its torrent'
+    const first = chunk[at + RECORD_HEADER_WORDS]!
     if (publication > 0 && ((first & 0xff) === 0 || publicationWords(first) !== publication))
       return 'a publication has the wrong length'
     if (more) return null
@@ -241,13 +255,13 @@ export class RestoreChunkValidator {
   }
 
   /** Returns false if the peer does not sort after the previous one or is too old. */
-  private peer(chunk: Int32Array, at: number, v6: boolean): boolean {
+  private validatePeer(chunk: Int32Array, at: number, v6: boolean): boolean {
     const { key } = this
     const family = v6 ? 2 : 1
     const words = v6 ? 4 : 1
     let order = family - this.family
-    this.peers++
-    if (order < 0 || (chunk[at + words]! & AGE) > MAX_AGE_BUCKETS) return false
+    this.writePeers++
+    if (order < 0 || (chunk[at + words]! & AGE_MASK) > MAX_AGE_BUCKETS) return false
     for (let i = 0; i <= 2 * words; i++) {
       const half =
         (i < 2 * words ? chunk[at + (i >> 1)]! >>> (16 * (i & 1)) : chunk[at + words]! >>> 16) & 0xffff
@@ -261,7 +275,7 @@ export class RestoreChunkValidator {
 
 /** Returns the size in words of the record at chunk[at..]. */
 export function recordWords(chunk: Int32Array, at: number): number {
-  const detailed = (chunk[at]! & DETAILED) !== 0
-  const peers = chunk[at + 8]! * peerWords(false, detailed) + chunk[at + 9]! * peerWords(true, detailed)
-  return HEAD + chunk[at + 10]! + peers
+  const detailed = (chunk[at]! & HAS_DETAILS_FLAG) !== 0
+  const peers = chunk[at + 8]! * wordsPerPeer(false, detailed) + chunk[at + 9]! * wordsPerPeer(true, detailed)
+  return RECORD_HEADER_WORDS + chunk[at + 10]! + peers
 }

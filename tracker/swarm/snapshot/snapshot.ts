@@ -11,8 +11,7 @@ import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster
 import { BLOCK } from '../table/cow.ts'
 import {
   ACCOUNT_WORDS,
-  accountHeads,
-  accountsFrom,
+  accountChainCount,
   C_ACCOUNTS,
   C_CLUSTER_VERSION,
   C_CREDENTIALS,
@@ -23,18 +22,19 @@ import {
   C_PUBLICATION_TOP,
   C_TORRENT_TOP,
   CREDENTIAL_WORDS,
+  firstAccountOffset,
   type Limits,
   NETWORK_WORDS,
-  RECORD,
+  TORRENT_RECORD_WORDS,
 } from '../table/layout.ts'
 import { BUFFER_NAMES, type Store } from '../table/store.ts'
 
 const MAGIC = 0x534b4350 // "SKCP"
-const FIRST = 0xf1
-const LAST = 0xf2
+const FIRST_CHUNK_MARKER = 0xf1
+const LAST_CHUNK_MARKER = 0xf2
 /** Buffer number of a staged restore chunk (staging.ts). These follow LAST and are not part of the table. */
-export const STAGED = 0xf3
-const HEADER = 20
+export const STAGED_CHUNK_MARKER = 0xf3
+const CHUNK_HEADER_BYTES = 20
 
 export class SnapshotDamaged extends Error {
   override name = 'SnapshotDamaged'
@@ -61,35 +61,35 @@ export function sealChunk(
   buffer: number,
   block: number,
   data: Uint8Array,
-  into = new Uint8Array(HEADER + Math.ceil(data.length / 4) * 4),
+  into = new Uint8Array(CHUNK_HEADER_BYTES + Math.ceil(data.length / 4) * 4),
 ): Uint8Array {
-  const out = into.subarray(0, HEADER + Math.ceil(data.length / 4) * 4)
-  out.fill(0, HEADER + data.length)
+  const out = into.subarray(0, CHUNK_HEADER_BYTES + Math.ceil(data.length / 4) * 4)
+  out.fill(0, CHUNK_HEADER_BYTES + data.length)
   const w = new Int32Array(into.buffer, 0, 5)
   w[0] = MAGIC
   w[1] = buffer
   w[2] = block
   w[3] = data.length
   w[4] = checksum(data) ^ Math.imul(buffer + 1, 0x27d4eb2f) ^ Math.imul(block + 1, 0x165667b1)
-  out.set(data, HEADER)
+  out.set(data, CHUNK_HEADER_BYTES)
   return out
 }
 
 function accountBytes({ control, buffers }: Store): number {
   const top = control[C_ACCOUNTS]!
-  return top === 0 ? 0 : (accountsFrom(accountHeads(buffers.limits)) + top * ACCOUNT_WORDS) * 4
+  return top === 0 ? 0 : (firstAccountOffset(accountChainCount(buffers.limits)) + top * ACCOUNT_WORDS) * 4
 }
 
 /** Returns the used bytes of each buffer, in the order of BUFFER_NAMES. */
 export function usedBytes(store: Store): number[] {
   const c = store.control
-  const pages = (f: { pages: { top: number } }) => f.pages.top
+  const pages = (f: { pages: { highWaterMark: number } }) => f.pages.highWaterMark
   const details = store.buffers.limits.details
   const used: { readonly [name in (typeof BUFFER_NAMES)[number]]: number } = {
     control: store.buffers.control.byteLength,
     index: 2 ** (c[C_INDEX_LEVEL]! + 1) * 4,
-    torrents: c[C_TORRENT_TOP]! * RECORD * 4,
-    extensions: c[C_EXTENSION_TOP]! * RECORD * 4,
+    torrents: c[C_TORRENT_TOP]! * TORRENT_RECORD_WORDS * 4,
+    extensions: c[C_EXTENSION_TOP]! * TORRENT_RECORD_WORDS * 4,
     directory: c[C_DIRECTORY_TOP]! * 4,
     access: store.buffers.access.byteLength,
     peers4: pages(store.peers4) * 64 * 12,
@@ -100,7 +100,7 @@ export function usedBytes(store: Store): number[] {
     details6: details ? pages(store.peers6) * 64 * 48 : 0,
     tags: pages(store.tags) * 64 * 8,
     pagesTags: pages(store.tags) * 32,
-    publications: c[C_PUBLICATION_TOP]! * RECORD * 4,
+    publications: c[C_PUBLICATION_TOP]! * TORRENT_RECORD_WORDS * 4,
     credentials: c[C_CREDENTIALS + 1]! * CREDENTIAL_WORDS * 4,
     accounts: accountBytes(store),
     networks: c[C_NETWORKS + 1]! * NETWORK_WORDS * 4,
@@ -109,7 +109,7 @@ export function usedBytes(store: Store): number[] {
 }
 
 /** Buffers in which only scattered slots are written. */
-const SPARSE = new Set(['access', 'accounts'])
+const SPARSE_BUFFERS = new Set(['access', 'accounts'])
 
 /** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
 export function filledParts(store: Store): Uint8Array[] {
@@ -117,7 +117,7 @@ export function filledParts(store: Store): Uint8Array[] {
   return BUFFER_NAMES.flatMap((name, i) => {
     // The current index takes the second half. The smaller, outgrown ones before it have been released.
     const from = name === 'index' ? used[i]! / 2 : 0
-    return SPARSE.has(name) ? [] : new Uint8Array(store.buffers[name]).subarray(from, used[i])
+    return SPARSE_BUFFERS.has(name) ? [] : new Uint8Array(store.buffers[name]).subarray(from, used[i])
   })
 }
 
@@ -134,14 +134,14 @@ export function takeSnapshot(store: Store): {
   const control = new Uint8Array(store.buffers.control).slice()
   store.cow.begin()
   const manifest: Manifest = { version: 1, limits: store.buffers.limits, used }
-  const chunkBuffer = new Uint8Array(HEADER + BLOCK)
+  const chunkBuffer = new Uint8Array(CHUNK_HEADER_BYTES + BLOCK)
   return {
     bytes: used.reduce((a, b) => a + b, 0),
     release: () => store.cow.end(),
     *chunks() {
       let count = 1
       try {
-        yield sealChunk(FIRST, 0, new TextEncoder().encode(JSON.stringify(manifest)))
+        yield sealChunk(FIRST_CHUNK_MARKER, 0, new TextEncoder().encode(JSON.stringify(manifest)))
         for (let buffer = 0; buffer < used.length; buffer++)
           for (let block = 0; block * BLOCK < used[buffer]!; block++) {
             const whole =
@@ -149,11 +149,11 @@ export function takeSnapshot(store: Store): {
                 ? control.subarray(block * BLOCK, (block + 1) * BLOCK)
                 : store.cow.read(buffer, block)
             const data = whole.subarray(0, Math.min(BLOCK, used[buffer]! - block * BLOCK))
-            if (isZero(data)) continue
+            if (isAllZero(data)) continue
             count++
             yield sealChunk(buffer, block, data, chunkBuffer)
           }
-        yield sealChunk(LAST, count, new Uint8Array(0))
+        yield sealChunk(LAST_CHUNK_MARKER, count, new Uint8Array(0))
       } finally {
         store.cow.end()
       }
@@ -161,7 +161,7 @@ export function takeSnapshot(store: Store): {
   }
 }
 
-function isZero(bytes: Uint8Array): boolean {
+function isAllZero(bytes: Uint8Array): boolean {
   const w = new Int32Array(bytes.buffer, bytes.byteOffset, bytes.length >>> 2)
   for (let i = 0; i < w.length; i++) if (w[i] !== 0) return false
   for (let i = w.length * 4; i < bytes.length; i++) if (bytes[i] !== 0) return false
@@ -171,7 +171,7 @@ function isZero(bytes: Uint8Array): boolean {
 /** Verifies and decodes a chunk. Throws SnapshotDamaged. */
 export function openChunk(bytes: Uint8Array): { buffer: number; block: number; data: Uint8Array } {
   const aligned = (bytes.byteOffset & 3) === 0 ? bytes : Uint8Array.from(bytes)
-  if (aligned.length < HEADER)
+  if (aligned.length < CHUNK_HEADER_BYTES)
     throw new SnapshotDamaged(`snapshot chunk of ${bytes.length} bytes is too short`)
   const w = new Int32Array(aligned.buffer, aligned.byteOffset, 5)
   const [magic, buffer, block, length, expectedChecksum] = w as unknown as [
@@ -182,9 +182,9 @@ export function openChunk(bytes: Uint8Array): { buffer: number; block: number; d
     number,
   ]
   if (magic !== MAGIC) throw new SnapshotDamaged('not a snapshot chunk')
-  if (length > aligned.length - HEADER)
+  if (length > aligned.length - CHUNK_HEADER_BYTES)
     throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} is truncated`)
-  const data = aligned.subarray(HEADER, HEADER + length)
+  const data = aligned.subarray(CHUNK_HEADER_BYTES, CHUNK_HEADER_BYTES + length)
   if (
     (checksum(data) ^ Math.imul(buffer + 1, 0x27d4eb2f) ^ Math.imul(block + 1, 0x165667b1)) !==
     expectedChecksum
@@ -194,19 +194,20 @@ export function openChunk(bytes: Uint8Array): { buffer: number; block: number; d
 }
 
 /** True if the chunk holds a staged restore chunk. */
-export const isStaged = (chunk: Uint8Array): boolean => chunk[4] === STAGED && chunk[5] === 0
+export const isStaged = (chunk: Uint8Array): boolean => chunk[4] === STAGED_CHUNK_MARKER && chunk[5] === 0
 
 /** Returns the table limits from a snapshot's first chunk. */
 export function snapshotLimits(first: Uint8Array): Limits {
   const { buffer, data } = openChunk(first)
-  if (buffer !== FIRST) throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
+  if (buffer !== FIRST_CHUNK_MARKER)
+    throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
   return (JSON.parse(new TextDecoder().decode(data)) as Manifest).limits
 }
 
 /** Replaces the whole table with snapshot chunks, which must be added in order. */
 export class Restorer {
   private readonly store: Store
-  private count = 0
+  private chunkCount = 0
   private manifest: Manifest | null = null
   private done = false
   private readonly views: Uint8Array[]
@@ -220,11 +221,12 @@ export class Restorer {
     if (isStaged(bytes)) return
     const { buffer, block, data } = openChunk(bytes)
     if (this.manifest === null) {
-      if (buffer !== FIRST) throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
+      if (buffer !== FIRST_CHUNK_MARKER)
+        throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
       this.begin(JSON.parse(new TextDecoder().decode(data)) as Manifest)
-    } else if (buffer === LAST) {
-      if (block !== this.count)
-        throw new SnapshotDamaged(`snapshot has ${this.count} chunks instead of ${block}`)
+    } else if (buffer === LAST_CHUNK_MARKER) {
+      if (block !== this.chunkCount)
+        throw new SnapshotDamaged(`snapshot has ${this.chunkCount} chunks instead of ${block}`)
       this.done = true
       return
     } else {
@@ -234,7 +236,7 @@ export class Restorer {
       if (buffer === 0 && block === 0) this.restoreControl(data)
       else view.set(data, block * BLOCK)
     }
-    this.count++
+    this.chunkCount++
   }
 
   /**
@@ -270,7 +272,7 @@ export class Restorer {
 
   /** Completes the restore. Throws if the last chunk is missing or the cluster version is unsupported. */
   finish(): void {
-    if (!this.done) throw new SnapshotDamaged(`the snapshot is truncated after ${this.count} chunks`)
+    if (!this.done) throw new SnapshotDamaged(`the snapshot is truncated after ${this.chunkCount} chunks`)
     if (this.store.clusterVersion > MAX_CLUSTER_VERSION)
       throw new ClusterVersionUnsupported(this.store.clusterVersion)
     this.store.hashing.refresh()

@@ -4,7 +4,7 @@
 // Out-of-order chunks are ignored, and an abandoned restore is dropped after a timeout in cluster time.
 
 import { ENTRY_WORDS } from '../entries/entry.ts'
-import { openChunk, STAGED, sealChunk } from './snapshot.ts'
+import { openChunk, STAGED_CHUNK_MARKER, sealChunk } from './snapshot.ts'
 
 /** A restore is abandoned this long after its last chunk, in milliseconds of cluster time. */
 const RESTORE_TIMEOUT_MS = 60_000
@@ -23,10 +23,10 @@ type StagedChunk = { readonly index: number; words: Int32Array | null }
 
 export class Staging {
   private readonly readLog: ReadLog
-  private staged: StagedChunk[] = []
-  private low = 0
-  private high = 0
-  private atMs = 0
+  private stagedChunks: StagedChunk[] = []
+  private restoreIdLow = 0
+  private restoreIdHigh = 0
+  private lastChunkAtMs = 0
 
   constructor(readLog: ReadLog) {
     this.readLog = readLog
@@ -37,23 +37,23 @@ export class Staging {
     const number = w[ENTRY_WORDS - 1]!
     if (number === 0) this.clear()
     else if (!this.has(w[ENTRY_WORDS]!, w[ENTRY_WORDS + 1]!, number)) return
-    this.low = w[ENTRY_WORDS]!
-    this.high = w[ENTRY_WORDS + 1]!
-    this.atMs = nowMs
-    this.staged.push({ index, words: w.slice(ENTRY_HEADER_WORDS, n) })
+    this.restoreIdLow = w[ENTRY_WORDS]!
+    this.restoreIdHigh = w[ENTRY_WORDS + 1]!
+    this.lastChunkAtMs = nowMs
+    this.stagedChunks.push({ index, words: w.slice(ENTRY_HEADER_WORDS, n) })
   }
 
   /** True if exactly `count` chunks of the given restore are staged. */
   has(low: number, high: number, count: number): boolean {
-    return count === this.staged.length && low === this.low && high === this.high
+    return count === this.stagedChunks.length && low === this.restoreIdLow && high === this.restoreIdHigh
   }
 
   clear(): void {
-    this.staged = []
+    this.stagedChunks = []
   }
 
   expire(nowMs: number): void {
-    if (this.staged.length > 0 && nowMs - this.atMs > RESTORE_TIMEOUT_MS) this.clear()
+    if (this.stagedChunks.length > 0 && nowMs - this.lastChunkAtMs > RESTORE_TIMEOUT_MS) this.clear()
   }
 
   /**
@@ -61,8 +61,8 @@ export class Staging {
    * read from the log.
    */
   dropMemoryCopies(): void {
-    for (let i = this.staged.length - 1; i >= 0; i--) {
-      const item = this.staged[i]!
+    for (let i = this.stagedChunks.length - 1; i >= 0; i--) {
+      const item = this.stagedChunks[i]!
       if (item.words === null || item.index === 0) return
       item.words = null
     }
@@ -70,11 +70,11 @@ export class Staging {
 
   /** The first log index that is still needed, or Infinity if there is none. */
   get oldestNeededIndex(): number {
-    return this.staged.find(({ index }) => index > 0)?.index ?? Number.POSITIVE_INFINITY
+    return this.stagedChunks.find(({ index }) => index > 0)?.index ?? Number.POSITIVE_INFINITY
   }
 
   /** Yields the staged chunks. Each is valid until the next is requested. */
-  *read(staged: readonly StagedChunk[] = this.staged): Generator<Int32Array> {
+  *read(staged: readonly StagedChunk[] = this.stagedChunks): Generator<Int32Array> {
     for (const { index, words } of staged) {
       if (words !== null) {
         yield words
@@ -89,20 +89,25 @@ export class Staging {
 
   /** Yields the currently staged chunks as snapshot chunks. More may be staged while they are read. */
   chunks(): Generator<Uint8Array> {
-    const head = [this.low, this.high, this.atMs, Math.floor(this.atMs / 2 ** 32)]
-    return this.sealed(
+    const head = [
+      this.restoreIdLow,
+      this.restoreIdHigh,
+      this.lastChunkAtMs,
+      Math.floor(this.lastChunkAtMs / 2 ** 32),
+    ]
+    return this.sealStagedChunks(
       head,
-      this.staged.map((item) => ({ ...item })),
+      this.stagedChunks.map((item) => ({ ...item })),
     )
   }
 
-  private *sealed(head: readonly number[], staged: readonly StagedChunk[]): Generator<Uint8Array> {
+  private *sealStagedChunks(head: readonly number[], staged: readonly StagedChunk[]): Generator<Uint8Array> {
     let number = 0
     for (const item of this.read(staged)) {
       const words = new Int32Array(SNAPSHOT_HEADER_WORDS + item.length)
       words.set(head)
       words.set(item, SNAPSHOT_HEADER_WORDS)
-      yield sealChunk(STAGED, number++, new Uint8Array(words.buffer))
+      yield sealChunk(STAGED_CHUNK_MARKER, number++, new Uint8Array(words.buffer))
     }
   }
 
@@ -110,9 +115,9 @@ export class Staging {
   restore(chunk: Uint8Array): void {
     const { data } = openChunk(chunk)
     const words = new Int32Array(Uint8Array.from(data).buffer)
-    this.low = words[0]!
-    this.high = words[1]!
-    this.atMs = (words[2]! >>> 0) + words[3]! * 2 ** 32
-    this.staged.push({ index: 0, words: words.subarray(SNAPSHOT_HEADER_WORDS) })
+    this.restoreIdLow = words[0]!
+    this.restoreIdHigh = words[1]!
+    this.lastChunkAtMs = (words[2]! >>> 0) + words[3]! * 2 ** 32
+    this.stagedChunks.push({ index: 0, words: words.subarray(SNAPSHOT_HEADER_WORDS) })
   }
 }

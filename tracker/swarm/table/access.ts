@@ -3,7 +3,7 @@
 // allow list is active, any info_hash that is not on it is rejected too. access/file.ts loads the lists from
 // files.
 
-import { accessSlots, C_ACCESS } from './layout.ts'
+import { accessSlotCount, C_ACCESS } from './layout.ts'
 import { bufferNumber, type Store } from './store.ts'
 
 export const ALLOW = 1
@@ -13,18 +13,18 @@ export type AccessList = typeof ALLOW | typeof DENY
  * Marks a slot as occupied. An entry that was removed from both lists keeps its slot until the table is
  * rebuilt.
  */
-const USED = 4
+const SLOT_USED_FLAG = 4
 
 /**
  * Control words at C_ACCESS: the seqlock sequence, the bit mask of active lists, the entry counts (allow,
  * deny), the revisions (allow, deny), and the number of occupied slots.
  */
-const SEQUENCE = C_ACCESS
-const ACTIVE = C_ACCESS + 1
-const ENTRIES = C_ACCESS + 1 // + list
-const REVISION = C_ACCESS + 3 // + list
-const TAKEN = C_ACCESS + 6
-const WORDS = 6
+const SEQUENCE_WORD = C_ACCESS
+const ACTIVE_LISTS_WORD = C_ACCESS + 1
+const ENTRY_COUNT_WORD = C_ACCESS + 1 // + list
+const REVISION_WORD = C_ACCESS + 3 // + list
+const USED_SLOT_COUNT_WORD = C_ACCESS + 6
+const SLOT_WORDS = 6
 /**
  * Maximum number of read attempts during a concurrent change. It far outlasts a change of the largest list.
  */
@@ -33,28 +33,28 @@ const MAX_READ_TRIES = 1 << 24
 export type AccessOperation = 'replace' | 'add' | 'remove' | 'off'
 
 /** True if the lists allow the info_hash at words[at]. */
-export function allowed(store: Store, words: Int32Array, at: number): boolean {
-  if (store.control[ACTIVE] === 0) return true
+export function isTorrentAllowed(store: Store, words: Int32Array, at: number): boolean {
+  if (store.control[ACTIVE_LISTS_WORD] === 0) return true
   for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
-    const sequence = Atomics.load(store.control, SEQUENCE)
+    const sequence = Atomics.load(store.control, SEQUENCE_WORD)
     if ((sequence & 1) === 1) continue
-    const i = find(store, words, at)
+    const i = findSlot(store, words, at)
     const flags = i < 0 ? 0 : store.access[i + 5]!
-    if (Atomics.load(store.control, SEQUENCE) !== sequence) continue
+    if (Atomics.load(store.control, SEQUENCE_WORD) !== sequence) continue
     if ((flags & DENY) !== 0) return false
-    return (store.control[ACTIVE]! & ALLOW) === 0 || (flags & ALLOW) !== 0
+    return (store.control[ACTIVE_LISTS_WORD]! & ALLOW) === 0 || (flags & ALLOW) !== 0
   }
   return true // The change outlasted our retries. The state machine checks again.
 }
 
 /** True if the allow list is active and permits the info_hash at words[at]. */
-export const onAllowList = (store: Store, words: Int32Array, at: number): boolean =>
-  (store.control[ACTIVE]! & ALLOW) !== 0 && allowed(store, words, at)
+export const isOnAllowList = (store: Store, words: Int32Array, at: number): boolean =>
+  (store.control[ACTIVE_LISTS_WORD]! & ALLOW) !== 0 && isTorrentAllowed(store, words, at)
 
 export const accessState = (store: Store, list: AccessList) => ({
-  active: (store.control[ACTIVE]! & list) !== 0,
-  entries: store.control[ENTRIES + list]!,
-  revision: store.control[REVISION + list]! >>> 0,
+  active: (store.control[ACTIVE_LISTS_WORD]! & list) !== 0,
+  entries: store.control[ENTRY_COUNT_WORD + list]!,
+  revision: store.control[REVISION_WORD + list]! >>> 0,
 })
 
 /**
@@ -63,7 +63,7 @@ export const accessState = (store: Store, list: AccessList) => ({
 export function accessEntries(store: Store, list: AccessList): Uint8Array[] {
   const out: Uint8Array[] = []
   const bytes = new Uint8Array(store.buffers.access)
-  for (let i = 0; i < store.access.length; i += WORDS)
+  for (let i = 0; i < store.access.length; i += SLOT_WORDS)
     if ((store.access[i + 5]! & list) !== 0) out.push(bytes.slice(i * 4, i * 4 + 20))
   return out
 }
@@ -80,32 +80,34 @@ export function changeAccess(
   revision: number,
   hashes: Int32Array,
 ): boolean {
-  const now = store.control[REVISION + list]! >>> 0
+  const now = store.control[REVISION_WORD + list]! >>> 0
   if (revision !== 0 && revision <= now) return false
   const adding = operation === 'replace' || operation === 'add' ? hashes.length / 5 : 0
   const limit = store.buffers.limits.access
-  if (entriesAfter(store, list, operation) + adding > limit) return false
-  Atomics.add(store.control, SEQUENCE, 1)
-  if (operation === 'replace' || operation === 'off' || store.control[TAKEN]! + adding > limit)
-    rebuild(store, operation === 'replace' || operation === 'off' ? list : 0)
+  if (entryCountAfter(store, list, operation) + adding > limit) return false
+  Atomics.add(store.control, SEQUENCE_WORD, 1)
+  if (operation === 'replace' || operation === 'off' || store.control[USED_SLOT_COUNT_WORD]! + adding > limit)
+    rebuildAccessTable(store, operation === 'replace' || operation === 'off' ? list : 0)
   for (let at = 0; at < hashes.length; at += 5)
     if (operation === 'remove') setFlag(store, list, hashes, at, false)
     else if (operation !== 'off') setFlag(store, list, hashes, at, true)
-  const active = store.control[ACTIVE]!
-  store.control[ACTIVE] =
+  const active = store.control[ACTIVE_LISTS_WORD]!
+  store.control[ACTIVE_LISTS_WORD] =
     operation === 'off'
       ? active & ~list
-      : operation === 'remove' && list === DENY && store.control[ENTRIES + DENY] === 0
+      : operation === 'remove' && list === DENY && store.control[ENTRY_COUNT_WORD + DENY] === 0
         ? active & ~DENY
         : active | list
-  store.control[REVISION + list] = revision === 0 ? now + 1 : revision
-  Atomics.add(store.control, SEQUENCE, 1)
+  store.control[REVISION_WORD + list] = revision === 0 ? now + 1 : revision
+  Atomics.add(store.control, SEQUENCE_WORD, 1)
   return true
 }
 
-function entriesAfter(store: Store, list: AccessList, operation: AccessOperation): number {
-  const other = store.control[ENTRIES + (list === ALLOW ? DENY : ALLOW)]!
-  return operation === 'replace' || operation === 'off' ? other : other + store.control[ENTRIES + list]!
+function entryCountAfter(store: Store, list: AccessList, operation: AccessOperation): number {
+  const other = store.control[ENTRY_COUNT_WORD + (list === ALLOW ? DENY : ALLOW)]!
+  return operation === 'replace' || operation === 'off'
+    ? other
+    : other + store.control[ENTRY_COUNT_WORD + list]!
 }
 
 /**
@@ -113,59 +115,59 @@ function entriesAfter(store: Store, list: AccessList, operation: AccessOperation
  * and activates the new function.
  */
 export function rehashAccessTable(store: Store, whileLocked: () => void): void {
-  Atomics.add(store.control, SEQUENCE, 1)
-  if (store.control[TAKEN] !== 0) rebuild(store, 0)
+  Atomics.add(store.control, SEQUENCE_WORD, 1)
+  if (store.control[USED_SLOT_COUNT_WORD] !== 0) rebuildAccessTable(store, 0)
   whileLocked()
-  Atomics.add(store.control, SEQUENCE, 1)
+  Atomics.add(store.control, SEQUENCE_WORD, 1)
 }
 
 /** Rebuilds the table, dropping the list `without` (0 keeps both) and all entries that are on no list. */
-function rebuild(store: Store, without: number): void {
+function rebuildAccessTable(store: Store, without: number): void {
   const kept: number[] = []
-  for (let i = 0; i < store.access.length; i += WORDS) {
+  for (let i = 0; i < store.access.length; i += SLOT_WORDS) {
     const flags = store.access[i + 5]! & (ALLOW | DENY) & ~without
     if (flags !== 0) kept.push(...store.access.subarray(i, i + 5), flags)
   }
   copyOnWrite(store, 0, store.access.length)
   store.access.fill(0)
-  store.control[TAKEN] = 0
-  if (without !== 0) store.control[ENTRIES + without] = 0
-  for (let i = 0; i < kept.length; i += WORDS) {
+  store.control[USED_SLOT_COUNT_WORD] = 0
+  if (without !== 0) store.control[ENTRY_COUNT_WORD + without] = 0
+  for (let i = 0; i < kept.length; i += SLOT_WORDS) {
     const at = insertEntry(store, kept, i)
-    store.access[at + 5] = kept[i + 5]! | USED
+    store.access[at + 5] = kept[i + 5]! | SLOT_USED_FLAG
   }
 }
 
 function setFlag(store: Store, list: AccessList, hashes: Int32Array, at: number, on: boolean): void {
-  let i = find(store, hashes, at)
+  let i = findSlot(store, hashes, at)
   if (i < 0) {
     if (!on) return
     i = insertEntry(store, hashes, at)
   }
   const flags = store.access[i + 5]!
   if (((flags & list) !== 0) === on) return
-  copyOnWrite(store, i, WORDS)
-  store.access[i + 5] = (on ? flags | list : flags & ~list) | USED
-  store.control[ENTRIES + list]! += on ? 1 : -1
+  copyOnWrite(store, i, SLOT_WORDS)
+  store.access[i + 5] = (on ? flags | list : flags & ~list) | SLOT_USED_FLAG
+  store.control[ENTRY_COUNT_WORD + list]! += on ? 1 : -1
 }
 
 /** Inserts an entry without flags and returns its offset. */
 function insertEntry(store: Store, hash: ArrayLike<number>, at: number): number {
-  const slots = accessSlots(store.buffers.limits.access)
+  const slots = accessSlotCount(store.buffers.limits.access)
   const words = Int32Array.from({ length: 5 }, (_, j) => hash[at + j]!)
   let slot = store.hashOf(words, 0) & (slots - 1)
-  while (store.access[slot * WORDS + 5] !== 0) slot = (slot + 1) & (slots - 1)
-  copyOnWrite(store, slot * WORDS, WORDS)
-  store.access.set(words, slot * WORDS)
-  store.control[TAKEN]!++
-  return slot * WORDS
+  while (store.access[slot * SLOT_WORDS + 5] !== 0) slot = (slot + 1) & (slots - 1)
+  copyOnWrite(store, slot * SLOT_WORDS, SLOT_WORDS)
+  store.access.set(words, slot * SLOT_WORDS)
+  store.control[USED_SLOT_COUNT_WORD]!++
+  return slot * SLOT_WORDS
 }
 
-function find(store: Store, words: Int32Array, at: number): number {
-  const slots = accessSlots(store.buffers.limits.access)
+function findSlot(store: Store, words: Int32Array, at: number): number {
+  const slots = accessSlotCount(store.buffers.limits.access)
   let slot = store.hashOf(words, at) & (slots - 1)
   for (let n = 0; n < slots; n++, slot = (slot + 1) & (slots - 1)) {
-    const i = slot * WORDS
+    const i = slot * SLOT_WORDS
     if (store.access[i + 5] === 0) return -1
     let j = 0
     while (j < 5 && store.access[i + j] === words[at + j]) j++

@@ -54,10 +54,10 @@ export function addressClass6(a0: number, a1: number, a2: number, a3: number): n
 }
 
 /** Formats an IPv4 address in dotted decimal. */
-const text4 = (word: number): string => [0, 8, 16, 24].map((by) => (word >>> by) & 0xff).join('.')
+const formatIpv4 = (word: number): string => [0, 8, 16, 24].map((by) => (word >>> by) & 0xff).join('.')
 
 /** Formats an IPv6 address with all eight groups, for error messages. */
-const text6 = (words: readonly number[]): string =>
+const formatIpv6 = (words: readonly number[]): string =>
   words
     .flatMap((word) => [word & 0xffff, word >>> 16])
     .map((pair) => (((pair & 0xff) << 8) | (pair >>> 8)).toString(16))
@@ -65,7 +65,7 @@ const text6 = (words: readonly number[]): string =>
 
 /** Returns the failure message for a rejected peer address. UDP and HTTP use the same text. */
 export function addressRejectionMessage(kind: number, v6: boolean, words: readonly number[]): string {
-  const address = v6 ? text6(words) : text4(words[0]!)
+  const address = v6 ? formatIpv6(words) : formatIpv4(words[0]!)
   return kind === BOGON
     ? `${address} is not a valid peer address`
     : `${address} is a private IP address, which this tracker does not accept`

@@ -79,7 +79,7 @@ export const loggedWords = (word0: number): number =>
   ((word0 & HAS_PASSKEY) !== 0 ? 1 : 0)
 
 /** Copies a ring record into its compact log form. Returns the number of words written. */
-export function compact(from: Int32Array, at: number, to: Int32Array, out: number): number {
+export function compactRecord(from: Int32Array, at: number, to: Int32Array, out: number): number {
   const word0 = from[at]!
   let o = out
   to[o++] = (word0 & HAS_PASSKEY) !== 0 ? word0 : word0 & ~STARTED

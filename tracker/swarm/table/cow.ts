@@ -9,8 +9,8 @@ export class CopyOnWrite {
   active = false
   private readonly buffers: readonly Uint8Array[]
   /** One flag per block: 1 if it has already been read or copied. */
-  private done: Uint8Array[] = []
-  private copies: Map<number, Uint8Array>[] = []
+  private blockHandledFlags: Uint8Array[] = []
+  private blockCopies: Map<number, Uint8Array>[] = []
 
   constructor(buffers: readonly Uint8Array[]) {
     this.buffers = buffers
@@ -18,24 +18,24 @@ export class CopyOnWrite {
 
   begin(): void {
     if (this.active) throw new Error('a snapshot is already being read')
-    this.done = this.buffers.map((b) => new Uint8Array(Math.ceil(b.length / BLOCK)))
-    this.copies = this.buffers.map(() => new Map())
+    this.blockHandledFlags = this.buffers.map((b) => new Uint8Array(Math.ceil(b.length / BLOCK)))
+    this.blockCopies = this.buffers.map(() => new Map())
     this.active = true
   }
 
   end(): void {
     this.active = false
-    this.done = []
-    this.copies = []
+    this.blockHandledFlags = []
+    this.blockCopies = []
   }
 
   /** Call before modifying bytes `from` to `to` (exclusive) of a buffer. */
   beforeWrite(buffer: number, from: number, to: number): void {
-    const done = this.done[buffer]!
+    const done = this.blockHandledFlags[buffer]!
     for (let block = Math.floor(from / BLOCK); block * BLOCK < to; block++) {
       if (done[block] === 1) continue
       done[block] = 1
-      this.copies[buffer]!.set(block, this.buffers[buffer]!.slice(block * BLOCK, (block + 1) * BLOCK))
+      this.blockCopies[buffer]!.set(block, this.buffers[buffer]!.slice(block * BLOCK, (block + 1) * BLOCK))
     }
   }
 
@@ -44,13 +44,13 @@ export class CopyOnWrite {
    * table. Each block may be read only once.
    */
   read(buffer: number, block: number): Uint8Array {
-    const copies = this.copies[buffer]!
+    const copies = this.blockCopies[buffer]!
     const copy = copies.get(block)
     if (copy !== undefined) {
       copies.delete(block)
       return copy
     }
-    this.done[buffer]![block] = 1
+    this.blockHandledFlags[buffer]![block] = 1
     return this.buffers[buffer]!.subarray(block * BLOCK, (block + 1) * BLOCK)
   }
 }

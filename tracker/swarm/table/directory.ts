@@ -7,9 +7,9 @@ import { C_DIRECTORY_FREE, C_DIRECTORY_TOP } from './layout.ts'
 export class Directory {
   readonly words: Int32Array<SharedArrayBuffer>
   private readonly control: Int32Array<SharedArrayBuffer>
-  private readonly limit: number
+  private readonly capacityWords: number
   private readonly cow: CopyOnWrite
-  private readonly buffer: number
+  private readonly bufferNumber: number
 
   constructor(
     words: SharedArrayBuffer,
@@ -20,9 +20,9 @@ export class Directory {
   ) {
     this.words = new Int32Array(words)
     this.control = control
-    this.limit = limit
+    this.capacityWords = limit
     this.cow = cow
-    this.buffer = buffer
+    this.bufferNumber = buffer
   }
 
   /** Allocates 2^bits uninitialized words and returns their offset, or -1 if the array is full. */
@@ -34,7 +34,7 @@ export class Directory {
       return free
     }
     const top = this.control[C_DIRECTORY_TOP]!
-    if (top + 2 ** bits > this.limit) return -1
+    if (top + 2 ** bits > this.capacityWords) return -1
     this.control[C_DIRECTORY_TOP] = top + 2 ** bits
     return top
   }
@@ -47,6 +47,6 @@ export class Directory {
   }
 
   guardWords(offset: number, count: number): void {
-    if (this.cow.active) this.cow.beforeWrite(this.buffer, offset * 4, (offset + count) * 4)
+    if (this.cow.active) this.cow.beforeWrite(this.bufferNumber, offset * 4, (offset + count) * 4)
   }
 }

@@ -13,7 +13,7 @@ import type { CopyOnWrite } from './cow.ts'
 import type { Directory } from './directory.ts'
 import type { Hashing } from './hashing.ts'
 import * as layout from './layout.ts'
-import { CAP_OF, type Pages, WHOLE } from './pages.ts'
+import { CAPACITY_BY_KIND, type Pages, WHOLE_PAGE_KIND } from './pages.ts'
 
 const { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, PAGE } = layout
 
@@ -110,13 +110,13 @@ export class Family {
     const word = set[at + 1]!
     const form = formOf(word)
     if (form === 0) return -1
-    if (form <= WHOLE) return this.scan(root, Math.min(sizeOf(word), PAGE))
+    if (form <= WHOLE_PAGE_KIND) return this.scanForKey(root, Math.min(sizeOf(word), PAGE))
     const page = this.leafOf(set, at, this.hashKey())
-    return this.scan(page * PAGE, Math.min(this.pages.count(page), PAGE))
+    return this.scanForKey(page * PAGE, Math.min(this.pages.count(page), PAGE))
   }
 
   /** Compares the end of the key first, because peers from one network share a prefix. */
-  private scan(first: number, count: number): number {
+  private scanForKey(first: number, count: number): number {
     const { units, key, keyLength, stride } = this
     const at = keyLength - 2
     const tail = key[at]! | (key[at + 1]! << 16)
@@ -153,7 +153,7 @@ export class Family {
     const w = this.words
     let first = set[at]!
     let n = word & SIZE_MASK
-    if (form > WHOLE) {
+    if (form > WHOLE_PAGE_KIND) {
       const hash = this.hashing.peer4(address, port)
       const page = this.directory.words[first + slotOf(hash, form - 32)]!
       first = page * PAGE
@@ -177,12 +177,12 @@ export class Family {
     const size = sizeOf(word)
     if (size === SIZE_MASK) return -1
     let unit: number
-    if (form <= WHOLE) {
-      if (size === CAP_OF[form]! && !this.growBlock(set, at)) return -1
+    if (form <= WHOLE_PAGE_KIND) {
+      if (size === CAPACITY_BY_KIND[form]! && !this.growBlock(set, at)) return -1
       word = set[at + 1]!
       form = formOf(word)
     }
-    if (form <= WHOLE) unit = set[at]! + size
+    if (form <= WHOLE_PAGE_KIND) unit = set[at]! + size
     else {
       unit = this.insertLeaf(set, at)
       if (unit < 0) return -1
@@ -211,8 +211,8 @@ export class Family {
     const form = formOf(word)
     const size = sizeOf(word) - 1
     this.control[this.used]!--
-    if (form <= WHOLE) {
-      this.move(set[at]! + size, unit, 1)
+    if (form <= WHOLE_PAGE_KIND) {
+      this.moveUnits(set[at]! + size, unit, 1)
       set[at + 1] = (word & ~SIZE_MASK) | size
       this.shrinkBlock(set, at)
       return
@@ -220,10 +220,10 @@ export class Family {
     const hash = this.hashOf(unit)
     const page = Math.floor(unit / PAGE)
     const count = this.pages.count(page) - 1
-    this.move(page * PAGE + count, unit, 1)
+    this.moveUnits(page * PAGE + count, unit, 1)
     this.pages.setLeaf(page, count, this.pages.depth(page))
     set[at + 1] = (word & ~SIZE_MASK) | size
-    if (size <= MERGE_THRESHOLD) this.collapse(set, at)
+    if (size <= MERGE_THRESHOLD) this.collapseToBlock(set, at)
     else this.mergeLeaf(set, at, hash)
   }
 
@@ -232,7 +232,7 @@ export class Family {
     const word = set[at + 1]!
     const form = formOf(word)
     this.control[this.used]! -= sizeOf(word)
-    if (form > WHOLE) {
+    if (form > WHOLE_PAGE_KIND) {
       this.eachLeaf(set, at, (page) => this.pages.freeLeaf(page))
       this.directory.free(set[at]!, form - 32)
     } else if (form > 0) this.pages.free(set[at]!, form)
@@ -246,7 +246,7 @@ export class Family {
    */
   rehash(set: Int32Array, at: number): number {
     const size = sizeOf(set[at + 1]!)
-    if (formOf(set[at + 1]!) <= WHOLE) return 0
+    if (formOf(set[at + 1]!) <= WHOLE_PAGE_KIND) return 0
     const { units, details, stride } = this
     const kept = new Uint16Array(size * stride)
     const savedDetails = new Int32Array(details.length > 0 ? size * DETAIL_WORDS : 0)
@@ -280,7 +280,7 @@ export class Family {
   each(set: Int32Array, at: number, visit: (unit: number) => void): void {
     const form = formOf(set[at + 1]!)
     if (form === 0) return
-    if (form <= WHOLE) {
+    if (form <= WHOLE_PAGE_KIND) {
       const n = sizeOf(set[at + 1]!)
       for (let i = 0; i < n; i++) visit(set[at]! + i)
     } else
@@ -312,7 +312,7 @@ export class Family {
       this.cow.beforeWrite(this.detailBuffer, unit * DETAIL_BYTES, (unit + count) * DETAIL_BYTES)
   }
 
-  private move(from: number, to: number, count: number): void {
+  private moveUnits(from: number, to: number, count: number): void {
     if (from === to || count === 0) return
     this.guardWords(to, count)
     copyUnits(this.words, this.stride >> 1, from, to, count)
@@ -322,10 +322,10 @@ export class Family {
   private growBlock(set: Int32Array, at: number): boolean {
     const form = formOf(set[at + 1]!)
     const size = sizeOf(set[at + 1]!)
-    if (form === WHOLE) return this.toDirectory(set, at)
+    if (form === WHOLE_PAGE_KIND) return this.convertToDirectory(set, at)
     const unit = this.pages.allocate(form + 1)
     if (unit < 0) return false
-    this.move(set[at]!, unit, size)
+    this.moveUnits(set[at]!, unit, size)
     if (form > 0) this.pages.free(set[at]!, form)
     set[at] = unit
     set[at + 1] = size | ((form + 1) << 26)
@@ -341,17 +341,17 @@ export class Family {
       set[at + 1] = 0
       return
     }
-    if (form < 3 || size > CAP_OF[form - 2]!) return
+    if (form < 3 || size > CAPACITY_BY_KIND[form - 2]!) return
     const unit = this.pages.allocate(form - 1)
     if (unit < 0) return
-    this.move(set[at]!, unit, size)
+    this.moveUnits(set[at]!, unit, size)
     this.pages.free(set[at]!, form)
     set[at] = unit
     set[at + 1] = size | ((form - 1) << 26)
   }
 
   /** Turns a full block of 64 units into the only leaf of a new directory. `insertLeaf` then splits it. */
-  private toDirectory(set: Int32Array, at: number): boolean {
+  private convertToDirectory(set: Int32Array, at: number): boolean {
     const offset = this.directory.allocate(0)
     if (offset < 0) return false
     const page = this.pages.allocateLeaf(0)
@@ -360,9 +360,9 @@ export class Family {
       return false
     }
     const size = sizeOf(set[at + 1]!)
-    this.move(set[at]!, page * PAGE, size)
+    this.moveUnits(set[at]!, page * PAGE, size)
     this.pages.setLeaf(page, size, 0)
-    this.pages.free(set[at]!, WHOLE)
+    this.pages.free(set[at]!, WHOLE_PAGE_KIND)
     this.directory.guardWords(offset, 1)
     this.directory.words[offset] = page
     set[at] = offset
@@ -380,12 +380,12 @@ export class Family {
         this.pages.setLeaf(page, count + 1, this.pages.depth(page))
         return page * PAGE + count
       }
-      if (this.pages.depth(page) === depth && !this.double(set, at)) return -1
-      if (!this.split(set, at, page, hash)) return -1
+      if (this.pages.depth(page) === depth && !this.doubleDirectory(set, at)) return -1
+      if (!this.splitLeaf(set, at, page, hash)) return -1
     }
   }
 
-  private double(set: Int32Array, at: number): boolean {
+  private doubleDirectory(set: Int32Array, at: number): boolean {
     const form = formOf(set[at + 1]!)
     const depth = form - 32
     if (depth >= MAX_DEPTH) return false
@@ -405,7 +405,7 @@ export class Family {
   }
 
   /** Splits a full leaf by its next hash bit. */
-  private split(set: Int32Array, at: number, page: number, hash: number): boolean {
+  private splitLeaf(set: Int32Array, at: number, page: number, hash: number): boolean {
     const depth = formOf(set[at + 1]!) - 32
     const local = this.pages.depth(page)
     const sibling = this.pages.allocateLeaf(local + 1)
@@ -414,8 +414,8 @@ export class Family {
     let gone = 0
     for (let i = 0; i < PAGE; i++) {
       const unit = page * PAGE + i
-      if (((this.hashOf(unit) >>> (31 - local)) & 1) === 1) this.move(unit, sibling * PAGE + gone++, 1)
-      else this.move(unit, page * PAGE + stay++, 1)
+      if (((this.hashOf(unit) >>> (31 - local)) & 1) === 1) this.moveUnits(unit, sibling * PAGE + gone++, 1)
+      else this.moveUnits(unit, page * PAGE + stay++, 1)
     }
     this.pages.setLeaf(page, stay, local + 1)
     this.pages.setLeaf(sibling, gone, local + 1)
@@ -441,7 +441,7 @@ export class Family {
     const a = this.pages.count(page)
     const b = this.pages.count(buddy)
     if (this.pages.depth(buddy) !== local || a + b > MERGE_THRESHOLD) return
-    this.move(buddy * PAGE, page * PAGE + a, b)
+    this.moveUnits(buddy * PAGE, page * PAGE + a, b)
     this.pages.setLeaf(page, a + b, local - 1)
     this.pages.freeLeaf(buddy)
     const first = (mine & ~1) * span
@@ -450,17 +450,17 @@ export class Family {
   }
 
   /** Turns a directory with few remaining units back into a block. */
-  private collapse(set: Int32Array, at: number): void {
+  private collapseToBlock(set: Int32Array, at: number): void {
     const word = set[at + 1]!
     const size = sizeOf(word)
     let kind = 1
-    while (CAP_OF[kind]! < size + 1) kind++
+    while (CAPACITY_BY_KIND[kind]! < size + 1) kind++
     const unit = this.pages.allocate(kind)
     if (unit < 0) return
     let filled = 0
     this.eachLeaf(set, at, (page) => {
       const n = this.pages.count(page)
-      this.move(page * PAGE, unit + filled, n)
+      this.moveUnits(page * PAGE, unit + filled, n)
       filled += n
     })
     this.eachLeaf(set, at, (page) => this.pages.freeLeaf(page))

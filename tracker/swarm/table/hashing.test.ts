@@ -16,18 +16,26 @@ import { EntryApplier } from '../machine/apply.ts'
 import { anonymizeSnapshot, rehashSnapshot } from '../machine/backup-conversion.ts'
 import { Announcer } from '../queries/announce.ts'
 import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { allowed, DENY } from './access.ts'
+import { DENY, isTorrentAllowed } from './access.ts'
 import { IPV6, LEAVE, PUT, SEEDER } from './change.ts'
 import { formOf, sizeOf } from './family.ts'
 import { mixInto } from './hashing.ts'
-import { allocate, C_INDEX_LEVEL, C_INDEX_OLD, limitsFor, RECORD, T_LEECHERS, T_STATE } from './layout.ts'
+import {
+  allocate,
+  C_INDEX_LEVEL,
+  C_INDEX_OLD,
+  limitsFor,
+  T_LEECHERS,
+  T_STATE,
+  TORRENT_RECORD_WORDS,
+} from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
 
 const SEED = 0x5eed
-const KEY = [0x12345678, 0x9abcdef0 | 0, 0x0fedcba9, 0x87654321 | 0] as const
+const HASH_KEY = [0x12345678, 0x9abcdef0 | 0, 0x0fedcba9, 0x87654321 | 0] as const
 const LIMITS = limitsFor(64 << 20, false)
-const WORDS = 24
+const RECORD_WORDS = 24
 
 type Peer = {
   hash: readonly number[]
@@ -37,13 +45,13 @@ type Peer = {
   tag?: number
 }
 
-class World {
+class HashingHarness {
   readonly store = new Store(allocate(LIMITS, true))
   readonly apply = new EntryApplier(this.store, { onPart() {}, onBatch() {} })
   readonly announcer = new Announcer(this.store, 5)
   batches = 0
 
-  constructor(level: number, key: HashKey = KEY) {
+  constructor(level: number, key: HashKey = HASH_KEY) {
     const { store: _, ...bootstrap } = {
       store: 0,
       clusterId: 'c'.repeat(32),
@@ -61,8 +69,8 @@ class World {
     )
   }
 
-  record(kind: number, { hash, address, port, seeder, tag }: Peer): Int32Array {
-    const words = new Int32Array(WORDS)
+  buildChangeRecord(kind: number, { hash, address, port, seeder, tag }: Peer): Int32Array {
+    const words = new Int32Array(RECORD_WORDS)
     words[0] = kind | (port << 16) | (address.length > 1 ? IPV6 : 0) | (seeder === true ? SEEDER : 0)
     words.set(address, 1)
     words.set(hash, 5)
@@ -70,22 +78,22 @@ class World {
     return words
   }
 
-  change(peers: readonly Peer[], kind = PUT): void {
+  applyChanges(peers: readonly Peer[], kind = PUT): void {
     const writer = new BatchWriter(1 << 20)
     for (let from = 0; from < peers.length; from += 500) {
       const some = peers.slice(from, from + 500)
-      const words = new Int32Array(WORDS * some.length)
+      const words = new Int32Array(RECORD_WORDS * some.length)
       some.forEach((peer, i) => {
-        words.set(this.record(kind, peer), i * WORDS)
+        words.set(this.buildChangeRecord(kind, peer), i * RECORD_WORDS)
       })
       writer.begin(7, 1, ++this.batches)
-      writer.addChanges(0, { words, at: (n) => n * WORDS }, 0, some.length)
+      writer.addChanges(0, { words, at: (n) => n * RECORD_WORDS }, 0, some.length)
       this.apply.apply(batchEntry(0, [writer.bytes()]))
     }
   }
 
   /** Returns the maximum and mean number of index probes needed to find each torrent. */
-  probes(): { max: number; mean: number } {
+  indexProbeStats(): { max: number; mean: number } {
     const { store } = this
     const base = 2 ** store.control[C_INDEX_LEVEL]!
     let max = 0
@@ -94,7 +102,7 @@ class World {
     for (let slot = 0; slot < base; slot++) {
       const entry = store.index[base + slot]!
       if (entry <= 0) continue
-      const homeSlot = store.hashOf(store.torrents, (entry - 1) * RECORD) & (base - 1)
+      const homeSlot = store.hashOf(store.torrents, (entry - 1) * TORRENT_RECORD_WORDS) & (base - 1)
       const probes = ((slot - homeSlot) & (base - 1)) + 1
       max = Math.max(max, probes)
       sum += probes
@@ -104,19 +112,19 @@ class World {
   }
 
   /** Returns the directory depth of a swarm's leecher set. */
-  depth(hash: readonly number[]): number {
+  directoryDepth(hash: readonly number[]): number {
     const k = this.store.torrent(Int32Array.from(hash), 0)
     return Math.max(0, formOf(this.store.torrents[k + T_LEECHERS + 1]!) - 32)
   }
 
-  size(hash: readonly number[]): number {
+  swarmSize(hash: readonly number[]): number {
     return sizeOf(this.store.torrents[this.store.torrent(Int32Array.from(hash), 0) + T_LEECHERS + 1]!)
   }
 
   /** Returns the counts and all peers of a swarm, as a client would receive them. */
-  response(hash: readonly number[]): string {
+  announceResponse(hash: readonly number[]): string {
     const out = new Uint16Array(60_000)
-    const words = this.record(PUT, { hash, address: [0x01010101], port: 9 })
+    const words = this.buildChangeRecord(PUT, { hash, address: [0x01010101], port: 9 })
     assert.ok(this.announcer.buildResponse(words, 0, 6000, 3, out, 0))
     const { seeders, leechers, completed, count4, count6 } = this.announcer
     const peers: string[] = []
@@ -135,7 +143,7 @@ function* collidingWords(bits: number): Generator<number> {
   for (let word = 0; ; word++) if ((mixInto(mixInto(SEED, 7), word) & (2 ** bits - 1)) === 0) yield word
 }
 
-const COUNT = 4000
+const KEY_COUNT = 4000
 const random = new Random(7)
 const KEY_PATTERNS: Readonly<Record<string, (i: number) => number[]>> = {
   'a common prefix of 16 bytes': (i) => [1, 2, 3, 4, i],
@@ -160,11 +168,11 @@ test('finds info_hashes of any pattern within a few probes', () => {
     ...Object.entries(KEY_PATTERNS),
     ['keys that collide under the old hash', OLD_COLLISIONS] as const,
   ]) {
-    const world = new World(2)
-    world.change(
-      Array.from({ length: COUNT }, (_, i) => ({ hash: family(i), address: [0x05060708], port: 1 })),
+    const world = new HashingHarness(2)
+    world.applyChanges(
+      Array.from({ length: KEY_COUNT }, (_, i) => ({ hash: family(i), address: [0x05060708], port: 1 })),
     )
-    const { max, mean } = world.probes()
+    const { max, mean } = world.indexProbeStats()
     assert.ok(max <= 64 && mean < 3, `${name}: at most ${max} probes, ${mean.toFixed(2)} on average`)
   }
 })
@@ -185,19 +193,19 @@ test("spreads peers evenly over a swarm's hash buckets for any pattern of addres
     'keys that collide under the old hash': () => words.next().value as { address: number[]; port: number },
   }
   for (const [name, family] of Object.entries(families)) {
-    const world = new World(2)
-    world.change(Array.from({ length: COUNT }, (_, i) => ({ hash, ...family(i) })))
+    const world = new HashingHarness(2)
+    world.applyChanges(Array.from({ length: KEY_COUNT }, (_, i) => ({ hash, ...family(i) })))
     // At 64 peers per leaf, 4,000 random keys need a depth of 7 or 8, occasionally one more.
-    const depth = name === 'one /64' ? 0 : world.depth(hash)
+    const depth = name === 'one /64' ? 0 : world.directoryDepth(hash)
     assert.ok(depth <= 10, `${name}: ${depth} bits`)
-    assert.equal(world.store.peerCount, COUNT, name)
+    assert.equal(world.store.peerCount, KEY_COUNT, name)
   }
 })
 
 test('finds access list entries of any pattern within a few probes', () => {
   for (const [name, family] of Object.entries(KEY_PATTERNS)) {
-    const world = new World(2)
-    const hashes = Array.from({ length: COUNT }, (_, i) => family(i))
+    const world = new HashingHarness(2)
+    const hashes = Array.from({ length: KEY_COUNT }, (_, i) => family(i))
     world.apply.apply(accessEntry(DENY, 'replace', 1, new Uint8Array(Int32Array.from(hashes.flat()).buffer)))
     let probeCount = 0
     const { store } = world
@@ -206,15 +214,15 @@ test('finds access list entries of any pattern within a few probes', () => {
       let slot = store.hashOf(Int32Array.from(hash), 0) & (store.access.length / 6 - 1)
       for (probeCount++; hash.some((w, j) => store.access[slot * 6 + j] !== w); slot = (slot + 1) % slots)
         probeCount++
-      assert.ok(!allowed(store, Int32Array.from(hash), 0))
+      assert.ok(!isTorrentAllowed(store, Int32Array.from(hash), 0))
     }
-    assert.ok(probeCount / COUNT < 2, `${name}: ${probeCount / COUNT}`)
+    assert.ok(probeCount / KEY_COUNT < 2, `${name}: ${probeCount / KEY_COUNT}`)
   }
 })
 
 test('raising the cluster version keeps all peers, counts and lists, with identical bytes on all members', () => {
   const rng = new Random(11)
-  const worlds = [new World(1), new World(1)]
+  const worlds = [new HashingHarness(1), new HashingHarness(1)]
   const hashes = Array.from({ length: 40 }, (_, i) => [1, 2, 3, 4, i])
   const peers: Peer[] = []
   for (let i = 0; i < 6000; i++) {
@@ -229,19 +237,19 @@ test('raising the cluster version keeps all peers, counts and lists, with identi
   }
   const forbidden = [77, 1, 2, 3, 4]
   for (const w of worlds) {
-    w.change(peers)
-    w.change(peers.slice(0, 500), LEAVE)
+    w.applyChanges(peers)
+    w.applyChanges(peers.slice(0, 500), LEAVE)
     w.apply.apply(accessEntry(DENY, 'replace', 1, new Uint8Array(Int32Array.from(forbidden).buffer)))
   }
-  const before = hashes.map((hash) => worlds[0]!.response(hash))
-  const [one, two] = worlds as [World, World]
+  const before = hashes.map((hash) => worlds[0]!.announceResponse(hash))
+  const [one, two] = worlds as [HashingHarness, HashingHarness]
   // Raise one member's version while a snapshot is being read and while an older reader view exists.
-  const reader = new World(1)
+  const reader = new HashingHarness(1)
   const view = new Store(one.store.buffers)
   assert.ok(view.torrent(Int32Array.from(hashes[0]!), 0) >= 0)
   const was = digest(one.store)
   const taken = takeSnapshot(one.store)
-  for (const w of worlds) w.apply.apply(clusterVersionEntry(2, KEY))
+  for (const w of worlds) w.apply.apply(clusterVersionEntry(2, HASH_KEY))
   const restorer = new Restorer(reader.store)
   for (const chunk of taken.chunks()) restorer.add(Uint8Array.from(chunk))
   restorer.finish()
@@ -250,31 +258,31 @@ test('raising the cluster version keeps all peers, counts and lists, with identi
   assert.equal(one.store.clusterVersion, 2)
   assert.equal(one.store.control[C_INDEX_OLD], 0)
   assert.deepEqual(
-    hashes.map((hash) => one.response(hash)),
+    hashes.map((hash) => one.announceResponse(hash)),
     before,
   )
   assert.deepEqual(
-    hashes.map((hash) => reader.response(hash)),
+    hashes.map((hash) => reader.announceResponse(hash)),
     before,
   )
   for (const hash of hashes)
     assert.equal(view.torrent(Int32Array.from(hash), 0), one.store.torrent(Int32Array.from(hash), 0))
-  assert.ok(!allowed(view, Int32Array.from(forbidden), 0))
-  assert.ok(allowed(view, Int32Array.from(hashes[0]!), 0))
+  assert.ok(!isTorrentAllowed(view, Int32Array.from(forbidden), 0))
+  assert.ok(isTorrentAllowed(view, Int32Array.from(hashes[0]!), 0))
   // Raise the restored snapshot too. All three must then handle moves, dual-stack peers and leaves
   // identically.
   reader.batches = one.batches
-  reader.apply.apply(clusterVersionEntry(2, KEY))
+  reader.apply.apply(clusterVersionEntry(2, HASH_KEY))
   for (const w of [one, two, reader]) {
-    w.change(peers.slice(400, 3000).map((p) => ({ ...p, seeder: !(p.seeder ?? false) })))
-    w.change(peers.slice(1000), LEAVE)
+    w.applyChanges(peers.slice(400, 3000).map((p) => ({ ...p, seeder: !(p.seeder ?? false) })))
+    w.applyChanges(peers.slice(1000), LEAVE)
   }
   assert.equal(digest(one.store), digest(two.store))
   assert.equal(digest(one.store), digest(reader.store))
   const left = one.store
-  for (let k = 0; k < left.torrents.length && left.torrents[k + T_STATE] === 1; k += RECORD)
+  for (let k = 0; k < left.torrents.length && left.torrents[k + T_STATE] === 1; k += TORRENT_RECORD_WORDS)
     assert.ok(left.seeders(k) >= 0 && left.leechers(k) >= 0)
-  one.change(peers, LEAVE)
+  one.applyChanges(peers, LEAVE)
   assert.equal(one.store.peerCount, 0)
   assert.equal(one.store.tags.inUse, 0)
 })
@@ -292,25 +300,25 @@ test('a backup is independent of the hash key', async () => {
     Int32Array.from(Array.from({ length: 500 }, (_, i) => [9, 9, 9, 9, i]).flat()).buffer,
   )
   const files: Buffer[] = []
-  for (const key of [KEY, [5, 6, 7, 8] as const]) {
-    const world = new World(2, key)
-    world.change(peers)
-    world.change(peers.slice(2900, 3100), LEAVE)
+  for (const key of [HASH_KEY, [5, 6, 7, 8] as const]) {
+    const world = new HashingHarness(2, key)
+    world.applyChanges(peers)
+    world.applyChanges(peers.slice(2900, 3100), LEAVE)
     world.apply.apply(accessEntry(DENY, 'replace', 1, list))
     const chunks: Uint8Array[] = []
     for await (const chunk of anonymizeSnapshot(each(takeSnapshot(world.store).chunks()), 77))
       chunks.push(Uint8Array.from(chunk))
     files.push(Buffer.concat(chunks))
     // A table restored from the backup has all the data.
-    const again = new World(1)
+    const again = new HashingHarness(1)
     const restorer = new Restorer(again.store)
     for await (const chunk of rehashSnapshot(each(chunks), { level: 2, seed: 1, key: [4, 3, 2, 1] }))
       restorer.add(Uint8Array.from(chunk))
     restorer.finish()
     for (const { hash } of peers)
-      if (rng.chance(0.05)) assert.equal(again.response(hash), world.response(hash))
-    assert.ok(!allowed(again.store, Int32Array.of(9, 9, 9, 9, 100), 0))
-    assert.ok(allowed(again.store, Int32Array.of(9, 9, 9, 9, 500), 0))
+      if (rng.chance(0.05)) assert.equal(again.announceResponse(hash), world.announceResponse(hash))
+    assert.ok(!isTorrentAllowed(again.store, Int32Array.of(9, 9, 9, 9, 100), 0))
+    assert.ok(isTorrentAllowed(again.store, Int32Array.of(9, 9, 9, 9, 500), 0))
     assert.deepEqual(again.store.counters(), world.store.counters())
   }
   assert.ok(files[0]!.equals(files[1]!))

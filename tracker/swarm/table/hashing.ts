@@ -20,7 +20,7 @@ export class Hashing {
   declare private readonly control: Int32Array
   /** Cluster version at which the key was last read, or -1 if it has not been read. */
   private clusterVersion = -1
-  private keyed = false
+  private usesKeyedHash = false
   private seed = 0
   private k0 = 0
   private k1 = 0
@@ -29,10 +29,10 @@ export class Hashing {
   /** Scratch space for inputs whose words are not contiguous. */
   private readonly scratch = new Int32Array(8)
   /** Cached hashes of the last IPv4 peer and the last tag, because one join needs each several times. */
-  private address = 0
-  private port = -1
+  private lastAddress = 0
+  private lastPort = -1
   private lastPeerHash = 0
-  private tag = 0
+  private lastTag = 0
   private lastTagHash = 0
 
   constructor(control: Int32Array) {
@@ -46,11 +46,11 @@ export class Hashing {
   refresh(): void {
     const c = this.control
     this.clusterVersion = c[C_CLUSTER_VERSION]!
-    this.keyed = this.clusterVersion >= KEYED_HASH_MIN_VERSION
+    this.usesKeyedHash = this.clusterVersion >= KEYED_HASH_MIN_VERSION
     this.seed = c[C_BOOTSTRAP + 5]!
     this.readKey()
-    this.port = -1
-    this.tag = 0
+    this.lastPort = -1
+    this.lastTag = 0
   }
 
   /**
@@ -58,7 +58,7 @@ export class Hashing {
    */
   begin(): void {
     this.refresh()
-    this.keyed = true
+    this.usesKeyedHash = true
   }
 
   private readKey(): void {
@@ -72,20 +72,20 @@ export class Hashing {
   /** Hashes the info_hash at words[at]. */
   infoHash(words: Int32Array, at: number): number {
     if (this.clusterVersion !== this.control[C_CLUSTER_VERSION]) this.refresh()
-    if (!this.keyed) return mixInto(mixInto(this.seed, words[at]!), words[at + 1]!)
+    if (!this.usesKeyedHash) return mixInto(mixInto(this.seed, words[at]!), words[at + 1]!)
     return this.hashFiveWords(words, at)
   }
 
   /** Hashes an IPv4 peer to an unsigned 32-bit number. */
   peer4(address: number, port: number): number {
     if (this.clusterVersion !== this.control[C_CLUSTER_VERSION]) this.refresh()
-    if (!this.keyed) {
+    if (!this.usesKeyedHash) {
       const h = mixInto(mixInto(this.seed, address), port)
       return (h ^ (h >>> 16)) >>> 0
     }
-    if (address !== this.address || port !== this.port) {
-      this.scratch[0] = this.address = address
-      this.scratch[1] = this.port = port
+    if (address !== this.lastAddress || port !== this.lastPort) {
+      this.scratch[0] = this.lastAddress = address
+      this.scratch[1] = this.lastPort = port
       this.lastPeerHash = this.mix(this.scratch, 0, 2)
     }
     return this.lastPeerHash >>> 0
@@ -97,9 +97,9 @@ export class Hashing {
     if (length === 3) return this.peer4(head, units[at + 2]!)
     if (this.clusterVersion !== this.control[C_CLUSTER_VERSION]) this.refresh()
     const { scratch: words } = this
-    if (length === 2 && head !== 0 && this.keyed) {
-      if (head !== this.tag) {
-        words[0] = this.tag = head
+    if (length === 2 && head !== 0 && this.usesKeyedHash) {
+      if (head !== this.lastTag) {
+        words[0] = this.lastTag = head
         this.lastTagHash = this.mix(words, 0, 1)
       }
       return this.lastTagHash >>> 0
@@ -109,7 +109,7 @@ export class Hashing {
       const high = 2 * i + 1 < length ? units[at + 2 * i + 1]! : 0
       words[i] = units[at + 2 * i]! | (high << 16)
     }
-    if (this.keyed) return this.mix(words, 0, n) >>> 0
+    if (this.usesKeyedHash) return this.mix(words, 0, n) >>> 0
     let h = this.seed
     for (let i = 0; i < n; i++) h = mixInto(h, words[i]!)
     return (h ^ (h >>> 16)) >>> 0

@@ -40,7 +40,7 @@
 // see tracker/swarm/credentials/accounts.ts. Every cluster has both arrays, whichever release bootstrapped
 // it.
 
-export const RECORD = 16
+export const TORRENT_RECORD_WORDS = 16
 export const T_SEQUENCE = 5
 export const T_COMPLETED = 6
 export const T_FLAGS = 7
@@ -55,7 +55,7 @@ export const T_PUBLICATION = 15
 /** Flag in T_FLAGS: a peer with a private address has been stored since the torrent was created. */
 export const HAS_PRIVATE = 1
 /** Flag in T_FLAGS: the tag index covers every peer that has a tag. */
-export const TAGGED = 2
+export const HAS_TAG_INDEX = 2
 
 export const E_LEECHERS = 0
 export const E_SEEDERS = 2
@@ -67,7 +67,7 @@ export const E_WEB_LEECHERS = 9
 export const E_WEB_SEEDERS = 11
 
 /** Units per page. Large swarms consist of whole pages. */
-export const PAGE = 64
+export const UNITS_PER_PAGE = 64
 /** Metadata words per page: 0 kind, count and depth; 1-2 free slots; 3 next page; 4 previous page. */
 export const PAGE_WORDS = 8
 
@@ -128,9 +128,9 @@ export const COUNTER_HELP = {
 } as const
 export const COUNTERS = Object.keys(COUNTER_HELP) as readonly Counter[]
 /** Number of counters that fit before C_DIRECTORY_FREE. Newer ones are at C_FURTHER_COUNTERS. */
-const FIRST_COUNTERS = 20
+const FIRST_COUNTER_AREA_SIZE = 20
 export const counterWord = (i: number): number =>
-  i < FIRST_COUNTERS ? C_COUNTERS + i : C_FURTHER_COUNTERS + i - FIRST_COUNTERS
+  i < FIRST_COUNTER_AREA_SIZE ? C_COUNTERS + i : C_FURTHER_COUNTERS + i - FIRST_COUNTER_AREA_SIZE
 export type Counter = keyof typeof COUNTER_HELP
 /** Free lists of directories, one per power of two: words 100-131. */
 export const C_DIRECTORY_FREE = 100
@@ -285,16 +285,16 @@ const indexLevels = (torrents: number): number => {
 }
 
 /** Returns the number of 6-word slots in the access table, for a load factor of at most 1/2. */
-export const accessSlots = (entries: number): number => {
+export const accessSlotCount = (entries: number): number => {
   let n = 64
   while (n < entries * 2) n *= 2
   return n
 }
 
 /** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
-const SHARES = [0.27, 0.43, 0.15, 0.05] as const
+const MEMORY_SHARES = [0.27, 0.43, 0.15, 0.05] as const
 /** The same for clusters bootstrapped without publications (releases 0.1 and 0.2). */
-const LEGACY_SHARES = [0.3, 0.45, 0.15, 0] as const
+const LEGACY_MEMORY_SHARES = [0.3, 0.45, 0.15, 0] as const
 
 /**
  * Divides `bytes` of memory into capacities: 27 % for torrents, 43 % for IPv4 peers, 15 % for IPv6 peers, 5 %
@@ -303,9 +303,12 @@ const LEGACY_SHARES = [0.3, 0.45, 0.15, 0] as const
  */
 export function limitsFor(bytes: number, details: boolean, publications = true): Limits {
   const extra = details ? DETAIL_BYTES : 0
-  const [torrents, four, six, names] = publications ? SHARES : LEGACY_SHARES
+  const [torrents, four, six, names] = publications ? MEMORY_SHARES : LEGACY_MEMORY_SHARES
   const pages = (share: number, unit: number) =>
-    Math.max(64, Math.min(MAX_UNITS / PAGE, Math.floor((bytes * share) / (PAGE * (unit + 0.5)))))
+    Math.max(
+      64,
+      Math.min(MAX_UNITS / UNITS_PER_PAGE, Math.floor((bytes * share) / (UNITS_PER_PAGE * (unit + 0.5)))),
+    )
   return {
     torrents: Math.max(1024, Math.min(1 << 26, Math.floor((bytes * torrents) / 80))),
     extensions: Math.max(256, Math.min(1 << 24, Math.floor((bytes * 0.03) / 64))),
@@ -330,37 +333,39 @@ export const publicationBlocks = ({ publications, torrents }: Limits): number =>
  * Returns the maximum number of accounts, which is also the number of chain heads: a quarter to a half of the
  * IPv4 peer capacity. If all are used, a completely full table exceeds its memory limit by up to a fifth.
  */
-export const accountHeads = ({ pages4 }: Limits): number =>
-  2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * PAGE) / 2))))
+export const accountChainCount = ({ pages4 }: Limits): number =>
+  2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * UNITS_PER_PAGE) / 2))))
 
 /** Returns the word offset of the first account. */
-export const accountsFrom = (heads: number): number => heads + RECENT_REPORT_SLOTS * RECENT_REPORT_WORDS
+export const firstAccountOffset = (heads: number): number => heads + RECENT_REPORT_SLOTS * RECENT_REPORT_WORDS
 
 /** Allocates all buffers. The OS commits their pages only when they are first written. */
 export function allocate(limits: Limits, ordered: boolean): StoreBuffers {
   const shared = (bytes: number) => new SharedArrayBuffer(Math.ceil(bytes / 65536) * 65536)
-  const units4 = limits.pages4 * PAGE
-  const units6 = limits.pages6 * PAGE
+  const units4 = limits.pages4 * UNITS_PER_PAGE
+  const units6 = limits.pages6 * UNITS_PER_PAGE
   return {
     limits,
     ordered,
     control: shared(CONTROL_WORDS * 4),
     index: shared(2 ** (indexLevels(limits.torrents) + 1) * 4),
-    torrents: shared(limits.torrents * RECORD * 4),
-    extensions: shared(limits.extensions * RECORD * 4),
+    torrents: shared(limits.torrents * TORRENT_RECORD_WORDS * 4),
+    extensions: shared(limits.extensions * TORRENT_RECORD_WORDS * 4),
     directory: shared(limits.directoryWords * 4),
-    access: shared(accessSlots(limits.access) * 24),
+    access: shared(accessSlotCount(limits.access) * 24),
     peers4: shared(units4 * UNIT_BYTES[0]),
     pages4: shared(limits.pages4 * PAGE_WORDS * 4),
     details4: shared(limits.details ? units4 * DETAIL_BYTES : 0),
     peers6: shared(units6 * UNIT_BYTES[1]),
     pages6: shared(limits.pages6 * PAGE_WORDS * 4),
     details6: shared(limits.details ? units6 * DETAIL_BYTES : 0),
-    tags: shared(limits.pagesTags * PAGE * UNIT_BYTES[2]),
+    tags: shared(limits.pagesTags * UNITS_PER_PAGE * UNIT_BYTES[2]),
     pagesTags: shared(limits.pagesTags * PAGE_WORDS * 4),
-    publications: shared(publicationBlocks(limits) * RECORD * 4),
+    publications: shared(publicationBlocks(limits) * TORRENT_RECORD_WORDS * 4),
     credentials: shared(MAX_CREDENTIALS * CREDENTIAL_WORDS * 4),
-    accounts: shared((accountsFrom(accountHeads(limits)) + accountHeads(limits) * ACCOUNT_WORDS) * 4),
+    accounts: shared(
+      (firstAccountOffset(accountChainCount(limits)) + accountChainCount(limits) * ACCOUNT_WORDS) * 4,
+    ),
     networks: shared(MAX_DENIED_NETWORKS * NETWORK_WORDS * 4),
     previousCounts: shared(3 * 4),
   }

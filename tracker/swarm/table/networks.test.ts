@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
-import { EntryApplier } from '../machine/apply.ts'
 import { networksEntry } from '../entries/entry.ts'
+import { EntryApplier } from '../machine/apply.ts'
 import { allocate, limitsFor } from './layout.ts'
 import { DeniedNetworks, deniedNetworks, networksState } from './networks.ts'
 import { Store } from './store.ts'
@@ -21,14 +21,14 @@ const setUp = () => {
   }
 }
 
-const four = (text: string): number => new Int32Array(parseNetwork(text)!.slice(16).buffer)[0]!
+const ipv4WordOf = (text: string): number => new Int32Array(parseNetwork(text)!.slice(16).buffer)[0]!
 
 test('supports replace, add, remove and off', () => {
   const { store, change } = setUp()
   const denied = new DeniedNetworks(store)
   const denies = (text: string): boolean => {
     denied.refresh()
-    return denied.denies4(four(text))
+    return denied.denies4(ipv4WordOf(text))
   }
   const [near, far] = ['192.0.2.0/24', '198.51.100.0/24'].map((text) => parseNetwork(text)!)
   assert.equal(denied.hasEntries, false)

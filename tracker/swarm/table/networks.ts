@@ -10,10 +10,10 @@ import { bufferNumber, type Store } from './store.ts'
  * Control words at C_NETWORKS: seqlock sequence (odd while being written), number of rows, active flag,
  * revision.
  */
-const SEQUENCE = C_NETWORKS
-const ROWS = C_NETWORKS + 1
-const ACTIVE = C_NETWORKS + 2
-const REVISION = C_NETWORKS + 3
+const SEQUENCE_WORD = C_NETWORKS
+const ROW_COUNT_WORD = C_NETWORKS + 1
+const ACTIVE_WORD = C_NETWORKS + 2
+const REVISION_WORD = C_NETWORKS + 3
 /** The list number of the denied networks, alongside ALLOW and DENY. */
 export const DENIED_NETWORKS = 3
 export type AnyList = AccessList | typeof DENIED_NETWORKS
@@ -21,21 +21,24 @@ export type AnyList = AccessList | typeof DENIED_NETWORKS
 export const DENIED_NETWORKS_MIN_VERSION = 4
 
 export const networksState = ({ control }: Store) => ({
-  active: control[ACTIVE] === 1,
-  entries: control[ROWS]!,
-  revision: control[REVISION]! >>> 0,
+  active: control[ACTIVE_WORD] === 1,
+  entries: control[ROW_COUNT_WORD]!,
+  revision: control[REVISION_WORD]! >>> 0,
 })
 
 /** Returns a number that changes with every modification of the list and is odd during one. */
-export const networksSequence = ({ control }: Store): number => Atomics.load(control, SEQUENCE)
+export const networksSequence = ({ control }: Store): number => Atomics.load(control, SEQUENCE_WORD)
 
 /** Returns the denied networks, sorted, with 20 bytes each. */
 export function deniedNetworks(store: Store): Uint8Array[] {
   for (;;) {
-    const sequence = Atomics.load(store.control, SEQUENCE)
+    const sequence = Atomics.load(store.control, SEQUENCE_WORD)
     if ((sequence & 1) === 1) continue
-    const rows = new Uint8Array(store.buffers.networks).slice(0, store.control[ROWS]! * NETWORK_WORDS * 4)
-    if (Atomics.load(store.control, SEQUENCE) !== sequence) continue
+    const rows = new Uint8Array(store.buffers.networks).slice(
+      0,
+      store.control[ROW_COUNT_WORD]! * NETWORK_WORDS * 4,
+    )
+    if (Atomics.load(store.control, SEQUENCE_WORD) !== sequence) continue
     return Array.from({ length: rows.length / 20 }, (_, i) => rows.subarray(i * 20, i * 20 + 20))
   }
 }
@@ -51,7 +54,7 @@ export function changeNetworks(
   networks: Uint8Array,
 ): boolean {
   const { control } = store
-  const now = control[REVISION]! >>> 0
+  const now = control[REVISION_WORD]! >>> 0
   if (revision !== 0 && revision <= now) return false
   const rows = new Map<string, Uint8Array>()
   const keep = operation === 'add' || operation === 'remove'
@@ -62,19 +65,19 @@ export function changeNetworks(
     else if (operation !== 'off') rows.set(row.join(), row)
   }
   if (rows.size > MAX_DENIED_NETWORKS) return false
-  const sorted = [...rows.values()].sort((a, b) => byBytes(a, b, 0))
+  const sorted = [...rows.values()].sort((a, b) => compareBytes(a, b, 0))
   const bytes = new Uint8Array(store.buffers.networks)
-  const end = Math.max(sorted.length, control[ROWS]!) * 20
+  const end = Math.max(sorted.length, control[ROW_COUNT_WORD]!) * 20
   if (store.cow.active) store.cow.beforeWrite(bufferNumber('networks'), 0, end)
-  Atomics.add(control, SEQUENCE, 1)
+  Atomics.add(control, SEQUENCE_WORD, 1)
   bytes.fill(0, sorted.length * 20, end)
   sorted.forEach((row, i) => {
     bytes.set(row, i * 20)
   })
-  control[ROWS] = sorted.length
-  control[ACTIVE] = operation === 'off' || (operation === 'remove' && sorted.length === 0) ? 0 : 1
-  control[REVISION] = revision === 0 ? now + 1 : revision
-  Atomics.add(control, SEQUENCE, 1)
+  control[ROW_COUNT_WORD] = sorted.length
+  control[ACTIVE_WORD] = operation === 'off' || (operation === 'remove' && sorted.length === 0) ? 0 : 1
+  control[REVISION_WORD] = revision === 0 ? now + 1 : revision
+  Atomics.add(control, SEQUENCE_WORD, 1)
   return true
 }
 
@@ -82,7 +85,7 @@ export function changeNetworks(
  * Compares two rows bytewise, starting at byte `first` and wrapping around. Starting at 4 sorts by address
  * and then by prefix length.
  */
-function byBytes(a: Uint8Array, b: Uint8Array, first: number): number {
+function compareBytes(a: Uint8Array, b: Uint8Array, first: number): number {
   for (let i = first; i < first + 20; i++) {
     const less = a[i % 20]! - b[i % 20]!
     if (less !== 0) return less
@@ -90,7 +93,7 @@ function byBytes(a: Uint8Array, b: Uint8Array, first: number): number {
   return 0
 }
 
-const swap = (x: number): number =>
+const swapByteOrder = (x: number): number =>
   (((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)) >>> 0
 
 /** One thread's lookup structure for denied addresses. Call `refresh` periodically. */
@@ -112,12 +115,12 @@ export class DeniedNetworks {
   }
 
   refresh(): void {
-    const sequence = Atomics.load(this.store.control, SEQUENCE)
+    const sequence = Atomics.load(this.store.control, SEQUENCE_WORD)
     if (sequence === this.sequence || (sequence & 1) === 1) return
     const ranges4: number[] = []
     const ranges6: number[] = []
     this.prefixBitmap.fill(0)
-    for (const row of deniedNetworks(this.store).sort((a, b) => byBytes(a, b, 4))) {
+    for (const row of deniedNetworks(this.store).sort((a, b) => compareBytes(a, b, 4))) {
       const words = new DataView(row.buffer, row.byteOffset, 20)
       const prefix = words.getUint32(0)
       const first = [4, 8, 12, 16].map((at) => words.getUint32(at))
@@ -128,7 +131,7 @@ export class DeniedNetworks {
       })
       const mapped = prefix > 96 && first[0] === 0 && first[1] === 0 && first[2] === 0xffff
       if (!mapped) {
-        if (ranges6.length === 0 || compare(ranges6, ranges6.length - 4, first) < 0)
+        if (ranges6.length === 0 || compareAddress(ranges6, ranges6.length - 4, first) < 0)
           ranges6.push(...first, ...last)
       } else if (ranges4.length === 0 || ranges4.at(-1)! < first[3]!) {
         ranges4.push(first[3]!, last[3]!)
@@ -151,7 +154,7 @@ export class DeniedNetworks {
 
   /** True if the IPv4 address, a word in network order, is denied. */
   denies4(word: number): boolean {
-    const address = swap(word)
+    const address = swapByteOrder(word)
     const high = address >>> 16
     if ((this.prefixBitmap[high >>> 3]! & (1 << (high & 7))) === 0) return false
     const { ranges4: four } = this
@@ -168,19 +171,19 @@ export class DeniedNetworks {
   denies6(a0: number, a1: number, a2: number, a3: number): boolean {
     const { ranges6: six } = this
     if (six.length === 0) return false
-    const address = [swap(a0), swap(a1), swap(a2), swap(a3)]
+    const address = [swapByteOrder(a0), swapByteOrder(a1), swapByteOrder(a2), swapByteOrder(a3)]
     let [low, end] = [0, six.length >> 3]
     while (low < end) {
       const middle = (low + end) >> 1
-      if (compare(six, middle * 8 + 4, address) < 0) low = middle + 1
+      if (compareAddress(six, middle * 8 + 4, address) < 0) low = middle + 1
       else end = middle
     }
-    return low * 8 < six.length && compare(six, low * 8, address) <= 0
+    return low * 8 < six.length && compareAddress(six, low * 8, address) <= 0
   }
 }
 
 /** Compares the four words at words[at] with an address. The result is negative if the words are less. */
-function compare(words: ArrayLike<number>, at: number, address: readonly number[]): number {
+function compareAddress(words: ArrayLike<number>, at: number, address: readonly number[]): number {
   for (let i = 0; i < 4; i++) if (words[at + i] !== address[i]) return words[at + i]! - address[i]!
   return 0
 }

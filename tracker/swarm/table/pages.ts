@@ -14,12 +14,12 @@ import * as layout from './layout.ts'
 const { C_FAMILIES, F_FREE, F_PARTIAL, F_TOP, FAMILY_WORDS, PAGE, PAGE_WORDS } = layout
 
 /** CAPS[k] is the number of units in a block of kind k + 1. */
-const CAPS = [1, 2, 3, 4, 6, 8, 10, 12, 16, 21, 32, 64] as const
-export const WHOLE = CAPS.length
-const LEAF = 31
+const BLOCK_CAPACITIES = [1, 2, 3, 4, 6, 8, 10, 12, 16, 21, 32, 64] as const
+export const WHOLE_PAGE_KIND = BLOCK_CAPACITIES.length
+const LEAF_PAGE_KIND = 31
 /** CAPS as a typed array, indexed by kind. */
-export const CAP_OF = Uint8Array.from([0, ...CAPS])
-const SLOTS_OF = Uint8Array.from([0, ...CAPS.map((c) => Math.floor(PAGE / c))])
+export const CAPACITY_BY_KIND = Uint8Array.from([0, ...BLOCK_CAPACITIES])
+const BLOCKS_PER_PAGE_BY_KIND = Uint8Array.from([0, ...BLOCK_CAPACITIES.map((c) => Math.floor(PAGE / c))])
 
 export class Pages {
   declare readonly words: Int32Array<SharedArrayBuffer>
@@ -58,11 +58,11 @@ export class Pages {
 
   setLeaf(page: number, count: number, depth: number): void {
     this.guardWords(page)
-    this.words[page * PAGE_WORDS] = LEAF | (count << 8) | (depth << 16)
+    this.words[page * PAGE_WORDS] = LEAF_PAGE_KIND | (count << 8) | (depth << 16)
   }
 
   /** High-water mark. Pages from this number on have never been used. */
-  get top(): number {
+  get highWaterMark(): number {
     return this.control[this.base + F_TOP]!
   }
 
@@ -84,7 +84,7 @@ export class Pages {
       page = this.allocatePage()
       if (page < 0) return -1
       const w = page * PAGE_WORDS
-      const slots = SLOTS_OF[kind]!
+      const slots = BLOCKS_PER_PAGE_BY_KIND[kind]!
       this.words[w] = kind
       this.words[w + 1] = slots >= 32 ? -1 : (1 << slots) - 1
       this.words[w + 2] = slots === 64 ? -1 : slots > 32 ? (1 << (slots - 32)) - 1 : 0
@@ -97,7 +97,7 @@ export class Pages {
     const bit = 31 - Math.clz32(mask & -mask)
     this.words[w + half] = mask & ~(1 << bit)
     if (this.words[w + 1] === 0 && this.words[w + 2] === 0) this.unlink(page, kind)
-    return page * PAGE + (half === 1 ? bit : bit + 32) * CAP_OF[kind]!
+    return page * PAGE + (half === 1 ? bit : bit + 32) * CAPACITY_BY_KIND[kind]!
   }
 
   /** Frees a block, and also its page if that becomes empty. */
@@ -105,12 +105,12 @@ export class Pages {
     const page = Math.floor(unit / PAGE)
     this.guardWords(page)
     const w = page * PAGE_WORDS
-    const slot = (unit - page * PAGE) / CAP_OF[kind]!
+    const slot = (unit - page * PAGE) / CAPACITY_BY_KIND[kind]!
     const wasFull = this.words[w + 1] === 0 && this.words[w + 2] === 0
     if (slot < 32) this.words[w + 1]! |= 1 << slot
     else this.words[w + 2]! |= 1 << (slot - 32)
     if (wasFull) this.link(page, kind)
-    const slots = SLOTS_OF[kind]!
+    const slots = BLOCKS_PER_PAGE_BY_KIND[kind]!
     const allLow = slots >= 32 ? -1 : (1 << slots) - 1
     const allHigh = slots === 64 ? -1 : slots > 32 ? (1 << (slots - 32)) - 1 : 0
     if (this.words[w + 1] === allLow && this.words[w + 2] === allHigh) {

@@ -3,9 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { EntryApplier } from '../machine/apply.ts'
-import { LEAVE, PUT } from './change.ts'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
+import { EntryApplier } from '../machine/apply.ts'
+import { rehashSnapshot } from '../machine/backup-conversion.ts'
+import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
+import { LEAVE, PUT } from './change.ts'
 import {
   allocate,
   C_PUBLICATION_FREE,
@@ -13,7 +15,7 @@ import {
   C_PUBLICATIONS,
   type Limits,
   limitsFor,
-  RECORD,
+  TORRENT_RECORD_WORDS,
 } from './layout.ts'
 import {
   MAX_PUBLICATION_NAME_BYTES,
@@ -23,8 +25,6 @@ import {
   readPublication,
 } from './publications.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
-import { digest, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { rehashSnapshot } from '../machine/backup-conversion.ts'
 import { Store } from './store.ts'
 
 const LIMITS = { ...limitsFor(8 << 20, false), publications: 40 }
@@ -39,15 +39,15 @@ function bootstrap(limits: Limits = LIMITS) {
   return { store, apply }
 }
 
-const hashOf = (n: number): Uint8Array => new Uint8Array(20).fill(n + 1)
-const published = (store: Store, n: number): Publication | null => {
-  const k = store.torrent(new Int32Array(hashOf(n).buffer), 0)
+const infoHashOf = (n: number): Uint8Array => new Uint8Array(20).fill(n + 1)
+const findPublication = (store: Store, n: number): Publication | null => {
+  const k = store.torrent(new Int32Array(infoHashOf(n).buffer), 0)
   return k < 0 ? null : readPublication(store, k)
 }
 const withoutTime = (read: Publication | null) => read && { ...read, publishedSeconds: 0 }
 
 type Metadata = Omit<Publication, 'publishedSeconds'>
-const said: fc.Arbitrary<Metadata> = fc.record({
+const arbitraryMetadata: fc.Arbitrary<Metadata> = fc.record({
   name: fc
     .string({ unit: 'grapheme', minLength: 1, maxLength: 80 })
     .filter((name) => Buffer.byteLength(name) <= MAX_PUBLICATION_NAME_BYTES && name.isWellFormed()),
@@ -58,7 +58,7 @@ const said: fc.Arbitrary<Metadata> = fc.record({
   byToken: fc.boolean(),
 })
 
-class World {
+class PublicationHarness {
   store: Store
   apply: EntryApplier
   batches = 0
@@ -66,28 +66,31 @@ class World {
     ;({ store: this.store, apply: this.apply } = bootstrap())
   }
 
-  batch(fill: (writer: BatchWriter) => void): void {
+  applyBatch(fill: (writer: BatchWriter) => void): void {
     const writer = new BatchWriter(1 << 16)
     writer.begin(7, 1, ++this.batches)
     fill(writer)
     this.apply.apply(batchEntry(0, [writer.bytes()]))
   }
 
-  peer(kind: number, n: number): void {
+  applyPeerChange(kind: number, n: number): void {
     const words = new Int32Array(24)
     words[0] = kind | (1 << 16)
     words[1] = 0x0a000001
-    words.set(new Int32Array(hashOf(n).buffer), 5)
-    this.batch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
+    words.set(new Int32Array(infoHashOf(n).buffer), 5)
+    this.applyBatch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
   }
 
   publish(n: number, what: Metadata): void {
-    this.batch((writer) => writer.addPublications(0, [publicationRecord(hashOf(n), what)], 1))
+    this.applyBatch((writer) => writer.addPublications(0, [publicationRecord(infoHashOf(n), what)], 1))
   }
 }
 
-const step = fc.oneof(
-  { weight: 6, arbitrary: fc.record({ kind: fc.constant('publish' as const), n: fc.nat(12), said }) },
+const arbitraryStep = fc.oneof(
+  {
+    weight: 6,
+    arbitrary: fc.record({ kind: fc.constant('publish' as const), n: fc.nat(12), said: arbitraryMetadata }),
+  },
   {
     weight: 2,
     arbitrary: fc.record({ kind: fc.constantFrom('join' as const, 'leave' as const), n: fc.nat(12) }),
@@ -96,12 +99,12 @@ const step = fc.oneof(
 
 test('the first publication wins, a token replaces it, and a full table keeps existing ones', () => {
   fc.assert(
-    fc.property(fc.array(step, { maxLength: 60 }), (steps) => {
-      const world = new World()
+    fc.property(fc.array(arbitraryStep, { maxLength: 60 }), (steps) => {
+      const world = new PublicationHarness()
       const model = new Map<number, Metadata>()
       for (const each of steps) {
         if (each.kind !== 'publish') {
-          world.peer(each.kind === 'join' ? PUT : LEAVE, each.n)
+          world.applyPeerChange(each.kind === 'join' ? PUT : LEAVE, each.n)
           continue
         }
         const refused = world.store.counter('publications_refused_full')
@@ -111,26 +114,26 @@ test('the first publication wins, a token replaces it, and a full table keeps ex
       }
       for (let n = 0; n <= 12; n++)
         assert.deepEqual(
-          withoutTime(published(world.store, n)),
+          withoutTime(findPublication(world.store, n)),
           model.has(n) ? { ...model.get(n)!, publishedSeconds: 0 } : null,
         )
       assert.equal(world.store.control[C_PUBLICATIONS], model.size)
-      assert.equal(blocks(world.store), world.store.control[C_PUBLICATION_TOP])
+      assert.equal(countBlocks(world.store), world.store.control[C_PUBLICATION_TOP])
     }),
   )
 })
 
 /** Returns the number of used and free blocks, and asserts that none is on two lists. */
-function blocks(store: Store): number {
+function countBlocks(store: Store): number {
   const seen = new Set<number>()
   const walk = (first: number): void => {
-    for (let at = first; at > 0; at = store.publications[(at - 1) * RECORD]!) {
+    for (let at = first; at > 0; at = store.publications[(at - 1) * TORRENT_RECORD_WORDS]!) {
       assert.ok(!seen.has(at), `block ${at - 1} is allocated twice`)
       seen.add(at)
     }
   }
   for (let n = 0; n <= 12; n++) {
-    const k = store.torrent(new Int32Array(hashOf(n).buffer), 0)
+    const k = store.torrent(new Int32Array(infoHashOf(n).buffer), 0)
     if (k >= 0) walk(store.torrents[k + 15]!)
   }
   walk(store.control[C_PUBLICATION_FREE]!)
@@ -138,8 +141,12 @@ function blocks(store: Store): number {
 }
 
 test('snapshots and backups contain the publications as of the start of the snapshot', async () => {
-  const world = new World()
-  const [first, second, other] = fc.sample(said, { numRuns: 3, seed: 1 }) as [Metadata, Metadata, Metadata]
+  const world = new PublicationHarness()
+  const [first, second, other] = fc.sample(arbitraryMetadata, { numRuns: 3, seed: 1 }) as [
+    Metadata,
+    Metadata,
+    Metadata,
+  ]
   world.publish(1, first)
   world.publish(2, { ...second, name: 'é'.repeat(127) })
   const before = digest(world.store)
@@ -154,7 +161,7 @@ test('snapshots and backups contain the publications as of the start of the snap
   for (const chunk of chunks) restorer.add(chunk)
   restorer.finish()
   assert.equal(digest(copy), before)
-  assert.deepEqual(withoutTime(published(copy, 1)), { ...first, publishedSeconds: 0 })
+  assert.deepEqual(withoutTime(findPublication(copy, 1)), { ...first, publishedSeconds: 0 })
   async function* all() {
     yield* chunks
   }
@@ -162,8 +169,8 @@ test('snapshots and backups contain the publications as of the start of the snap
   const again = new Restorer(restored)
   for await (const chunk of rehashSnapshot(all(), { level: 3, seed: 5, key: [1, 2, 3, 4] })) again.add(chunk)
   again.finish()
-  assert.deepEqual(published(restored, 2), published(copy, 2))
-  assert.deepEqual(published(restored, 1), published(copy, 1))
+  assert.deepEqual(findPublication(restored, 2), findPublication(copy, 2))
+  assert.deepEqual(findPublication(restored, 1), findPublication(copy, 1))
 })
 
 test('a table with the limits of an older cluster has space for publications and restores its snapshots', () => {
@@ -179,9 +186,9 @@ test('a table with the limits of an older cluster has space for publications and
 })
 
 test('rejects an empty name and a name of 256 bytes', () => {
-  const [any] = fc.sample(said, { numRuns: 1, seed: 2 }) as [Metadata]
+  const [any] = fc.sample(arbitraryMetadata, { numRuns: 1, seed: 2 }) as [Metadata]
   for (const name of ['', 'a'.repeat(256), 'é'.repeat(128)])
-    assert.throws(() => publicationRecord(hashOf(1), { ...any, name }), RangeError)
-  const longest = publicationRecord(hashOf(1), { ...any, name: 'a'.repeat(255) })
+    assert.throws(() => publicationRecord(infoHashOf(1), { ...any, name }), RangeError)
+  const longest = publicationRecord(infoHashOf(1), { ...any, name: 'a'.repeat(255) })
   assert.equal(longest.length, publicationWords(longest[0]!))
 })

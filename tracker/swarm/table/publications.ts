@@ -20,8 +20,8 @@ import {
   C_PUBLICATION_TOP,
   C_PUBLICATIONS,
   publicationBlocks,
-  RECORD,
   T_PUBLICATION,
+  TORRENT_RECORD_WORDS,
 } from './layout.ts'
 import { bufferNumber, type Store } from './store.ts'
 
@@ -30,14 +30,14 @@ export const PUBLICATIONS_MIN_VERSION = 3
 /** Maximum length of a name in UTF-8 bytes. The minimum is 1. */
 export const MAX_PUBLICATION_NAME_BYTES = 255
 
-const NAME_BYTES = 0xff
-const PRIVATE = 0x100
-const BY_TOKEN = 0x200
+const NAME_LENGTH_MASK = 0xff
+const PRIVATE_FLAG = 0x100
+const BY_TOKEN_FLAG = 0x200
 
 const HEAD_WORDS = 10
-const FIRST_NAME = 7
-const NEXT_NAME = 1
-const P_BUFFER = bufferNumber('publications')
+const FIRST_BLOCK_NAME_OFFSET = 7
+const NEXT_BLOCK_NAME_OFFSET = 1
+const PUBLICATIONS_BUFFER = bufferNumber('publications')
 
 export type Publication = {
   readonly name: string
@@ -54,7 +54,8 @@ export type Publication = {
 }
 
 /** Returns the size of a log record in words, given its first word. */
-export const publicationWords = (word0: number): number => HEAD_WORDS + (((word0 & NAME_BYTES) + 3) >>> 2)
+export const publicationWords = (word0: number): number =>
+  HEAD_WORDS + (((word0 & NAME_LENGTH_MASK) + 3) >>> 2)
 
 /** Encodes a publication record for the log. Throws a RangeError if the name is empty or too long. */
 export function publicationRecord(
@@ -68,7 +69,7 @@ export function publicationRecord(
     )
   const words = new Int32Array(publicationWords(name.length))
   const bytes = new Uint8Array(words.buffer)
-  words[0] = name.length | (metadata.private ? PRIVATE : 0) | (metadata.byToken ? BY_TOKEN : 0)
+  words[0] = name.length | (metadata.private ? PRIVATE_FLAG : 0) | (metadata.byToken ? BY_TOKEN_FLAG : 0)
   bytes.set(infoHash, 4)
   words[6] = Number(metadata.sizeBytes & 0xffffffffn)
   words[7] = Number((metadata.sizeBytes >> 32n) & 0xffffffffn)
@@ -87,33 +88,41 @@ export function mayPublish(store: Store, byToken: boolean): boolean {
   return publish === 'anyone' || (publish === 'token' && byToken)
 }
 
-export const isByToken = (words: Int32Array, at: number): boolean => (words[at]! & BY_TOKEN) !== 0
+export const isByToken = (words: Int32Array, at: number): boolean => (words[at]! & BY_TOKEN_FLAG) !== 0
 
 /** Returns the number of blocks for a name. The first block holds 36 bytes of it and each further one 60. */
-const blocksOf = (nameBytes: number): number =>
-  1 + Math.ceil(Math.max(0, nameBytes - (RECORD - FIRST_NAME) * 4) / ((RECORD - NEXT_NAME) * 4))
+const blockCountForName = (nameBytes: number): number =>
+  1 +
+  Math.ceil(
+    Math.max(0, nameBytes - (TORRENT_RECORD_WORDS - FIRST_BLOCK_NAME_OFFSET) * 4) /
+      ((TORRENT_RECORD_WORDS - NEXT_BLOCK_NAME_OFFSET) * 4),
+  )
 
 /**
  * Stores the record at words[at..] as the publication of torrent `k`, replacing any previous one. Returns
  * false and keeps the previous one if there is no space. The writer must hold the torrent's seqlock.
  */
 export function writePublication(store: Store, k: number, words: Int32Array, at: number): boolean {
-  const nameBytes = words[at]! & NAME_BYTES
-  const blocks = allocateBlocks(store, blocksOf(nameBytes))
+  const nameBytes = words[at]! & NAME_LENGTH_MASK
+  const blocks = allocateBlocks(store, blockCountForName(nameBytes))
   if (blocks === null) return false
   freePublication(store, k)
   const P = store.publications
   const nameWords = (nameBytes + 3) >>> 2
   let done = 0
   blocks.forEach((number, i) => {
-    const b = number * RECORD
+    const b = number * TORRENT_RECORD_WORDS
     P[b] = (blocks[i + 1] ?? -1) + 1
     if (i === 0) {
       P[b + 1] = words[at]!
       for (let j = 0; j < 4; j++) P[b + 2 + j] = words[at + 6 + j]!
       P[b + 6] = Math.floor(store.timeMs / 1000)
     }
-    for (let to = i === 0 ? FIRST_NAME : NEXT_NAME; to < RECORD && done < nameWords; to++)
+    for (
+      let to = i === 0 ? FIRST_BLOCK_NAME_OFFSET : NEXT_BLOCK_NAME_OFFSET;
+      to < TORRENT_RECORD_WORDS && done < nameWords;
+      to++
+    )
       P[b + to] = words[at + HEAD_WORDS + done++]!
   })
   store.torrents[k + T_PUBLICATION] = blocks[0]! + 1
@@ -130,7 +139,7 @@ function allocateBlocks(store: Store, count: number): number[] | null {
   const [free, top] = [c[C_PUBLICATION_FREE]!, c[C_PUBLICATION_TOP]!]
   while (taken.length < count) {
     let number = c[C_PUBLICATION_FREE]! - 1
-    if (number >= 0) c[C_PUBLICATION_FREE] = P[number * RECORD]!
+    if (number >= 0) c[C_PUBLICATION_FREE] = P[number * TORRENT_RECORD_WORDS]!
     else {
       number = c[C_PUBLICATION_TOP]!
       if (number >= maxBlocks) {
@@ -144,7 +153,7 @@ function allocateBlocks(store: Store, count: number): number[] | null {
   }
   for (const number of taken) {
     copyOnWrite(store, number)
-    P[number * RECORD] = 0
+    P[number * TORRENT_RECORD_WORDS] = 0
   }
   return taken
 }
@@ -156,10 +165,10 @@ export function freePublication(store: Store, k: number): void {
   const c = store.control
   const P = store.publications
   while (number >= 0) {
-    const b = number * RECORD
+    const b = number * TORRENT_RECORD_WORDS
     const next = P[b]! - 1
     copyOnWrite(store, number)
-    P.fill(0, b, b + RECORD)
+    P.fill(0, b, b + TORRENT_RECORD_WORDS)
     P[b] = c[C_PUBLICATION_FREE]!
     c[C_PUBLICATION_FREE] = number + 1
     number = next
@@ -169,21 +178,26 @@ export function freePublication(store: Store, k: number): void {
 }
 
 function copyOnWrite(store: Store, number: number): void {
-  if (store.cow.active) store.cow.beforeWrite(P_BUFFER, number * RECORD * 4, (number + 1) * RECORD * 4)
+  if (store.cow.active)
+    store.cow.beforeWrite(
+      PUBLICATIONS_BUFFER,
+      number * TORRENT_RECORD_WORDS * 4,
+      (number + 1) * TORRENT_RECORD_WORDS * 4,
+    )
 }
 
 /** Publication states of a torrent. */
 export const UNPUBLISHED = 0
-export const OPEN = 1
-const CLOSED = 2
+export const PUBLISHED_PUBLIC = 1
+const PUBLISHED_PRIVATE = 2
 
 /**
  * Returns OPEN, CLOSED (private, BEP 27) or UNPUBLISHED. The same consistency rule applies as for
  * `readPublication`.
  */
 export function publicationKind(store: Store, k: number): number {
-  const word = store.publications[(store.torrents[k + T_PUBLICATION]! - 1) * RECORD + 1]
-  return word === undefined ? UNPUBLISHED : (word & PRIVATE) === 0 ? OPEN : CLOSED
+  const word = store.publications[(store.torrents[k + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS + 1]
+  return word === undefined ? UNPUBLISHED : (word & PRIVATE_FLAG) === 0 ? PUBLISHED_PUBLIC : PUBLISHED_PRIVATE
 }
 
 /** Copies a publication into a table that has no readers yet (tracker/swarm/machine/copy.ts). */
@@ -192,7 +206,7 @@ export function copyPublication(from: Store, k: number, to: Store, at: number): 
   if (read === null) return
   const words = publicationRecord(new Uint8Array(20), read)
   if (!writePublication(to, at, words, 0)) return
-  to.publications[(to.torrents[at + T_PUBLICATION]! - 1) * RECORD + 6] = read.publishedSeconds
+  to.publications[(to.torrents[at + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS + 6] = read.publishedSeconds
 }
 
 /**
@@ -200,47 +214,53 @@ export function copyPublication(from: Store, k: number, to: Store, at: number): 
  * the result is valid only if the torrent's sequence number did not change.
  */
 export function readPublication(store: Store, k: number): Publication | null {
-  const words = new Int32Array(READ_WORDS)
-  return readWords(store, k, words) ? publicationOf(words) : null
+  const words = new Int32Array(MAX_PUBLICATION_WORDS)
+  return readPublicationWords(store, k, words) ? decodePublication(words) : null
 }
 
 /** Size of the output of `readWords`: a log record whose word 1 holds the publication time. */
-export const READ_WORDS = HEAD_WORDS + 64
+export const MAX_PUBLICATION_WORDS = HEAD_WORDS + 64
 
 /**
  * Like `readPublication`, but writes to `to` without allocating. Returns false if there is no publication.
  */
-export function readWords(store: Store, k: number, to: Int32Array): boolean {
+export function readPublicationWords(store: Store, k: number, to: Int32Array): boolean {
   const P = store.publications
-  const first = (store.torrents[k + T_PUBLICATION]! - 1) * RECORD
-  if (first < 0 || first + RECORD > P.length) return false
+  const first = (store.torrents[k + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS
+  if (first < 0 || first + TORRENT_RECORD_WORDS > P.length) return false
   to[0] = P[first + 1]!
   to[1] = P[first + 6]!
   for (let j = 0; j < 4; j++) to[6 + j] = P[first + 2 + j]!
-  const nameBytes = to[0]! & NAME_BYTES
+  const nameBytes = to[0]! & NAME_LENGTH_MASK
   const end = HEAD_WORDS + ((nameBytes + 3) >>> 2)
   let done = HEAD_WORDS
   let b = first
-  for (let i = blocksOf(nameBytes); i > 0 && b >= 0 && b + RECORD <= P.length; i--) {
-    for (let from = b === first ? FIRST_NAME : NEXT_NAME; from < RECORD && done < end; from++)
+  for (let i = blockCountForName(nameBytes); i > 0 && b >= 0 && b + TORRENT_RECORD_WORDS <= P.length; i--) {
+    for (
+      let from = b === first ? FIRST_BLOCK_NAME_OFFSET : NEXT_BLOCK_NAME_OFFSET;
+      from < TORRENT_RECORD_WORDS && done < end;
+      from++
+    )
       to[done++] = P[b + from]!
-    b = (P[b]! - 1) * RECORD
+    b = (P[b]! - 1) * TORRENT_RECORD_WORDS
   }
   return true
 }
 
 /** Decodes the output of `readWords`. */
-export const publicationOf = (words: Int32Array<ArrayBuffer>): Publication => ({
-  name: nameOf(words),
+export const decodePublication = (words: Int32Array<ArrayBuffer>): Publication => ({
+  name: decodeName(words),
   sizeBytes: (BigInt(words[7]! >>> 0) << 32n) | BigInt(words[6]! >>> 0),
   pieceLengthBytes: words[8]! >>> 0,
   filesCount: words[9]! >>> 0,
-  private: (words[0]! & PRIVATE) !== 0,
+  private: (words[0]! & PRIVATE_FLAG) !== 0,
   publishedSeconds: words[1]! >>> 0,
-  byToken: (words[0]! & BY_TOKEN) !== 0,
+  byToken: (words[0]! & BY_TOKEN_FLAG) !== 0,
 })
 
-export const nameOf = (words: Int32Array<ArrayBuffer>): string =>
-  decoder.decode(new Uint8Array(words.buffer, words.byteOffset + HEAD_WORDS * 4, words[0]! & NAME_BYTES))
+export const decodeName = (words: Int32Array<ArrayBuffer>): string =>
+  decoder.decode(
+    new Uint8Array(words.buffer, words.byteOffset + HEAD_WORDS * 4, words[0]! & NAME_LENGTH_MASK),
+  )
 
 const decoder = new TextDecoder()

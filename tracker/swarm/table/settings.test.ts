@@ -14,9 +14,9 @@ import {
   readBootstrapRecord,
   settingsEntry,
 } from '../entries/entry.ts'
-import { clusterIdOf, EntryApplier, MAX_STEP_MS } from '../machine/apply.ts'
+import { clusterIdOf, EntryApplier, MAX_CLOCK_STEP_MS } from '../machine/apply.ts'
 import { Announcer, CHANGE, DENIED, NONE } from '../queries/announce.ts'
-import { type AccessOperation, ALLOW, accessEntries, accessState, allowed, DENY } from './access.ts'
+import { type AccessOperation, ALLOW, accessEntries, accessState, DENY, isTorrentAllowed } from './access.ts'
 import { addressClass4, addressClass6, BOGON, PRIVATE, PUBLIC } from './address.ts'
 import { LEAVE, PUT, SEEDER } from './change.ts'
 import { allocate, limitsFor } from './layout.ts'
@@ -24,7 +24,7 @@ import { DEFAULT_SETTINGS, validateSettings } from './settings.ts'
 import { Store } from './store.ts'
 
 const LIMITS = { ...limitsFor(32 << 20, false), access: 200 }
-const MEMBER = 2 ** 45 + 77
+const MEMBER_ID = 2 ** 45 + 77
 
 function setUp() {
   const store = new Store(allocate(LIMITS, true))
@@ -56,7 +56,7 @@ const hashBytes = (...ns: number[]): Uint8Array => {
   return out
 }
 
-function change(hash: number, port: number, kind = PUT, flags = 0): Int32Array {
+function buildChangeRecord(hash: number, port: number, kind = PUT, flags = 0): Int32Array {
   const words = new Int32Array(24)
   words[0] = kind | flags | (port << 16)
   words[1] = 0x0a00000a
@@ -64,13 +64,13 @@ function change(hash: number, port: number, kind = PUT, flags = 0): Int32Array {
   return words
 }
 
-function batch(number: number, changes: Int32Array[], timeMs = 0, incarnation = 1): Uint8Array {
+function buildBatchEntry(number: number, changes: Int32Array[], timeMs = 0, incarnation = 1): Uint8Array {
   const writer = new BatchWriter(1 << 16)
   const words = new Int32Array(24 * Math.max(1, changes.length))
   changes.forEach((c, i) => {
     words.set(c, i * 24)
   })
-  writer.begin(MEMBER, incarnation, number)
+  writer.begin(MEMBER_ID, incarnation, number)
   writer.addChanges(3, { words, at: (n) => n * 24 }, 0, changes.length)
   return batchEntry(timeMs, [writer.bytes()])
 }
@@ -79,7 +79,7 @@ test('applies only the first bootstrap record', () => {
   const w = setUp()
   assert.equal(clusterIdOf(w.store), w.bootstrapRecord.clusterId)
   assert.deepEqual(readBootstrapRecord(bootstrapEntry(w.bootstrapRecord)), w.bootstrapRecord)
-  assert.equal(readBootstrapRecord(batch(1, [])), null)
+  assert.equal(readBootstrapRecord(buildBatchEntry(1, [])), null)
   w.apply.apply(bootstrapEntry({ ...w.bootstrapRecord, clusterId: '0'.repeat(32) }))
   assert.equal(clusterIdOf(w.store), w.bootstrapRecord.clusterId)
 })
@@ -112,13 +112,13 @@ test('applies newer settings only from the cluster version that supports them', 
 
 test("applies only a member's next batch and ignores duplicates, gaps and old incarnations", () => {
   const w = setUp()
-  w.apply.apply(batch(1, [change(1, 10)]))
-  w.apply.apply(batch(1, [change(1, 11)]))
-  w.apply.apply(batch(3, [change(1, 12)]))
-  w.apply.apply(batch(2, [change(1, 13), change(1, 14)]))
-  w.apply.apply(batch(2, [change(1, 15)], 0, 2))
-  w.apply.apply(batch(1, [change(1, 16)], 0, 2))
-  w.apply.apply(batch(3, [change(1, 17)], 0, 1))
+  w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 10)]))
+  w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 11)]))
+  w.apply.apply(buildBatchEntry(3, [buildChangeRecord(1, 12)]))
+  w.apply.apply(buildBatchEntry(2, [buildChangeRecord(1, 13), buildChangeRecord(1, 14)]))
+  w.apply.apply(buildBatchEntry(2, [buildChangeRecord(1, 15)], 0, 2))
+  w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 16)], 0, 2))
+  w.apply.apply(buildBatchEntry(3, [buildChangeRecord(1, 17)], 0, 1))
   assert.deepEqual(w.batches, [
     '1/1 taken',
     '1/1 refused',
@@ -134,31 +134,33 @@ test("applies only a member's next batch and ignores duplicates, gaps and old in
     [3, 0, 1],
   ])
   assert.equal(w.store.peerCount, 4)
-  assert.deepEqual(w.apply.lastBatch(MEMBER), { incarnation: 2, number: 1 })
-  w.apply.forgetMember(MEMBER)
-  assert.deepEqual(w.apply.lastBatch(MEMBER), { incarnation: 0, number: 0 })
+  assert.deepEqual(w.apply.lastBatch(MEMBER_ID), { incarnation: 2, number: 1 })
+  w.apply.forgetMember(MEMBER_ID)
+  assert.deepEqual(w.apply.lastBatch(MEMBER_ID), { incarnation: 0, number: 0 })
 })
 
 test('cluster time only moves forward, by a bounded step per entry', () => {
   const w = setUp()
-  w.apply.apply(batch(1, [], 1500))
+  w.apply.apply(buildBatchEntry(1, [], 1500))
   assert.equal(w.store.timeMs, 1500)
-  w.apply.apply(batch(2, [], 900))
+  w.apply.apply(buildBatchEntry(2, [], 900))
   assert.equal(w.store.timeMs, 1500)
-  w.apply.apply(batch(3, [], 10_000_000))
-  assert.equal(w.store.timeMs, 1500 + MAX_STEP_MS)
+  w.apply.apply(buildBatchEntry(3, [], 10_000_000))
+  assert.equal(w.store.timeMs, 1500 + MAX_CLOCK_STEP_MS)
 })
 
 test('applies allow and deny lists together by revision, and empties a denied swarm', () => {
   const w = setUp()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
-  const classify = (hash: number) => announcer.announce(change(hash, 5), 0, 50, 1, out, 0)
-  w.apply.apply(batch(1, [change(1, 1), change(2, 1), change(2, 2)], 1000))
+  const classify = (hash: number) => announcer.announce(buildChangeRecord(hash, 5), 0, 50, 1, out, 0)
+  w.apply.apply(
+    buildBatchEntry(1, [buildChangeRecord(1, 1), buildChangeRecord(2, 1), buildChangeRecord(2, 2)], 1000),
+  )
   w.apply.apply(accessEntry(DENY, 'replace', 4, hashBytes(2, 9)))
   assert.equal(classify(1), CHANGE)
   assert.equal(classify(2), DENIED)
-  w.apply.apply(batch(2, [change(2, 3)], 2000))
+  w.apply.apply(buildBatchEntry(2, [buildChangeRecord(2, 3)], 2000))
   assert.equal(w.store.counter('changes_denied'), 1)
   assert.equal(w.store.peerCount, 1, 'the sweep has emptied the denied swarm')
   w.apply.apply(accessEntry(ALLOW, 'replace', 1, hashBytes(1, 2)))
@@ -207,7 +209,7 @@ test('access lists match a set model under random operations and never exceed th
           assert.equal(accessState(w.store, list).entries, sets[list].size)
         for (let h = 1; h <= 92; h++)
           assert.equal(
-            allowed(w.store, hashWords(h), 0),
+            isTorrentAllowed(w.store, hashWords(h), 0),
             !sets[2].has(h) && (!active[1] || sets[1].has(h)),
             `hash ${h}`,
           )
@@ -228,8 +230,8 @@ test('a connection ID is valid on every member, only for its address, for two wi
   let number = 0
   const at = (w: ReturnType<typeof setUp>, ms: number) => {
     for (let t = w.store.timeMs; t < ms; ) {
-      t = Math.min(ms, t + MAX_STEP_MS)
-      w.apply.apply(batch(++number, [], t, w === a ? 1 : 2))
+      t = Math.min(ms, t + MAX_CLOCK_STEP_MS)
+      w.apply.apply(buildBatchEntry(++number, [], t, w === a ? 1 : 2))
     }
   }
   at(a, WINDOW_MS * 3)
@@ -304,12 +306,12 @@ test('returns private peers only to private clients unless allowPrivate is on', 
   const w = setUp()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
-  const inside = change(1, 1)
-  const outside = change(1, 2)
+  const inside = buildChangeRecord(1, 1)
+  const outside = buildChangeRecord(1, 2)
   outside[1] = 0x08080808
-  const another = change(1, 3)
+  const another = buildChangeRecord(1, 3)
   another[1] = 0x09080808
-  w.apply.apply(batch(1, [inside, outside, another]))
+  w.apply.apply(buildBatchEntry(1, [inside, outside, another]))
   const seen = (client: Int32Array) => {
     assert.equal(announcer.announce(client, 0, 50, 1, out, 0), NONE)
     return Array.from({ length: announcer.count4 }, (_, i) => out[i * 3 + 2]).sort()
@@ -324,10 +326,16 @@ test('ignores repeated leaves and leaves of unknown peers', () => {
   const w = setUp()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
-  w.apply.apply(batch(1, [change(1, 1, PUT, SEEDER), change(1, 2)]))
-  assert.equal(announcer.announce(change(1, 9, LEAVE), 0, 50, 1, out, 0), CHANGE)
-  assert.equal(announcer.announce(change(1, 2, LEAVE), 0, 50, 1, out, 0), CHANGE)
-  w.apply.apply(batch(2, [change(1, 2, LEAVE), change(1, 2, LEAVE), change(5, 2, LEAVE)]))
+  w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 1, PUT, SEEDER), buildChangeRecord(1, 2)]))
+  assert.equal(announcer.announce(buildChangeRecord(1, 9, LEAVE), 0, 50, 1, out, 0), CHANGE)
+  assert.equal(announcer.announce(buildChangeRecord(1, 2, LEAVE), 0, 50, 1, out, 0), CHANGE)
+  w.apply.apply(
+    buildBatchEntry(2, [
+      buildChangeRecord(1, 2, LEAVE),
+      buildChangeRecord(1, 2, LEAVE),
+      buildChangeRecord(5, 2, LEAVE),
+    ]),
+  )
   announcer.scrape(hashWords(1), 0)
   assert.deepEqual([announcer.seeders, announcer.leechers], [1, 0])
 })

@@ -50,8 +50,8 @@ const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number, numbe
   numwantMax: [1, 1000],
 }
 
-const ALLOW_PRIVATE = ['auto', 'on', 'off'] as const
-const PUBLISH = ['anyone', 'token', 'nobody'] as const
+const ALLOW_PRIVATE_MODES = ['auto', 'on', 'off'] as const
+const PUBLISH_MODES = ['anyone', 'token', 'nobody'] as const
 const PASSKEY_MODES = ['off', 'optional', 'required'] as const
 /** Encodes the settings as words. New settings must be appended and must have 0 as their default. */
 const settingsToWords = (settings: Settings): number[] => [
@@ -59,8 +59,8 @@ const settingsToWords = (settings: Settings): number[] => [
   settings.intervalMaxSeconds,
   settings.numwantDefault,
   settings.numwantMax,
-  ALLOW_PRIVATE.indexOf(settings.allowPrivate),
-  PUBLISH.indexOf(settings.publish),
+  ALLOW_PRIVATE_MODES.indexOf(settings.allowPrivate),
+  PUBLISH_MODES.indexOf(settings.publish),
   settings.lsd ? 1 : 0,
   PASSKEY_MODES.indexOf(settings.passkeys),
 ]
@@ -70,8 +70,8 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
   intervalMaxSeconds: words[at + 1]!,
   numwantDefault: words[at + 2]!,
   numwantMax: words[at + 3]!,
-  allowPrivate: ALLOW_PRIVATE[words[at + 4]!] ?? 'auto',
-  publish: PUBLISH[words[at + 5]!] ?? 'anyone',
+  allowPrivate: ALLOW_PRIVATE_MODES[words[at + 4]!] ?? 'auto',
+  publish: PUBLISH_MODES[words[at + 5]!] ?? 'anyone',
   lsd: words[at + 6] === 1,
   passkeys: PASSKEY_MODES[words[at + 7]!] ?? 'off',
 })
@@ -80,7 +80,7 @@ const settingsFromWords = (words: ArrayLike<number>, at = 0): Settings => ({
  * Resets the settings that the given cluster version does not support to their defaults, because older
  * members would not read them.
  */
-export const settingsAt = <S extends Partial<Settings>>(level: number, settings: S): S => ({
+export const settingsForClusterVersion = <S extends Partial<Settings>>(level: number, settings: S): S => ({
   ...settings,
   ...(level < 3 ? { publish: DEFAULT_SETTINGS.publish, lsd: DEFAULT_SETTINGS.lsd } : {}),
   ...(level < 4 ? { passkeys: DEFAULT_SETTINGS.passkeys } : {}),
@@ -98,8 +98,8 @@ export function validateSettings(settings: Settings): string | null {
     return `intervalMaxSeconds (${settings.intervalMaxSeconds}) is below intervalSeconds (${settings.intervalSeconds})`
   if (settings.numwantDefault > settings.numwantMax)
     return `numwantDefault (${settings.numwantDefault}) is above numwantMax (${settings.numwantMax})`
-  if (!ALLOW_PRIVATE.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
-  if (!PUBLISH.includes(settings.publish)) return 'publish must be anyone, token or nobody'
+  if (!ALLOW_PRIVATE_MODES.includes(settings.allowPrivate)) return 'allowPrivate must be auto, on or off'
+  if (!PUBLISH_MODES.includes(settings.publish)) return 'publish must be anyone, token or nobody'
   if (!PASSKEY_MODES.includes(settings.passkeys)) return 'passkeys must be off, optional or required'
   if (typeof settings.lsd !== 'boolean') return 'lsd must be true or false'
   return null

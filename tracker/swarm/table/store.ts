@@ -73,8 +73,8 @@ export const BUFFER_NAMES = [
 export const bufferNumber = (name: (typeof BUFFER_NAMES)[number]): number => BUFFER_NAMES.indexOf(name)
 
 /** Fraction of the capacity above which the table is nearly full. */
-const NEARLY_FULL = 0.95
-const E_BUFFER = bufferNumber('extensions')
+const NEARLY_FULL_FRACTION = 0.95
+const EXTENSIONS_BUFFER = bufferNumber('extensions')
 const COUNTER_WORDS = Object.fromEntries(COUNTERS.map((name, i) => [name, counterWord(i)])) as {
   readonly [name in Counter]: number
 }
@@ -173,7 +173,7 @@ export class Store {
    * found. `guess` is a record to try first (tracker/swarm/machine/prefetch.ts).
    */
   torrent(words: Int32Array, at: number, guess = -1): number {
-    return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.search(words, at)
+    return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)
   }
 
   /** Loads the sequence number first, because the record may be reused for another torrent at any time. */
@@ -184,16 +184,16 @@ export class Store {
     return (head | (T[k + 3]! ^ words[at + 3]!) | (T[k + 4]! ^ words[at + 4]!)) === 0 && T[k + T_STATE] !== 0
   }
 
-  private search(words: Int32Array, at: number): number {
+  private searchIndex(words: Int32Array, at: number): number {
     const hash = this.hashOf(words, at)
     const level = this.control[C_INDEX_LEVEL]!
-    const k = this.probe(words, at, hash, level)
+    const k = this.probeIndex(words, at, hash, level)
     if (k >= 0) return k
     const old = this.control[C_INDEX_OLD]!
-    return old === 0 ? -1 : this.probe(words, at, hash, old)
+    return old === 0 ? -1 : this.probeIndex(words, at, hash, old)
   }
 
-  private probe(words: Int32Array, at: number, hash: number, level: number): number {
+  private probeIndex(words: Int32Array, at: number, hash: number, level: number): number {
     const T = this.torrents
     const index = this.index
     const base = 1 << level
@@ -215,7 +215,7 @@ export class Store {
   }
 
   /** Returns the offset of a torrent's extension record, or -1 if it has none. */
-  extension(k: number): number {
+  extensionOffsetOf(k: number): number {
     return this.torrents[k + T_EXTENSION]! === 0 ? -1 : (this.torrents[k + T_EXTENSION]! - 1) * RECORD
   }
 
@@ -223,8 +223,8 @@ export class Store {
    * Returns a torrent's extension record and creates it if needed. Returns -1 if none is free. Replica thread
    * only.
    */
-  extend(k: number): number {
-    const has = this.extension(k)
+  ensureExtension(k: number): number {
+    const has = this.extensionOffsetOf(k)
     if (has >= 0) return has
     const c = this.control
     let number = c[C_EXTENSION_FREE]! - 1
@@ -242,7 +242,7 @@ export class Store {
 
   /** Call before modifying an extension record. Replica thread only. */
   guardExtension(e: number): void {
-    if (this.cow.active) this.cow.beforeWrite(E_BUFFER, e * 4, (e + RECORD) * 4)
+    if (this.cow.active) this.cow.beforeWrite(EXTENSIONS_BUFFER, e * 4, (e + RECORD) * 4)
   }
 
   /** Increments a replicated event counter. Replica thread only. */
@@ -251,13 +251,13 @@ export class Store {
   }
 
   seeders(k: number): number {
-    const e = this.extension(k)
+    const e = this.extensionOffsetOf(k)
     const n = this.torrents[k + T_SEEDERS + 1]! & 0x3ffffff
     return e < 0 ? n : n + this.extensionCount(e, E_SEEDERS, E_WEB_SEEDERS, E_TWIN_SEEDERS)
   }
 
   leechers(k: number): number {
-    const e = this.extension(k)
+    const e = this.extensionOffsetOf(k)
     const n = this.torrents[k + T_LEECHERS + 1]! & 0x3ffffff
     return e < 0 ? n : n + this.extensionCount(e, E_LEECHERS, E_WEB_LEECHERS, E_TWIN_LEECHERS)
   }
@@ -324,7 +324,7 @@ export class Store {
   /** True if there is little or no space for more torrents or peers. */
   get isNearlyFull(): boolean {
     const { torrents, pages4, pages6 } = this.buffers.limits
-    const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL
+    const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL_FRACTION
     if (full(this.control[C_TORRENTS]!, torrents)) return true
     return full(this.peers4.inUse, pages4 * PAGE) || full(this.peers6.inUse, pages6 * PAGE)
   }
@@ -339,9 +339,9 @@ export class Store {
     return (
       this.control[C_TORRENTS]! * RECORD * 4 +
       2 ** this.control[C_INDEX_LEVEL]! * 4 +
-      this.peers4.pages.top * 64 * (12 + unit) +
-      this.peers6.pages.top * 64 * (24 + unit) +
-      this.tags.pages.top * 64 * 8 +
+      this.peers4.pages.highWaterMark * 64 * (12 + unit) +
+      this.peers6.pages.highWaterMark * 64 * (24 + unit) +
+      this.tags.pages.highWaterMark * 64 * 8 +
       this.control[C_PUBLICATION_TOP]! * RECORD * 4 +
       this.control[C_CREDENTIALS + 1]! * CREDENTIAL_WORDS * 4 +
       this.control[C_ACCOUNTS]! * ACCOUNT_WORDS * 4

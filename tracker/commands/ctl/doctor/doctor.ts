@@ -10,7 +10,7 @@ import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { type Member, State, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { networkKeyPath, readNetworkKeys } from '../../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../../config/types.ts'
-import { addressOf } from '../../../replica/directory/directory.ts'
+import { parseMemberAddress } from '../../../replica/directory/directory.ts'
 import type { ClusterClient } from '../common/client.ts'
 import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
 import { bad, type Finding, fair, findingsTable, good, readNumber, readText } from './check-result.ts'
@@ -141,7 +141,7 @@ export async function checkMembers(
 }
 
 function name({ address }: Member, find: (host: string) => Promise<unknown>): Promise<Finding[]>[] {
-  const host = addressOf(address)?.host ?? ''
+  const host = parseMemberAddress(address)?.host ?? ''
   if (host === '' || isIP(host) !== 0) return []
   const sinceMs = performance.now()
   return [

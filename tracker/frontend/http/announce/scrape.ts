@@ -1,7 +1,7 @@
 // Looks up swarm counts for scrapes, either for the requested torrents or for all of them.
 
 import type { Announcer } from '../../../swarm/queries/announce.ts'
-import { C_TORRENT_TOP, RECORD, T_STATE } from '../../../swarm/table/layout.ts'
+import { C_TORRENT_TOP, T_STATE, TORRENT_RECORD_WORDS } from '../../../swarm/table/layout.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ScrapeQuery } from './query.ts'
 import type { Counts } from './responses.ts'
@@ -36,8 +36,8 @@ export function allFiles(announcer: Announcer, store: Store): Map<string, Counts
   const { torrents } = store
   const bytes = new Uint8Array(torrents.buffer)
   const files = new Map<string, Counts>()
-  const top = store.control[C_TORRENT_TOP]! * RECORD
-  for (let k = 0; k < top; k += RECORD)
+  const top = store.control[C_TORRENT_TOP]! * TORRENT_RECORD_WORDS
+  for (let k = 0; k < top; k += TORRENT_RECORD_WORDS)
     if (torrents[k + T_STATE] === 1) files.set(infoHashAt(bytes, k), countsAt(announcer, torrents, k))
   return files
 }

@@ -196,7 +196,7 @@ export class HttpTracker {
       return this.failure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
     }
     const denied = this.denied.denies(peer.v6, peer.words)
-    this.talkers?.announce(peer.v6, peer.words, query.hash, this.actionOf(peer, denied))
+    this.talkers?.recordAnnounce(peer.v6, peer.words, query.hash, this.actionOf(peer, denied))
     if (denied) {
       options.counts.deniedNetwork++
       return this.failure('your network is denied here', 60, 'forbidden')
@@ -482,7 +482,7 @@ export class HttpTracker {
       this.unavailable('tracker has no leader now')
       responder.respond(this.status, this.body)
     }
-    this.pending.timedOut(nowMs, requestTimeoutMs, ({ responder }) => {
+    this.pending.abandonTimedOut(nowMs, requestTimeoutMs, ({ responder }) => {
       counts.pendingTimedOut++
       if (responder.disconnected) return
       this.codec = responder.codec

@@ -12,8 +12,8 @@ import {
   EVENT_STOPPED,
   encodeRequest,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { addEntry } from '../../../swarm/credentials/credential-entry.ts'
-import { credentialKeys, credentialNamed } from '../../../swarm/credentials/credentials.ts'
+import { addCredentialEntry } from '../../../swarm/credentials/credential-entry.ts'
+import { credentialKeys, findCredentialByName } from '../../../swarm/credentials/credentials.ts'
 import { clusterVersionEntry, settingsEntry } from '../../../swarm/entries/entry.ts'
 import { Table } from '../../../swarm/peers/table.ts'
 import { ALLOW, changeAccess } from '../../../swarm/table/access.ts'
@@ -160,11 +160,11 @@ test('with required passkeys, accepts multicast announces that have one and reje
   const w = setUp()
   w.publish(1, false)
   const spare = new Uint8Array(64).fill(3)
-  w.replica.propose(addEntry({ kind: 'passkey', name: 'ada', madeSeconds: 1, mark: 1, spare }))
+  w.replica.propose(addCredentialEntry({ kind: 'passkey', name: 'ada', madeSeconds: 1, mark: 1, spare }))
   w.replica.propose(settingsEntry({ lsd: true, passkeys: 'required' }))
   w.clock[0]! += 1000
   const { generation, passkeyKey } = credentialKeys(w.replica.store)
-  const { number } = credentialNamed(w.replica.store, 'passkey', 'ada')!
+  const { number } = findCredentialByName(w.replica.store, 'passkey', 'ada')!
   const passkey = encodePasskey({ key: passkeyKey!, generation, number, expirySeconds: 0, infoHash: null })
   const exchange = (url: string): string => {
     const more = { event: EVENT_STARTED, urlData: Buffer.from(url) }

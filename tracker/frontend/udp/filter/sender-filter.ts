@@ -139,7 +139,7 @@ export class SenderFilter {
 
   /** Samples one datagram of the batch for the top-talker statistics. */
   private sample(inbox: Inbox, n: number): void {
-    const weight = this.talkers.weight(n)
+    const weight = this.talkers.sampleWeight(n)
     if (weight === 0) return
     const i = this.sampleIndex++ % n
     const v6 = this.readAddress(inbox, i)
@@ -151,9 +151,9 @@ export class SenderFilter {
         : dropped || this.rateLimiter?.isLimited(a0, a1, v6) === true
           ? RATE_LIMITED
           : SERVED
-    this.talkers.network(a0, a1, v6, weight, action)
+    this.talkers.recordNetwork(a0, a1, v6, weight, action)
     const w = i * inbox.strideWords
-    if (!dropped && inbox.words[w + 2] === ANNOUNCE) this.talkers.torrent(inbox.words, w + 4, weight)
+    if (!dropped && inbox.words[w + 2] === ANNOUNCE) this.talkers.recordTorrent(inbox.words, w + 4, weight)
   }
 
   /**

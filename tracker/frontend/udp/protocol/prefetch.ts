@@ -3,9 +3,9 @@
 // normally.
 
 import * as wire from '@skep/wire/tracker/udp-tracker.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from '../../../swarm/machine/prefetch.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
 import { IPV6, SEEDER, WORD_ADDRESS, WORD_HASH } from '../../../swarm/table/change.ts'
-import { MAX_PREFETCH_BATCH, Prefetcher } from '../../../swarm/machine/prefetch.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ChangeRing } from '../../../threads/ring.ts'
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
@@ -42,7 +42,7 @@ export class UdpPrefetcher {
       const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6
       this.reader.register(i & MASK, words, w + 4, from[i * ADDRESS_WORDS + 1]!, word0, this.draw(i))
     }
-    this.reader.forResponses()
+    this.reader.prefetchForResponses()
   }
 
   /** Prefetches for `n` changes from sequence number `first`, up to the maximum batch size. */
@@ -52,9 +52,16 @@ export class UdpPrefetcher {
     for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {
       const i = (first + j) | 0
       const at = this.ring.at(i)
-      this.reader.register(i & MASK, words, at + WORD_HASH, words[at + WORD_ADDRESS]!, words[at]!, this.draw(i))
+      this.reader.register(
+        i & MASK,
+        words,
+        at + WORD_HASH,
+        words[at + WORD_ADDRESS]!,
+        words[at]!,
+        this.draw(i),
+      )
     }
-    this.reader.forResponses()
+    this.reader.prefetchForResponses()
   }
 
   private draw(slot: number): number {

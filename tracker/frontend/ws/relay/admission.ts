@@ -2,11 +2,11 @@
 // an agent needs a passkey or a client key of this cluster. Agents without credentials are relayed only if
 // `--relay-agents` allows it.
 
-import { Authenticator } from '../../auth/authenticator.ts'
-import { AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
-import { NO_CREDENTIAL, PresentedCredential } from '../../auth/presented-credential.ts'
-import { recordOf } from '../../../swarm/credentials/credentials.ts'
+import { credentialOffsetOf } from '../../../swarm/credentials/credentials.ts'
 import type { Store } from '../../../swarm/table/store.ts'
+import { Authenticator } from '../../auth/authenticator.ts'
+import { NO_CREDENTIAL, PresentedCredential } from '../../auth/presented-credential.ts'
+import { AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
 import type { Handshake } from '../connection/server.ts'
 
 export type RelayedAgents = 'nobody' | 'passkey' | 'anyone'
@@ -31,7 +31,7 @@ export class AgentAdmission {
    */
   captureValidityCheck(): () => boolean {
     const { number, store } = this
-    return () => number === 0 || recordOf(store, number) >= 0
+    return () => number === 0 || credentialOffsetOf(store, number) >= 0
   }
 
   /** Authenticates an agent. Returns the rejection message for its user, or '' if it is admitted. */

@@ -21,11 +21,11 @@ const identity: Identity = {
   initialMembers: [{ name: 'r0', id: 5 }],
   birth: { any: 'thing' },
 }
-const EMPTY: ProbeResult = { kind: 'empty' }
-const SILENT: ProbeResult = { kind: 'silent' }
-const of = (clusterId: string): ProbeResult => ({ kind: 'member', clusterId })
+const EMPTY_PROBE_RESULT: ProbeResult = { kind: 'empty' }
+const SILENT_PROBE_RESULT: ProbeResult = { kind: 'silent' }
+const memberProbeResult = (clusterId: string): ProbeResult => ({ kind: 'member', clusterId })
 
-const step = (
+const decideStep = (
   name: string,
   probeResults: Record<string, ProbeResult>,
   initialMembers = ['r0', 'r1', 'r2'],
@@ -45,45 +45,63 @@ const step = (
 }
 
 test('an empty standalone replica creates a cluster', () => {
-  assert.equal(step('r0', {}, []), 'create r0')
-  assert.equal(step('r0', {}, ['r0']), 'create r0')
+  assert.equal(decideStep('r0', {}, []), 'create r0')
+  assert.equal(decideStep('r0', {}, ['r0']), 'create r0')
 })
 
 test('an initialized directory resumes only under its own name', () => {
-  assert.equal(step('r0', {}, [], { identity }), 'resume c1')
-  assert.match(step('r1', {}, [], { identity }), /^fail: .*belongs to "r0"/)
+  assert.equal(decideStep('r0', {}, [], { identity }), 'resume c1')
+  assert.match(decideStep('r1', {}, [], { identity }), /^fail: .*belongs to "r0"/)
 })
 
 test('the lowest name creates the cluster once all initial members are reachable and empty', () => {
-  assert.equal(step('r0', { r1: EMPTY, r2: EMPTY }), 'create r0 r1 r2')
-  assert.match(step('r1', { r0: EMPTY, r2: EMPTY }), /^wait: "r0" will create/)
-  assert.match(step('r0', { r1: EMPTY, r2: SILENT }), /^wait: .*no response from r2/)
-  assert.match(step('r0', {}), /^wait: .*r1, r2/)
+  assert.equal(decideStep('r0', { r1: EMPTY_PROBE_RESULT, r2: EMPTY_PROBE_RESULT }), 'create r0 r1 r2')
+  assert.match(
+    decideStep('r1', { r0: EMPTY_PROBE_RESULT, r2: EMPTY_PROBE_RESULT }),
+    /^wait: "r0" will create/,
+  )
+  assert.match(
+    decideStep('r0', { r1: EMPTY_PROBE_RESULT, r2: SILENT_PROBE_RESULT }),
+    /^wait: .*no response from r2/,
+  )
+  assert.match(decideStep('r0', {}), /^wait: .*r1, r2/)
 })
 
 test('an existing cluster is joined, even by the lowest name after it lost its disk', () => {
-  assert.equal(step('r0', { r1: of('c1'), r2: SILENT }), 'join c1 through r1')
-  assert.equal(step('r9', { r1: of('c1') }, [], { joinOnly: true }), 'join c1 through r1')
-  assert.match(step('r9', { r1: EMPTY }, [], { joinOnly: true }), /^wait/)
+  assert.equal(
+    decideStep('r0', { r1: memberProbeResult('c1'), r2: SILENT_PROBE_RESULT }),
+    'join c1 through r1',
+  )
+  assert.equal(
+    decideStep('r9', { r1: memberProbeResult('c1') }, [], { joinOnly: true }),
+    'join c1 through r1',
+  )
+  assert.match(decideStep('r9', { r1: EMPTY_PROBE_RESULT }, [], { joinOnly: true }), /^wait/)
 })
 
 test('rejects two different clusters, and a member list without this replica', () => {
-  assert.match(step('r0', { r1: of('c1'), r2: of('c2') }), /^fail: .*c1.*c2/)
-  assert.match(step('r7', {}), /^fail: .*"r7"/)
+  assert.match(
+    decideStep('r0', { r1: memberProbeResult('c1'), r2: memberProbeResult('c2') }),
+    /^fail: .*c1.*c2/,
+  )
+  assert.match(decideStep('r7', {}), /^fail: .*"r7"/)
 })
 
 test('names misconfigured replicas and says what to correct', () => {
   const r2: ProbeResult = { kind: 'empty', name: 'r2', initialMembers: ['r1', 'r2'] }
   assert.match(
-    step('r0', { r1: EMPTY, r2 }),
+    decideStep('r0', { r1: EMPTY_PROBE_RESULT, r2 }),
     /^wait: "r2" was started with different --initial-members \(r1, r2\)/,
   )
   assert.match(
-    step('r0', { r1: EMPTY, r2: { kind: 'empty', name: 'r7' } }),
+    decideStep('r0', { r1: EMPTY_PROBE_RESULT, r2: { kind: 'empty', name: 'r7' } }),
     /^wait: the replica at the address of "r2" is named "r7"/,
   )
-  assert.match(step('r0', { r1: { kind: 'wrong key' }, r2 }), /^wait: "r1": different network key/)
-  assert.match(step('r0', { r1: { kind: 'certificate', reason: 'too old' }, r2 }), /^wait: "r1": too old/)
+  assert.match(decideStep('r0', { r1: { kind: 'wrong key' }, r2 }), /^wait: "r1": different network key/)
+  assert.match(
+    decideStep('r0', { r1: { kind: 'certificate', reason: 'too old' }, r2 }),
+    /^wait: "r1": too old/,
+  )
 })
 
 test('the creator distributes the record and starts once all members have it', () => {
@@ -102,14 +120,14 @@ test('the creator distributes the record and starts once all members have it', (
       level: 2,
       probeResults: new Map(Object.entries(probeResults)),
     })
-  const received = next('r0', { r1: EMPTY, r2: SILENT })
+  const received = next('r0', { r1: EMPTY_PROBE_RESULT, r2: SILENT_PROBE_RESULT })
   assert.ok(received.kind === 'propose')
   assert.deepEqual([received.to, /no response from r2$/.test(received.reason)], [['r1'], true])
   assert.equal(next('r0', { r1: has, r2: has }).kind, 'start')
   assert.equal(next('r0', { r1: has, r2: { kind: 'forming', clusterId: 'older' } }).kind, 'propose')
   assert.equal(next('r1', { r0: has, r2: has }).kind, 'wait')
-  assert.equal(next('r1', { r0: of('c1'), r2: SILENT }).kind, 'start')
-  assert.equal(next('r1', { r0: of('c9'), r2: has }).kind, 'fail')
+  assert.equal(next('r1', { r0: memberProbeResult('c1'), r2: SILENT_PROBE_RESULT }).kind, 'start')
+  assert.equal(next('r1', { r0: memberProbeResult('c9'), r2: has }).kind, 'fail')
 })
 
 test('a record is accepted only by a listed member that is empty or has one from the same creator', () => {
@@ -136,13 +154,13 @@ test('a record is accepted only by a listed member that is empty or has one from
 })
 
 test('at most one replica creates the cluster, whichever replicas respond', () => {
-  const response = fc.constantFrom<ProbeResult>(EMPTY, SILENT)
+  const response = fc.constantFrom<ProbeResult>(EMPTY_PROBE_RESULT, SILENT_PROBE_RESULT)
   const names = ['r0', 'r1', 'r2']
   fc.assert(
     fc.property(fc.array(response, { minLength: 6, maxLength: 6 }), (responses) => {
       const creators = names.filter((name, i) => {
         const others = names.filter((n) => n !== name)
-        const s = step(name, { [others[0]!]: responses[i * 2]!, [others[1]!]: responses[i * 2 + 1]! })
+        const s = decideStep(name, { [others[0]!]: responses[i * 2]!, [others[1]!]: responses[i * 2 + 1]! })
         return s.startsWith('create')
       })
       assert.ok(creators.length <= 1)

@@ -109,7 +109,7 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
   const { identity, name, initialMembers, probeResults } = input
   if (identity !== null) return stepWithIdentity(input, identity)
   if (initialMembers.length > 0 && !initialMembers.includes(name))
-    return fail(`--initial-members does not include this replica ("${name}")`)
+    return failStep(`--initial-members does not include this replica ("${name}")`)
   const clusters = [...probeResults].flatMap(([peerName, a]) =>
     a.kind === 'member' ? [{ who: peerName, id: a.clusterId }] : [],
   )
@@ -117,7 +117,7 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
   if (first !== undefined) {
     const other = clusters.find((c) => c.id !== first.id)
     if (other !== undefined)
-      return fail(
+      return failStep(
         `"${first.who}" belongs to cluster ${first.id}, but "${other.who}" belongs to cluster ${other.id}: list members of one cluster only`,
       )
     return { kind: 'join', clusterId: first.id, contact: first.who }
@@ -126,30 +126,35 @@ export const nextBootstrapStep = (input: BootstrapInput): BootstrapStep => {
     .filter(([, a]) => a.kind === 'wrong key')
     .map(([peerName]) => `"${peerName}"`)
   if (wrongKey.length > 0)
-    return wait(
+    return waitStep(
       `${wrongKey.join(', ')}: different network key. All replicas need the same --network-key-file`,
     )
   const certificateErrors = [...probeResults].flatMap(([peerName, a]) =>
     a.kind === 'certificate' ? [`"${peerName}": ${a.reason}`] : [],
   )
-  if (certificateErrors.length > 0) return wait(certificateErrors.join('; '))
-  if (input.joinOnly) return wait('no cluster member has responded yet')
-  return create(input)
+  if (certificateErrors.length > 0) return waitStep(certificateErrors.join('; '))
+  if (input.joinOnly) return waitStep('no cluster member has responded yet')
+  return decideClusterCreation(input)
 }
 
-const create = ({ name, initialMembers, level: own, probeResults }: BootstrapInput): BootstrapStep => {
+const decideClusterCreation = ({
+  name,
+  initialMembers,
+  level: own,
+  probeResults,
+}: BootstrapInput): BootstrapStep => {
   const others = initialMembers.filter((n) => n !== name)
   const silent = others.filter((n) => (probeResults.get(n)?.kind ?? 'silent') === 'silent')
   if (silent.length > 0)
-    return wait(`a new cluster needs every initial member; no response from ${silent.join(', ')}`)
+    return waitStep(`a new cluster needs every initial member; no response from ${silent.join(', ')}`)
   const mismatch = others
     .map((n) => findMismatch(n, initialMembers, probeResults.get(n)))
     .find((f) => f !== null)
-  if (mismatch !== undefined) return wait(mismatch)
+  if (mismatch !== undefined) return waitStep(mismatch)
   const lowest = [...initialMembers, name].sort()[0]!
   // The lowest name creates even if others hold a record that it wrote and lost, because no member has
   // started with that record.
-  if (lowest !== name) return wait(`"${lowest}" will create the cluster`)
+  if (lowest !== name) return waitStep(`"${lowest}" will create the cluster`)
   const members = initialMembers.length === 0 ? [name] : [...initialMembers].sort()
   const clusterVersion = Math.min(own, ...others.map((n) => maxClusterVersionOf(probeResults.get(n))))
   return { kind: 'create', members, level: clusterVersion }
@@ -184,14 +189,14 @@ const findMismatch = (
 const stepWithIdentity = (input: BootstrapInput, identity: Identity): BootstrapStep => {
   const { name, probeResults } = input
   if (identity.name !== name)
-    return fail(
+    return failStep(
       `this data directory belongs to "${identity.name}", not to "${name}": start with --name ${identity.name}, ` +
         'or with an empty directory',
     )
   if (identity.phase === undefined) return { kind: 'resume', identity }
   if (identity.phase === 'joining') return { kind: 'request-join', identity }
   if (identity.phase === 'restoring')
-    return fail(
+    return failStep(
       'a restore into this data directory was interrupted: run `skep ctl snapshot restore` again, or delete the directory',
     )
   const others = identity.initialMembers.map((m) => m.name).filter((n) => n !== name)
@@ -201,28 +206,28 @@ const stepWithIdentity = (input: BootstrapInput, identity: Identity): BootstrapS
   })
   const foreign = started.find((s) => s.clusterId !== identity.clusterId)
   if (foreign !== undefined)
-    return fail(
+    return failStep(
       `"${foreign.n}" belongs to cluster ${foreign.clusterId}, but this replica has an unfinished bootstrap of cluster ${identity.clusterId}: ` +
         'delete this data directory and restart the replica to join the existing cluster',
     )
-  if (started.length > 0) return start(identity)
+  if (started.length > 0) return startStep(identity)
   const creator = creatorOf(identity)
   if (creator !== name)
-    return wait(
+    return waitStep(
       `"${creator}" will start the cluster once every initial member has stored the bootstrap record`,
     )
   const missingRecord = others.filter((n) => {
     const a = probeResults.get(n)
     return !(a?.kind === 'forming' && a.clusterId === identity.clusterId)
   })
-  if (missingRecord.length === 0) return start(identity)
+  if (missingRecord.length === 0) return startStep(identity)
   const to = missingRecord.filter((n) => ['empty', 'forming'].includes(probeResults.get(n)?.kind ?? ''))
   const unreachable = missingRecord.filter((n) => !to.includes(n))
   const reason = `every initial member must store the bootstrap record; no response from ${unreachable.join(', ')}`
   return { kind: 'propose', to, reason: unreachable.length === 0 ? '' : reason }
 }
 
-const start = ({ phase, ...identity }: Identity): BootstrapStep => ({ kind: 'start', identity })
+const startStep = ({ phase, ...identity }: Identity): BootstrapStep => ({ kind: 'start', identity })
 
 /** Returns the name of the member that distributes the record, which is the lowest. */
 const creatorOf = (identity: Pick<Identity, 'initialMembers'>): string =>
@@ -316,5 +321,5 @@ export const decodeIdentity = (bytes: Uint8Array, clusterVersion: number): Ident
   return identity
 }
 
-const fail = (reason: string): BootstrapStep => ({ kind: 'fail', reason })
-const wait = (reason: string): BootstrapStep => ({ kind: 'wait', reason })
+const failStep = (reason: string): BootstrapStep => ({ kind: 'fail', reason })
+const waitStep = (reason: string): BootstrapStep => ({ kind: 'wait', reason })

@@ -9,7 +9,7 @@ import type { LogStore } from '../../log/log.ts'
 import { type MemoryDisk, memoryDisk } from '../../log/memory.ts'
 import { openLog } from '../../log/store.ts'
 import { decodeIdentity, type Identity } from './decide.ts'
-import { Bootstrap, BootstrapError, firstDirectory } from './flow.ts'
+import { Bootstrap, BootstrapError, initialDirectory } from './flow.ts'
 import {
   decodeMembershipQuery,
   decodeMembershipResponse,
@@ -57,10 +57,10 @@ class TestCluster {
   supportedVersion: (name: string) => number = () => 2
   lists = new Map<string, string[]>()
   join: readonly string[] | null = null
-  names: readonly string[]
+  initialMemberNames: readonly string[]
 
   constructor(names: readonly string[], seed = 1) {
-    this.names = names
+    this.initialMemberNames = names
     this.random = new Random(seed)
     for (const name of names) this.add(name)
   }
@@ -101,7 +101,7 @@ class TestCluster {
       }
       if (!isAlive()) return new Promise(() => {})
     }
-    const list = this.lists.get(name) ?? this.names
+    const list = this.lists.get(name) ?? this.initialMemberNames
     r.createBootstrapRecord = new Bootstrap({
       log: {
         get identity() {
@@ -200,7 +200,7 @@ class TestCluster {
   }
 }
 
-const THREE = ['r0', 'r1', 'r2']
+const THREE_NAMES = ['r0', 'r1', 'r2']
 
 const assertOneCluster = (cluster: TestCluster): void => {
   const identity = [...cluster.replicas.values()].map((r) => r.identity!)
@@ -215,8 +215,8 @@ const assertOneCluster = (cluster: TestCluster): void => {
 }
 
 test('three empty replicas bootstrap one cluster with identical initial logs', async () => {
-  const cluster = new TestCluster(THREE)
-  for (const name of THREE) await cluster.start(name)
+  const cluster = new TestCluster(THREE_NAMES)
+  for (const name of THREE_NAMES) await cluster.start(name)
   assert.ok(await cluster.settle())
   assertOneCluster(cluster)
   const ids = cluster.replicas.get('r0')!.identity!.initialMembers.map((m) => m.id)
@@ -224,7 +224,7 @@ test('three empty replicas bootstrap one cluster with identical initial logs', a
     assert.deepEqual(r.log!.snapshot?.confState.voters, ids)
     assert.deepEqual(r.log!.hardState, { term: 1, vote: 0, commit: 1 })
     assert.deepEqual(
-      firstDirectory(r.identity!)
+      initialDirectory(r.identity!)
         .members.map((m) => m.address)
         .sort(),
       ['r0:1', 'r1:1', 'r2:1'],
@@ -234,7 +234,7 @@ test('three empty replicas bootstrap one cluster with identical initial logs', a
 
 test('four initial members become three voters and a learner; a single replica bootstraps alone', async () => {
   const cluster = new TestCluster(['r3', 'r1', 'r0', 'r2'])
-  for (const name of cluster.names) await cluster.start(name)
+  for (const name of cluster.initialMemberNames) await cluster.start(name)
   assert.ok(await cluster.settle())
   const { confState } = cluster.replicas.get('r3')!.log!.snapshot!
   const id = (name: string): number => cluster.replicas.get(name)!.identity!.memberId
@@ -250,7 +250,7 @@ test('four initial members become three voters and a learner; a single replica b
 })
 
 test('bootstrap waits for a missing initial member and names it', async () => {
-  const cluster = new TestCluster(THREE)
+  const cluster = new TestCluster(THREE_NAMES)
   await cluster.start('r0')
   await cluster.start('r2')
   assert.equal(await cluster.settle(30), false)
@@ -268,11 +268,11 @@ test('bootstrap waits for a missing initial member and names it', async () => {
 
 test('a crash of any replica before any step still results in one cluster', async () => {
   let maxSteps = 0
-  for (const identityResponse of THREE)
+  for (const identityResponse of THREE_NAMES)
     for (let at = 1; ; at++) {
-      const cluster = new TestCluster(THREE, at)
+      const cluster = new TestCluster(THREE_NAMES, at)
       cluster.crash = { at, identityResponse, lost: false }
-      for (const name of THREE) await cluster.start(name)
+      for (const name of THREE_NAMES) await cluster.start(name)
       assert.ok(
         await cluster.settle(),
         `the bootstrap never finishes after ${identityResponse} crashes before step ${at}`,
@@ -286,11 +286,11 @@ test('a crash of any replica before any step still results in one cluster', asyn
 })
 
 test('losing a disk before any step never creates two viable clusters', async () => {
-  for (const identityResponse of THREE)
+  for (const identityResponse of THREE_NAMES)
     for (let at = 1; ; at++) {
-      const cluster = new TestCluster(THREE, at)
+      const cluster = new TestCluster(THREE_NAMES, at)
       cluster.crash = { at, identityResponse, lost: true }
-      for (const name of THREE) await cluster.start(name)
+      for (const name of THREE_NAMES) await cluster.start(name)
       await cluster.settle(30)
       // At most one cluster ID may have enough started members to form a majority.
       const started = new Map<string, Set<string>>()
@@ -312,9 +312,9 @@ test('losing a disk before any step never creates two viable clusters', async ()
 })
 
 test('a different member list, a wrong key or too little memory blocks bootstrap with an explanation', async () => {
-  const cluster = new TestCluster(THREE)
+  const cluster = new TestCluster(THREE_NAMES)
   cluster.lists.set('r1', ['r1', 'r2'])
-  for (const name of THREE) await cluster.start(name)
+  for (const name of THREE_NAMES) await cluster.start(name)
   assert.equal(await cluster.settle(30), false)
   assert.match(
     cluster.replicas.get('r0')!.statusMessages.join('\n'),
@@ -327,10 +327,10 @@ test('a different member list, a wrong key or too little memory blocks bootstrap
   await keys.settle(10)
   assert.match(keys.replicas.get('r0')!.statusMessages.join('\n'), /"r1": different network key/)
   keys.stop()
-  const small = new TestCluster(THREE)
+  const small = new TestCluster(THREE_NAMES)
   small.checkCompatibility = (name) =>
     name === 'r2' ? 'too little memory: start it with --memory 2GiB' : null
-  for (const name of THREE) await small.start(name)
+  for (const name of THREE_NAMES) await small.start(name)
   assert.equal(await small.settle(30), false)
   assert.match(small.replicas.get('r0')!.statusMessages.join('\n'), /"r2": too little memory/)
   assert.equal(small.replicas.get('r0')!.identity, null)
@@ -339,9 +339,9 @@ test('a different member list, a wrong key or too little memory blocks bootstrap
 
 test('a cluster bootstraps at the highest version that all initial members support', async () => {
   for (const oldest of [1, 2]) {
-    const cluster = new TestCluster(THREE)
+    const cluster = new TestCluster(THREE_NAMES)
     cluster.supportedVersion = (name) => (name === 'r1' ? oldest : 2)
-    for (const name of THREE) await cluster.start(name)
+    for (const name of THREE_NAMES) await cluster.start(name)
     assert.equal(await cluster.settle(30), true)
     for (const { identity } of cluster.replicas.values()) {
       assert.equal((identity!.birth as { maxClusterVersion: number }).maxClusterVersion, oldest)
@@ -391,7 +391,7 @@ test('a joining replica persists its identity first and is redirected to the lea
   assert.deepEqual(state.joined, [identity.memberId])
   assert.deepEqual([identity.clusterId, identity.birth, identity.initialMembers], ['abc', { room: 3 }, []])
   assert.deepEqual(
-    firstDirectory(identity)
+    initialDirectory(identity)
       .members.map((m) => m.name)
       .sort(),
     ['c0', 'r5'],

@@ -27,7 +27,7 @@ import {
 } from './messages.ts'
 
 /** Interval between rounds of queries. */
-const ROUND_MS = 500
+const ROUND_INTERVAL_MS = 500
 /** Maximum number of redirects to the leader. */
 const MAX_REDIRECTS = 4
 
@@ -101,7 +101,7 @@ export class Bootstrap {
   /**
    * Serializes identity writes, because another replica's record may arrive while this one creates its own.
    */
-  private writing: Promise<unknown> = Promise.resolve()
+  private pendingIdentityWrite: Promise<unknown> = Promise.resolve()
 
   constructor(options: BootstrapOptions) {
     this.options = options
@@ -118,14 +118,16 @@ export class Bootstrap {
   async run(): Promise<Identity> {
     const restore = this.options.restore ?? null
     if (restore !== null && this.identity !== null)
-      this.report(`ignoring --restore-from ${restore.file}: this data directory already belongs to a cluster`)
+      this.reportStatus(
+        `ignoring --restore-from ${restore.file}: this data directory already belongs to a cluster`,
+      )
     for (;;) {
       if (this.stopped) throw new BootstrapStopped('the replica was stopped before it became a member')
       const step = nextBootstrapStep(await this.gatherInput())
       if (step.kind === 'resume') return await this.initializeLog(step.identity)
       if (step.kind === 'fail') throw new BootstrapError(step.reason)
       if (step.kind === 'start') {
-        await this.write((now) => (now?.clusterId === step.identity.clusterId ? step.identity : now))
+        await this.updateIdentity((now) => (now?.clusterId === step.identity.clusterId ? step.identity : now))
         continue
       }
       if (step.kind === 'create' && restore !== null) {
@@ -137,15 +139,15 @@ export class Bootstrap {
         continue
       }
       if (step.kind === 'create') {
-        await this.create(step.members, step.level)
+        await this.createCluster(step.members, step.level)
         continue
       }
       if (step.kind === 'join' && restore !== null) this.skipRestore(restore)
       if (step.kind === 'join' && (await this.prepareJoin(step.contact))) continue
       if (step.kind === 'request-join' && (await this.requestJoin(step.identity))) continue
       if (step.kind === 'propose') await this.sendProposal(step.to, step.reason)
-      if (step.kind === 'wait') this.report(step.reason)
-      await this.options.pause(ROUND_MS)
+      if (step.kind === 'wait') this.reportStatus(step.reason)
+      await this.options.pause(ROUND_INTERVAL_MS)
     }
   }
 
@@ -158,7 +160,7 @@ export class Bootstrap {
       throw new BootstrapError(
         `--restore-from ${file} was interrupted, and a cluster now exists: delete this data directory and restart the replica to join it`,
       )
-    this.report(`ignoring --restore-from ${file}: this replica is joining an existing cluster`)
+    this.reportStatus(`ignoring --restore-from ${file}: this replica is joining an existing cluster`)
   }
 
   /** Makes `run` reject before its next step. */
@@ -172,10 +174,10 @@ export class Bootstrap {
    */
   async handleQuery(bytes: Uint8Array): Promise<Uint8Array> {
     const query = decodeMembershipQuery(bytes)
-    return encodeMembershipResponse(await this.reply(query))
+    return encodeMembershipResponse(await this.respondToQuery(query))
   }
 
-  private async reply(query: MembershipQuery | null): Promise<MembershipResponse> {
+  private async respondToQuery(query: MembershipQuery | null): Promise<MembershipResponse> {
     if (query === null)
       return {
         is: 'refused',
@@ -188,7 +190,7 @@ export class Bootstrap {
         return { is: 'refused', sentence: `"${this.options.name}": ${incompatibility}`, final: true }
       let rejection = ''
       // Acknowledge the record only after it is on disk.
-      await this.write((now) => {
+      await this.updateIdentity((now) => {
         const taken = acceptClusterProposal(this.localInput(now), query.pledge)
         if (typeof taken === 'string') rejection = taken
         return typeof taken === 'string' ? now : taken
@@ -203,7 +205,12 @@ export class Bootstrap {
     const { name } = this.options
     const now = this.identity
     if (now === null || now.phase === 'joining')
-      return { is: 'empty', name, initialMembers: this.names(), level: this.options.maxClusterVersion }
+      return {
+        is: 'empty',
+        name,
+        initialMembers: this.initialMemberNames(),
+        level: this.options.maxClusterVersion,
+      }
     const { clusterId, memberId: id } = now
     if (now.phase === undefined) return { is: 'member', name, clusterId, id }
     return { is: 'forming', name, clusterId, initialMembers: now.initialMembers.map((m) => m.name) }
@@ -213,7 +220,7 @@ export class Bootstrap {
     return this.options.seedAddresses?.() ?? null
   }
 
-  private names(): string[] {
+  private initialMemberNames(): string[] {
     return this.options.initialMembers.map((m) => m.name)
   }
 
@@ -222,7 +229,7 @@ export class Bootstrap {
       level: this.options.maxClusterVersion,
       identity,
       name: this.options.name,
-      initialMembers: this.names(),
+      initialMembers: this.initialMemberNames(),
       joinOnly:
         this.options.join !== null ||
         (this.options.initialMembers.length === 0 && this.seedAddresses() !== null),
@@ -230,7 +237,7 @@ export class Bootstrap {
   }
 
   private async gatherInput(): Promise<BootstrapInput> {
-    await this.writing
+    await this.pendingIdentityWrite
     const targets = new Map<string, string>()
     if (this.identity === null) {
       for (const m of this.options.initialMembers)
@@ -243,12 +250,12 @@ export class Bootstrap {
         if (m.name !== this.options.name && m.address !== undefined) targets.set(m.name, m.address)
     const responses = new Map<string, ProbeResult>()
     await Promise.all(
-      [...targets].map(async ([name, address]) => void responses.set(name, await this.query(address))),
+      [...targets].map(async ([name, address]) => void responses.set(name, await this.probeAddress(address))),
     )
     return { ...this.localInput(this.identity), probeResults: responses }
   }
 
-  private async query(address: string): Promise<ProbeResult> {
+  private async probeAddress(address: string): Promise<ProbeResult> {
     const response = await this.request(address, { ask: 'who' })
     if ('silent' in response) return response.silent
     if (response.is === 'empty') return { ...response, kind: 'empty' }
@@ -275,11 +282,11 @@ export class Bootstrap {
     }
   }
 
-  private memberId(): number {
+  private randomMemberId(): number {
     return memberIdOf(this.options.randomWord(), this.options.randomWord())
   }
 
-  private async create(members: readonly string[], clusterVersion: number): Promise<void> {
+  private async createCluster(members: readonly string[], clusterVersion: number): Promise<void> {
     const { options } = this
     const hex = (): string => (options.randomWord() >>> 0).toString(16).padStart(8, '0')
     const clusterId = hex() + hex() + hex() + hex()
@@ -287,7 +294,7 @@ export class Bootstrap {
       name === options.name && options.address !== ''
         ? options.address
         : options.initialMembers.find((m) => m.name === name)?.address
-    const initialMembers = assignInitialMembers(members, address, () => this.memberId())
+    const initialMembers = assignInitialMembers(members, address, () => this.randomMemberId())
     const me = initialMembers.find((m) => m.name === options.name)!
     const identity: Identity = {
       version: clusterVersion,
@@ -299,7 +306,7 @@ export class Bootstrap {
       ...(initialMembers.length > 1 ? { phase: 'forming' } : {}),
     }
     // A record received from another replica in the meantime takes precedence.
-    await this.write((now) => now ?? identity)
+    await this.updateIdentity((now) => now ?? identity)
   }
 
   private async sendProposal(to: readonly string[], reason: string): Promise<void> {
@@ -315,7 +322,7 @@ export class Bootstrap {
       }),
     )
     const message = [...responses.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
-    if (message !== '') this.report(message)
+    if (message !== '') this.reportStatus(message)
   }
 
   /**
@@ -327,11 +334,11 @@ export class Bootstrap {
     if (options.address === '')
       throw new BootstrapError('cannot join a cluster without an address that the other replicas can reach')
     const address = options.initialMembers.find((m) => m.name === contact)?.address ?? contact
-    const who = await this.query(address)
+    const who = await this.probeAddress(address)
     if (who.kind !== 'member') return false
     const response = await this.request(address, { ask: 'record', clusterId: who.clusterId })
     if ('silent' in response || response.is !== 'record') {
-      this.report('sentence' in response ? response.sentence : `"${contact}" stopped responding`)
+      this.reportStatus('sentence' in response ? response.sentence : `"${contact}" stopped responding`)
       return false
     }
     const incompatibility = options.checkCompatibility(response.birth)
@@ -340,14 +347,14 @@ export class Bootstrap {
     const identity: Identity = {
       version: 1,
       clusterId,
-      memberId: this.memberId(),
+      memberId: this.randomMemberId(),
       name: options.name,
       initialMembers: [],
       birth: bootstrapRecord,
       phase: 'joining',
       known: members,
     }
-    await this.write((now) => now ?? identity)
+    await this.updateIdentity((now) => now ?? identity)
     return true
   }
 
@@ -380,13 +387,13 @@ export class Bootstrap {
       message = response.sentence
       if (response.is === 'refused' && response.final) throw new BootstrapError(response.sentence)
       if (response.is !== 'done') continue
-      await this.write((now) => {
+      await this.updateIdentity((now) => {
         const { phase, ...member } = now ?? identity
         return { ...member, known: response.members }
       })
       return true
     }
-    this.report(`${name} is waiting to join: ${message}`)
+    this.reportStatus(`${name} is waiting to join: ${message}`)
     return false
   }
 
@@ -407,18 +414,18 @@ export class Bootstrap {
     return identity
   }
 
-  private write(change: (now: Identity | null) => Identity | null): Promise<void> {
-    const done = this.writing.then(async () => {
+  private updateIdentity(change: (now: Identity | null) => Identity | null): Promise<void> {
+    const done = this.pendingIdentityWrite.then(async () => {
       const next = change(this.identity)
       if (next === null || next === this.identity) return
       await this.options.log.setIdentity(encodeIdentity(next))
       this.identity = next
     })
-    this.writing = done.catch(() => {})
+    this.pendingIdentityWrite = done.catch(() => {})
     return done
   }
 
-  private report(message: string): void {
+  private reportStatus(message: string): void {
     if (message !== this.lastStatus) this.options.onStatus(message)
     this.lastStatus = message
   }
@@ -438,7 +445,7 @@ export const initLogForIdentity = async (
 }
 
 /** Returns the initial directory for MembersMachine, before any snapshot or entry is applied. */
-export const firstDirectory = (identity: Identity): Directory =>
+export const initialDirectory = (identity: Identity): Directory =>
   directoryOf(
     identity.initialMembers.length > 0
       ? identity.initialMembers.map(({ id, name, address }) => ({ id, name, address: address ?? '' }))

@@ -65,13 +65,13 @@ export type MembershipResponse =
   /** The request was rejected. If `final` is true, a retry will not help. */
   | { readonly is: 'refused'; readonly sentence: string; readonly final: boolean }
 
-export const encodeMembershipQuery = (query: MembershipQuery): Uint8Array => encode(query)
-export const encodeMembershipResponse = (response: MembershipResponse): Uint8Array => encode(response)
+export const encodeMembershipQuery = (query: MembershipQuery): Uint8Array => encodeMessage(query)
+export const encodeMembershipResponse = (response: MembershipResponse): Uint8Array => encodeMessage(response)
 
-const encode = (value: unknown): Uint8Array =>
+const encodeMessage = (value: unknown): Uint8Array =>
   new TextEncoder().encode(JSON.stringify({ v: 1, ...(value as object) }))
 
-const FIELDS: Record<string, Record<string, 'string' | 'number' | 'boolean' | 'object'>> = {
+const FIELD_TYPES_BY_KIND: Record<string, Record<string, 'string' | 'number' | 'boolean' | 'object'>> = {
   who: {},
   pledge: { pledge: 'object' },
   record: { clusterId: 'string' },
@@ -88,7 +88,7 @@ const FIELDS: Record<string, Record<string, 'string' | 'number' | 'boolean' | 'o
 }
 
 export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null => {
-  const value = parse(bytes)
+  const value = parseJsonObject(bytes)
   if (value === null || typeof value.ask !== 'string' || !hasFields(value, value.ask)) return null
   if (!isCountOrAbsent(value.level) || !isCountOrAbsent(value.number)) return null
   if (value.ask === 'pledge' && !isClusterProposal(value.pledge)) return null
@@ -96,7 +96,7 @@ export const decodeMembershipQuery = (bytes: Uint8Array): MembershipQuery | null
 }
 
 export const decodeMembershipResponse = (bytes: Uint8Array): MembershipResponse | null => {
-  const value = parse(bytes)
+  const value = parseJsonObject(bytes)
   if (value === null || typeof value.is !== 'string') return null
   if (!hasFields(value, value.is === 'record' ? 'is record' : value.is)) return null
   if (!isCountOrAbsent(value.level)) return null
@@ -106,7 +106,7 @@ export const decodeMembershipResponse = (bytes: Uint8Array): MembershipResponse 
 }
 
 const hasFields = (value: Record<string, unknown>, kind: string): boolean => {
-  const fields = Object.hasOwn(FIELDS, kind) ? FIELDS[kind] : undefined
+  const fields = Object.hasOwn(FIELD_TYPES_BY_KIND, kind) ? FIELD_TYPES_BY_KIND[kind] : undefined
   if (fields === undefined) return false
   return Object.entries(fields).every(([key, type]) => typeof value[key] === type && value[key] !== null)
 }
@@ -128,7 +128,7 @@ const isClusterProposal = (value: unknown): boolean => {
   )
 }
 
-const parse = (bytes: Uint8Array): Record<string, unknown> | null => {
+const parseJsonObject = (bytes: Uint8Array): Record<string, unknown> | null => {
   try {
     const value: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
     if (typeof value !== 'object' || value === null) return null

@@ -3,11 +3,6 @@
 // authenticated. Callers define the requests other than the identity query.
 
 import type { LookupFunction, Socket } from 'node:net'
-import { dial } from '../../transport/dial.ts'
-import { WireClock } from '../../transport/frames/echo.ts'
-import { RESPONSE, HEADER_BYTES, MAX_FRAME_BYTES, QUERY, REJECTED } from '../../transport/frames/frame.ts'
-import { decodeRejection } from '../../transport/frames/frame-body.ts'
-import { FrameWriter } from '../../transport/frame-writer.ts'
 import {
   type DialFailure,
   type DialRoute,
@@ -16,9 +11,14 @@ import {
   routesTo,
   type Security,
 } from '../../transport/auth/security.ts'
+import { FramedConnection, MAX_HANDSHAKE_BODY_BYTES, newCounters } from '../../transport/connection.ts'
+import { dial } from '../../transport/dial.ts'
+import { FrameWriter } from '../../transport/frame-writer.ts'
+import { WireClock } from '../../transport/frames/echo.ts'
+import { HEADER_BYTES, MAX_FRAME_BYTES, QUERY, REJECTED, RESPONSE } from '../../transport/frames/frame.ts'
+import { decodeRejection } from '../../transport/frames/frame-body.ts'
 import type { Address, LocalIdentity } from '../../transport/frames/types.ts'
 import { IDENTITY_QUERY } from '../../transport/identity.ts'
-import { MAX_HANDSHAKE_BODY_BYTES, newCounters, FramedConnection } from '../../transport/connection.ts'
 import type { ProbeResult } from './decide.ts'
 
 /** Default timeout, from the DNS lookup to the response. */
@@ -62,14 +62,17 @@ export const queryReplica = async (
   query: Uint8Array,
   o: ReplicaQueryOptions,
 ): Promise<Uint8Array> => {
-  if (query.length > MAX_HANDSHAKE_BODY_BYTES) throw new RangeError(`the query of ${query.length} bytes exceeds the maximum of ${MAX_HANDSHAKE_BODY_BYTES} bytes`)
+  if (query.length > MAX_HANDSHAKE_BODY_BYTES)
+    throw new RangeError(
+      `the query of ${query.length} bytes exceeds the maximum of ${MAX_HANDSHAKE_BODY_BYTES} bytes`,
+    )
   const routes = routesTo(o.security, address, 0)
   if (routes.length === 0)
     throw new ReplicaQueryFailed({ message: 'no network key is configured', wrongKey: true })
   let bestFailure: DialFailure | null = null
   for (let i = 0; ; )
     try {
-      return await attempt(routes[i]!, query, o)
+      return await queryOverRoute(routes[i]!, query, o)
     } catch (error) {
       if (!(error instanceof ReplicaQueryFailed)) throw error
       const next = nextRoute(routes, i, error.failure)
@@ -82,30 +85,42 @@ export const queryReplica = async (
 }
 
 /** Placeholder identity for a caller that is not a member. */
-const ANONYMOUS: LocalIdentity = { clusterId: '', id: 0, name: '', maxClusterVersion: 0, incarnation: 0 }
+const ANONYMOUS_IDENTITY: LocalIdentity = {
+  clusterId: '',
+  id: 0,
+  name: '',
+  maxClusterVersion: 0,
+  incarnation: 0,
+}
 
-const attempt = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Promise<Uint8Array> => {
+const queryOverRoute = (route: DialRoute, query: Uint8Array, o: ReplicaQueryOptions): Promise<Uint8Array> => {
   const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>()
   const { security, lookup, now, name = '', timeoutMs = QUERY_TIMEOUT_MS } = o
   const failed = (failure: DialFailure): void => reject(new ReplicaQueryFailed(failure))
   const fail = (message: string): void => failed({ message, wrongKey: false })
   const opened = (socket: Socket): void => {
-    const wire: FramedConnection = new FramedConnection(socket, 2 * MAX_HANDSHAKE_BODY_BYTES, newCounters(), now, {
-      frame: (frame) => {
-        if (frame.kind === RESPONSE) resolve(Uint8Array.from(frame.body))
-        if (frame.kind === REJECTED)
-          failed({
-            wrongKey: false,
-            certificate: true,
-            message: decodeRejection(frame.body)?.message ?? 'refused',
-          })
-        wire.close('answered')
-        return undefined
+    const wire: FramedConnection = new FramedConnection(
+      socket,
+      2 * MAX_HANDSHAKE_BODY_BYTES,
+      newCounters(),
+      now,
+      {
+        frame: (frame) => {
+          if (frame.kind === RESPONSE) resolve(Uint8Array.from(frame.body))
+          if (frame.kind === REJECTED)
+            failed({
+              wrongKey: false,
+              certificate: true,
+              message: decodeRejection(frame.body)?.message ?? 'refused',
+            })
+          wire.close('answered')
+          return undefined
+        },
+        closed: (reason) => fail(`no response: ${reason}`),
       },
-      closed: (reason) => fail(`no response: ${reason}`),
-    })
+    )
     wire.setMaxBodyBytes(MAX_FRAME_BYTES - HEADER_BYTES)
-    const writer = new FrameWriter(ANONYMOUS, new WireClock(now(), 0), now, { stamp: () => {} })
+    const writer = new FrameWriter(ANONYMOUS_IDENTITY, new WireClock(now(), 0), now, { stamp: () => {} })
     writer.writeUnstamped(wire, QUERY, 0, query)
   }
   const socket = dial({ route, security, lookup, name }, opened, failed)

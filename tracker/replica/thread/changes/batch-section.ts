@@ -2,10 +2,16 @@
 // the log, because every member will have to apply them. The contents of changes are validated later,
 // deterministically, when they are applied.
 
-import { loggedWords } from '../../../swarm/table/change.ts'
-import { CHANGES, PART_WORDS, PUBLICATIONS, REFRESHES, SECTION_WORDS } from '../../../swarm/entries/entry.ts'
-import { publicationWords } from '../../../swarm/table/publications.ts'
+import {
+  PART_CHANGES,
+  PART_PUBLICATIONS,
+  PART_REFRESHES,
+  PART_WORDS,
+  SECTION_WORDS,
+} from '../../../swarm/entries/entry.ts'
 import { areValidRefreshes } from '../../../swarm/entries/refreshes.ts'
+import { loggedWords } from '../../../swarm/table/change.ts'
+import { publicationWords } from '../../../swarm/table/publications.ts'
 
 /**
  * Returns the reason why `section` is not a well-formed batch `number` of that member and incarnation, or
@@ -45,12 +51,12 @@ const validatePart = (
   const what = word(part) >>> 16
   const count = word(part + 2)
   let at = part + PART_WORDS
-  if (what === REFRESHES)
+  if (what === PART_REFRESHES)
     return areValidRefreshes(section.subarray(at * 4, end * 4), count)
       ? null
       : 'the refresh count does not match the data'
-  if (what !== CHANGES && what !== PUBLICATIONS) return 'unknown part type'
-  const wordsOf = what === CHANGES ? loggedWords : publicationWords
+  if (what !== PART_CHANGES && what !== PART_PUBLICATIONS) return 'unknown part type'
+  const wordsOf = what === PART_CHANGES ? loggedWords : publicationWords
   for (let i = 0; i < count; i++) {
     if (at >= end) return 'a change is missing'
     at += wordsOf(word(at))

@@ -11,43 +11,43 @@ import { APPLIED, type Outcome, OutcomeRing, REFUSED, UNKNOWN } from '../../../t
 import type { ProducerBuffers } from '../../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../../threads/ring.ts'
 import type { Feed, FeedBatch } from '../../batches/feed.ts'
-import { PUBLISHER, PublicationQueue } from '../common/publication-queue.ts'
+import { PUBLICATION_PRODUCER_NUMBER, PublicationQueue } from '../common/publication-queue.ts'
 import { validateSection } from './batch-section.ts'
 
 /** Maximum size of a batch. */
 const MAX_BATCH_BYTES = 1024 * 1024
 /** Number of waiting changes at which a batch is sent without lingering. */
-const FLUSH_CHANGES = 1024
+const FLUSH_THRESHOLD_CHANGES = 1024
 /**
  * Maximum number of refreshes per producer and batch. With nine producers, half of the batch remains for
  * changes.
  */
 const MAX_REFRESHES_PER_PRODUCER = 14_336
 /** Number of waiting refreshes at which a batch is sent immediately. */
-const FLUSH_REFRESHES = 16_384
+const FLUSH_THRESHOLD_REFRESHES = 16_384
 const MAX_REFRESH_DELAY_MS = 1000
 /** Resolution of the recorded arrival times of changes. */
 const MARK_RESOLUTION_MS = 50
 
-type Part = { readonly producer: number; readonly first: number; readonly count: number }
+type BatchPart = { readonly producer: number; readonly first: number; readonly count: number }
 /**
  * A batch that was handed to the member and awaits commit. `reported` is true once its producers have
  * received their final outcome.
  */
 export type PendingRingBatch = {
-  readonly parts: readonly Part[]
+  readonly parts: readonly BatchPart[]
   /** Arrival time of the oldest change. */
   readonly sinceMs: number
   reported: boolean
 }
-type Mark = { tail: number; readonly ms: number }
+type ArrivalMark = { tail: number; readonly ms: number }
 type Producer = {
   readonly changes: ChangeRing
   readonly refreshes: WordRing
   readonly outcomes: OutcomeRing
   readonly eventFd: number
   /** Ring positions with the times at which they were first seen. */
-  readonly marks: Mark[]
+  readonly marks: ArrivalMark[]
   reported: boolean
 }
 
@@ -75,9 +75,9 @@ export class RingFeed implements Feed<PendingRingBatch> {
   private readonly refreshBuffer = new Int32Array(MAX_REFRESHES_PER_PRODUCER)
   readonly publications = new PublicationQueue()
   /** Batches handed to the member and not yet applied, ordered by batch number. */
-  private readonly pending: PendingRingBatch[] = []
+  private readonly pendingBatches: PendingRingBatch[] = []
   private firstProducer = 0
-  private lastMs = Number.NEGATIVE_INFINITY
+  private lastBatchAtMs = Number.NEGATIVE_INFINITY
   private refreshDueMs = Number.POSITIVE_INFINITY
   /**
    * Number of committed batches that contained changes. `commitLatencySumMs` sums the latency of each one's
@@ -114,7 +114,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   /** True if no changes or refreshes are queued or in flight. */
   get idle(): boolean {
     return (
-      this.pending.length === 0 &&
+      this.pendingBatches.length === 0 &&
       !this.hasWaitingChanges() &&
       this.producers.every((p) => p.refreshes.available() === 0)
     )
@@ -125,18 +125,18 @@ export class RingFeed implements Feed<PendingRingBatch> {
     let refreshes = 0
     for (const p of this.producers) {
       const waiting = p.changes.available()
-      if (waiting > 0) this.mark(p, waiting, nowMs)
+      if (waiting > 0) this.markArrivalTime(p, waiting, nowMs)
       changes += waiting
       refreshes += p.refreshes.available()
     }
-    if (changes >= FLUSH_CHANGES || refreshes >= FLUSH_REFRESHES) return nowMs
+    if (changes >= FLUSH_THRESHOLD_CHANGES || refreshes >= FLUSH_THRESHOLD_REFRESHES) return nowMs
     if (refreshes > 0 && this.refreshDueMs === Number.POSITIVE_INFINITY)
       this.refreshDueMs = nowMs + MAX_REFRESH_DELAY_MS
-    const lingerEndMs = changes > 0 ? this.lastMs + lingerMs : Number.POSITIVE_INFINITY
+    const lingerEndMs = changes > 0 ? this.lastBatchAtMs + lingerMs : Number.POSITIVE_INFINITY
     return Math.min(lingerEndMs, refreshes > 0 ? this.refreshDueMs : Number.POSITIVE_INFINITY)
   }
 
-  private mark(p: Producer, waiting: number, nowMs: number): void {
+  private markArrivalTime(p: Producer, waiting: number, nowMs: number): void {
     const tail = (p.changes.head + waiting) | 0
     const last = p.marks.at(-1)
     if (last !== undefined && nowMs < last.ms + MARK_RESOLUTION_MS) last.tail = tail
@@ -145,7 +145,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
 
   next(number: number, nowMs: number): FeedBatch<PendingRingBatch> | null {
     const { writer, producers } = this
-    const parts: Part[] = []
+    const parts: BatchPart[] = []
     writer.begin(this.options.member, this.options.incarnation, number)
     // Add refreshes first: they are small, and draining removes them from the ring, so they must fit.
     producers.forEach(({ refreshes }, producer) => {
@@ -171,13 +171,13 @@ export class RingFeed implements Feed<PendingRingBatch> {
       parts.push(published)
     }
     this.firstProducer++
-    this.lastMs = nowMs
+    this.lastBatchAtMs = nowMs
     this.refreshDueMs = Number.POSITIVE_INFINITY
     if (writer.empty) return null
     const content = { parts, sinceMs, reported: this.options.relaxed }
-    this.pending.push(content)
+    this.pendingBatches.push(content)
     if (this.options.relaxed) {
-      this.push(content, APPLIED)
+      this.queueBatchOutcome(content, APPLIED)
       this.publishOutcomes()
     }
     return { section: writer.bytes(), content, sinceMs }
@@ -195,13 +195,13 @@ export class RingFeed implements Feed<PendingRingBatch> {
   onPartApplied(member: number, incarnation: number, producer: number, first: number, count: number): void {
     if (member !== this.options.member || incarnation !== this.options.incarnation) return
     // Batches are applied in order, so this part belongs to the oldest pending batch.
-    if (this.pending[0]?.reported === false) this.queueOutcome(producer, first, count, APPLIED)
+    if (this.pendingBatches[0]?.reported === false) this.queueOutcome(producer, first, count, APPLIED)
   }
 
   /** Called when the state machine has applied a whole batch. */
   onBatchApplied(member: number, incarnation: number): void {
     if (member !== this.options.member || incarnation !== this.options.incarnation) return
-    const content = this.pending.shift()
+    const content = this.pendingBatches.shift()
     if (content === undefined || content.parts.length === 0) return
     this.committedBatches++
     this.commitLatencySumMs += this.options.now() - content.sinceMs
@@ -209,14 +209,14 @@ export class RingFeed implements Feed<PendingRingBatch> {
 
   reportOutcome(content: PendingRingBatch, outcome: 'applied' | 'refused' | 'unknown'): void {
     if (!content.reported) {
-      const changes = this.push(content, OUTCOMES[outcome])
+      const changes = this.queueBatchOutcome(content, OUTCOME_CODES[outcome])
       if (outcome === 'refused') this.rejected += changes
       if (outcome === 'unknown') this.unknown += changes
     }
     content.reported = true
     // A batch with an unknown outcome may still commit. Keep it, so that its parts are not reported a second
     // time.
-    if (outcome !== 'unknown') this.pending.splice(this.pending.indexOf(content), 1)
+    if (outcome !== 'unknown') this.pendingBatches.splice(this.pendingBatches.indexOf(content), 1)
   }
 
   rejectWaiting(): number {
@@ -255,8 +255,8 @@ export class RingFeed implements Feed<PendingRingBatch> {
       p.reported = false
       p.outcomes.publish()
       if (!p.outcomes.clearSleepFlag()) continue
-      if (p.eventFd >= 0) writeSync(p.eventFd, ONE)
-      else Atomics.notify(p.outcomes.control, SLEEPING)
+      if (p.eventFd >= 0) writeSync(p.eventFd, EVENTFD_INCREMENT)
+      else Atomics.notify(p.outcomes.control, SLEEP_FLAG_WORD)
     }
   }
 
@@ -280,7 +280,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
     return this.options.lastBatch(member)
   }
 
-  private push(content: PendingRingBatch, outcome: Outcome): number {
+  private queueBatchOutcome(content: PendingRingBatch, outcome: Outcome): number {
     let changes = 0
     for (const { producer, first, count } of content.parts) {
       this.queueOutcome(producer, first, count, outcome)
@@ -290,7 +290,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   private queueOutcome(producer: number, first: number, count: number, outcome: Outcome): void {
-    if (producer === PUBLISHER) {
+    if (producer === PUBLICATION_PRODUCER_NUMBER) {
       this.publications.resolve(first, count, outcome)
       return
     }
@@ -301,7 +301,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 }
 
-const OUTCOMES = { applied: APPLIED, refused: REFUSED, unknown: UNKNOWN } as const
+const OUTCOME_CODES = { applied: APPLIED, refused: REFUSED, unknown: UNKNOWN } as const
 /** Index of the word in an outcome ring's control block on which a front end sleeps. */
-const SLEEPING = 32
-const ONE = new Uint8Array(new BigUint64Array([1n]).buffer)
+const SLEEP_FLAG_WORD = 32
+const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)

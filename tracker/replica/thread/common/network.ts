@@ -3,30 +3,30 @@
 // it, and serves the member afterwards. Membership decisions are made elsewhere.
 
 import { randomBytes } from 'node:crypto'
-import { addressOf, type Directory, nameOf } from '../../directory/directory.ts'
-import { queryIdentity, queryReplica, type ReplicaQueryOptions } from '../../membership/bootstrap/probe.ts'
-import { UnknownMembers } from '../../membership/unknown-members.ts'
+import { monotonicMs } from '../../../threads/state.ts'
 import {
   type AdvertisedAddress,
   AdvertisedAddresses,
   type IncarnationState,
 } from '../../directory/advertised-addresses.ts'
+import { type Directory, nameOf, parseMemberAddress } from '../../directory/directory.ts'
+import { queryIdentity, queryReplica, type ReplicaQueryOptions } from '../../membership/bootstrap/probe.ts'
+import { UnknownMembers } from '../../membership/unknown-members.ts'
+import type { Credentials } from '../../transport/auth/security.ts'
 import type { Frame, Stamp } from '../../transport/frames/frame.ts'
 import type { Hello, IncarnationInfo, Rejection } from '../../transport/frames/frame-body.ts'
-import type { Credentials } from '../../transport/auth/security.ts'
-import { MAX_PEERS, TcpTransport } from '../../transport/tcp.ts'
 import {
   APPENDS,
   type Channel,
   type CompetingIncarnation,
   type Fault,
+  type LocalIdentity,
   type Peer,
   type Receiver,
-  type LocalIdentity,
   type StreamBegin,
   type StreamSink,
 } from '../../transport/frames/types.ts'
-import { monotonicMs } from '../../../threads/state.ts'
+import { MAX_PEERS, TcpTransport } from '../../transport/tcp.ts'
 import type { ClusterOptions } from './messages.ts'
 
 /** Receiver of network events: first the bootstrap code, then the member. */
@@ -66,18 +66,18 @@ export class Network {
   private identity = { clusterId: '', id: 0 }
   private handler: NetworkHandler
   private incarnation = 0
-  private unreported = false
+  private hasUnreportedMoves = false
   /** The last address change message reported for each member. */
-  private readonly lastReported = new Map<number, string>()
+  private readonly lastMoveMessages = new Map<number, string>()
   private readonly unknownMembers = new UnknownMembers()
   private readonly advertisedAddresses = new AdvertisedAddresses(
     (advertised) => this.handler.incarnationState?.(advertised) ?? 'unconfirmed',
   )
   /** The moved members at the last check, serialized to detect changes. */
-  private lastMoved = ''
+  private lastMovedMembersKey = ''
   private nonce = ''
   /** Addresses from the peers file at which members were found, by member ID. */
-  private readonly discovered = new Map<number, string>()
+  private readonly discoveredAddresses = new Map<number, string>()
   private lastSearchMs = Number.NEGATIVE_INFINITY
   private membership: { readonly directory: Directory; readonly id: number } | null = null
   readonly transport: TcpTransport
@@ -97,7 +97,14 @@ export class Network {
     this.options = options
     this.seedAddresses = seedAddresses
     this.security = security
-    this.self = { clusterId: '', id: 0, name, address: options.address, maxClusterVersion: clusterVersion, incarnation: 0 }
+    this.self = {
+      clusterId: '',
+      id: 0,
+      name,
+      address: options.address,
+      maxClusterVersion: clusterVersion,
+      incarnation: 0,
+    }
     this.handler = {
       frame: () => {},
       received: () => {},
@@ -113,7 +120,7 @@ export class Network {
       self: this.self,
       listen: { host: options.host, port: options.replicaPort },
       security,
-      receiver: this.receiver(),
+      receiver: this.createReceiver(),
       now: monotonicMs,
       random: () => randomBytes(4).readUInt32LE() / 2 ** 32,
       keepaliveMs: options.keepaliveMs,
@@ -121,7 +128,7 @@ export class Network {
     })
   }
 
-  private receiver(): Receiver {
+  private createReceiver(): Receiver {
     return {
       frame: (frame) => this.handler.frame(frame),
       received: () => this.handler.received(),
@@ -146,7 +153,13 @@ export class Network {
     this.incarnation = incarnationInfo.incarnation
     this.nonce = incarnationInfo.nonce
     this.identity = { clusterId, id }
-    this.transport.identify({ ...this.self, clusterId, id, incarnation: incarnationInfo.incarnation, incarnationInfo })
+    this.transport.identify({
+      ...this.self,
+      clusterId,
+      id,
+      incarnation: incarnationInfo.incarnation,
+      incarnationInfo,
+    })
   }
 
   /** Updates the peers to connect to from the member directory. */
@@ -157,7 +170,7 @@ export class Network {
       this.reportCommittedMoves(before, directory)
     const { incarnation, nonce } = this
     this.recordAddress({ id, address: this.options.address, incarnation, nonce })
-    this.dial()
+    this.updateDialedPeers()
   }
 
   /** Reports address changes that have been committed to the log. */
@@ -165,18 +178,20 @@ export class Network {
     for (const { id, address } of now.members) {
       const was = before.members.find((m) => m.id === id)?.address ?? address
       if (was !== address)
-        this.handler.moved?.(`the cluster recorded the new address ${address} for ${nameOf(now, id)} (was ${was})`)
+        this.handler.moved?.(
+          `the cluster recorded the new address ${address} for ${nameOf(now, id)} (was ${was})`,
+        )
     }
   }
 
-  private dial(): void {
+  private updateDialedPeers(): void {
     if (this.membership === null) return
     const { directory, id } = this.membership
     const moved = new Map(this.addressesToDial().map((m) => [m.id, m.address]))
     const named = new Map(this.options.initialMembers.map((m) => [m.name, m.address]))
     const peers = this.unknownMembers.peers(directory, id).map((peer): Peer => {
-      const alternativeAddress = addressOf(
-        moved.get(peer.id) ?? this.discovered.get(peer.id) ?? named.get(peer.name) ?? '',
+      const alternativeAddress = parseMemberAddress(
+        moved.get(peer.id) ?? this.discoveredAddresses.get(peer.id) ?? named.get(peer.name) ?? '',
       )
       return alternativeAddress === null ? peer : { ...peer, alternativeAddress }
     })
@@ -184,16 +199,18 @@ export class Network {
   }
 
   /** Returns the members whose advertised or observed address differs from the directory. */
-  moved(): readonly AdvertisedAddress[] {
+  movedMembers(): readonly AdvertisedAddress[] {
     const { membership, handler } = this
-    return membership === null ? [] : this.advertisedAddresses.changed(membership.directory, handler.leader?.() ?? 0)
+    return membership === null
+      ? []
+      : this.advertisedAddresses.changedAddresses(membership.directory, handler.leader?.() ?? 0)
   }
 
   private addressesToDial(): readonly AdvertisedAddress[] {
     const { membership, handler } = this
     return membership === null
       ? []
-      : this.advertisedAddresses.toDial(membership.directory, handler.leader?.() ?? 0)
+      : this.advertisedAddresses.addressesToDial(membership.directory, handler.leader?.() ?? 0)
   }
 
   /** Records a member's address, as advertised by itself or observed by another member. */
@@ -209,14 +226,14 @@ export class Network {
    * confirmed or the leader lost.
    */
   checkForChanges(): void {
-    const now = [this.moved(), this.addressesToDial()]
+    const now = [this.movedMembers(), this.addressesToDial()]
       .map((some) => some.map((m) => `${m.id} ${m.address}`).join())
       .join(';')
-    if (now === this.lastMoved) return
-    this.lastMoved = now
-    this.unreported = true
+    if (now === this.lastMovedMembersKey) return
+    this.lastMovedMembersKey = now
+    this.hasUnreportedMoves = true
     this.reportMoves()
-    this.dial()
+    this.updateDialedPeers()
   }
 
   /** Looks for disconnected members by asking each address in the peers file for its identity. */
@@ -227,14 +244,14 @@ export class Network {
     const { clusterId, id: self } = this.identity
     const queryOptions = this.queryOptions()
     const found = this.seedAddresses().map(async (address) => {
-      const to = addressOf(address)
+      const to = parseMemberAddress(address)
       if (to === null || address === this.options.address) return
       const response = await queryIdentity(to, queryOptions)
       if (response.kind === 'member' && response.clusterId === clusterId && response.id !== self)
-        this.discovered.set(response.id, address)
+        this.discoveredAddresses.set(response.id, address)
     })
     await Promise.all(found)
-    if (found.length > 0) this.dial()
+    if (found.length > 0) this.updateDialedPeers()
   }
 
   private queryOptions(): ReplicaQueryOptions {
@@ -248,22 +265,28 @@ export class Network {
     const rejection = this.handler.admit(hello, rival)
     const { membership } = this
     if (rejection !== null || membership === null) return rejection
-    if (this.unknownMembers.recordConnection(membership.directory, hello)) this.dial()
+    if (this.unknownMembers.recordConnection(membership.directory, hello)) this.updateDialedPeers()
     const { from: id, address = '', incarnation, life: incarnationInfo } = hello
-    this.recordAddress({ id, address, incarnation, seen: true, ...(incarnationInfo === undefined ? {} : { nonce: incarnationInfo.nonce }) })
+    this.recordAddress({
+      id,
+      address,
+      incarnation,
+      seen: true,
+      ...(incarnationInfo === undefined ? {} : { nonce: incarnationInfo.nonce }),
+    })
     return null
   }
 
   /** Reports moved members, once the log has been replayed and the directory is current. */
   reportMoves(): void {
     const { membership } = this
-    if (!this.unreported || membership === null || this.handler.isReplayDone?.() !== true) return
-    this.unreported = false
-    for (const { id, address } of this.moved()) {
+    if (!this.hasUnreportedMoves || membership === null || this.handler.isReplayDone?.() !== true) return
+    this.hasUnreportedMoves = false
+    for (const { id, address } of this.movedMembers()) {
       const was = membership.directory.members.find((m) => m.id === id)!.address
       const message = `${nameOf(membership.directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
-      if (this.lastReported.get(id) !== message) this.handler.moved?.(message)
-      this.lastReported.set(id, message)
+      if (this.lastMoveMessages.get(id) !== message) this.handler.moved?.(message)
+      this.lastMoveMessages.set(id, message)
     }
   }
 
@@ -274,13 +297,14 @@ export class Network {
 
   /** Sends one query to the replica at `address` (`host:port`) and returns the response. */
   query(address: string, query: Uint8Array): Promise<Uint8Array> {
-    const to = addressOf(address)
-    if (to === null) return Promise.reject(new Error(`invalid replica address "${address}": expected host:port`))
+    const to = parseMemberAddress(address)
+    if (to === null)
+      return Promise.reject(new Error(`invalid replica address "${address}": expected host:port`))
     return queryReplica(to, query, this.queryOptions())
   }
 
   /** Injects a network fault. Returns false if the member is unknown or fault injection is disabled. */
-  fault(member: number, fault: Fault | null): boolean {
+  injectFault(member: number, fault: Fault | null): boolean {
     return this.options.allowFaults && this.transport.setFault(member, fault)
   }
 }

@@ -2,7 +2,11 @@
 
 import { nameOf } from '../../directory/directory.ts'
 import type { MembersMachine } from '../../directory/members-machine.ts'
-import { byNaturalName, MEMBER_NUMBERS_MIN_VERSION, numbersOf } from '../../directory/numbers.ts'
+import {
+  compareNamesNaturally,
+  MEMBER_NUMBERS_MIN_VERSION,
+  memberNumbersOf,
+} from '../../directory/numbers.ts'
 
 export type RosterOptions = {
   readonly members: Pick<MembersMachine, 'directory'>
@@ -18,8 +22,8 @@ export type RosterOptions = {
 
 export class Roster {
   private readonly options: RosterOptions
-  private order = new Map<string, number>()
-  private numbers: ReadonlyMap<number, number> = new Map()
+  private rankByName = new Map<string, number>()
+  private memberNumbers: ReadonlyMap<number, number> = new Map()
 
   constructor(options: RosterOptions) {
     this.options = options
@@ -29,8 +33,8 @@ export class Roster {
   /** Recomputes the order and numbers. Call it after the directory changes. */
   refresh(): void {
     const { members } = this.options.members.directory
-    this.order = new Map([...members].sort(byNaturalName).map((m, i) => [m.name, i]))
-    this.numbers = numbersOf(members)
+    this.rankByName = new Map([...members].sort(compareNamesNaturally).map((m, i) => [m.name, i]))
+    this.memberNumbers = memberNumbersOf(members)
   }
 
   /**
@@ -40,7 +44,7 @@ export class Roster {
   preference(id: number): number {
     if (this.options.draining(id)) return -1
     if (this.options.clusterVersion() >= MEMBER_NUMBERS_MIN_VERSION) return this.numberOf(id)
-    return this.order.get(this.nameOf(id)) ?? -1
+    return this.rankByName.get(this.nameOf(id)) ?? -1
   }
 
   nameOf(id: number): string {
@@ -50,6 +54,6 @@ export class Roster {
 
   /** Returns a member's number, or 0 if the member is removed or not known yet. */
   numberOf(id: number): number {
-    return this.options.standaloneNumber || (this.numbers.get(id) ?? 0)
+    return this.options.standaloneNumber || (this.memberNumbers.get(id) ?? 0)
   }
 }

@@ -107,7 +107,7 @@ export type MemberReportsOptions = {
 /** Sends this member's status reports and stores the latest report of every other member. */
 export class MemberReports {
   private readonly options: MemberReportsOptions
-  private readonly received = new Map<number, MemberReport>()
+  private readonly reportsByMember = new Map<number, MemberReport>()
   private lastSentMs = Number.NEGATIVE_INFINITY
   private lastTransfer = { term: 0, to: 0 }
   draining = false
@@ -135,8 +135,9 @@ export class MemberReports {
     if (frame.kind !== KEEPALIVE || frame.body.length === 0) return null
     const report = decodeReport(frame.body)
     if (report === null || !this.options.others().includes(frame.from)) return null
-    this.received.set(frame.from, report)
-    for (const observed of report.met) if (observed.id !== this.options.self) this.options.onObservedAddress?.(observed)
+    this.reportsByMember.set(frame.from, report)
+    for (const observed of report.met)
+      if (observed.id !== this.options.self) this.options.onObservedAddress?.(observed)
     return report
   }
 
@@ -148,20 +149,20 @@ export class MemberReports {
 
   /** Discards the report of a member that has restarted. */
   forget(id: number): void {
-    this.received.delete(id)
+    this.reportsByMember.delete(id)
   }
 
   /** Returns true if this member became leader in `term` through a requested transfer. */
   wasTransferTarget(term: number): boolean {
     const { self } = this.options
     // Allow one extra term for a repeated election.
-    return [...this.received.values()].some(
+    return [...this.reportsByMember.values()].some(
       (n) => n.movedTo === self && n.movedTerm < term && n.movedTerm >= term - 2,
     )
   }
 
-  of(id: number): MemberReport | null {
-    return id === this.options.self ? this.ownReport() : (this.received.get(id) ?? null)
+  reportOf(id: number): MemberReport | null {
+    return id === this.options.self ? this.ownReport() : (this.reportsByMember.get(id) ?? null)
   }
 
   private ownReport(): MemberReport {

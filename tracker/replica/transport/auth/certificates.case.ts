@@ -6,7 +6,7 @@ import type { Pem } from './certificates.ts'
 export const clusterCa = createCertificateAuthority('replicas', 30)
 export const foreignCa = createCertificateAuthority('others', 30)
 
-const AGE_DAYS = 10
+const CERTIFICATE_AGE_DAYS = 10
 
 /**
  * Issues a replica certificate signed by `by`, with the given list of trusted CAs. It is valid for `days`
@@ -18,6 +18,6 @@ export const replicaPem = (
   trusted: readonly CertificateAuthority[] = [by],
   days = 30,
 ): Pem => ({
-  ...by.issue({ names: [name], days, notBeforeMs: Date.now() - AGE_DAYS * 86_400_000 }),
+  ...by.issue({ names: [name], days, notBeforeMs: Date.now() - CERTIFICATE_AGE_DAYS * 86_400_000 }),
   ca: trusted.map((one) => one.pair.cert).join(''),
 })

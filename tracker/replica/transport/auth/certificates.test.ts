@@ -6,41 +6,53 @@ import { once } from 'node:events'
 import { test } from 'node:test'
 import { createServer, type TLSSocket, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
-import { CLUSTER, KEY, message, OTHER_KEY, ring, type TestMember, withMembers } from '../tcp.case.ts'
+import {
+  CLUSTER_ID,
+  credentialsWithKeys,
+  KEY,
+  OTHER_KEY,
+  raftMessageOf,
+  type TestMember,
+  withMembers,
+} from '../tcp.case.ts'
 import { clusterCa, foreignCa, replicaPem } from './certificates.case.ts'
 import { certificateClientOptions, namesMatchMember, type Pem } from './certificates.ts'
 import { pskOf, pskServerOptions } from './psk.ts'
 import { CA_REMOVAL_GRACE_MS, type Certificates, type Credentials, nextRoute, routesTo } from './security.ts'
 
-const usesCertificate = (pem: Pem | (() => Pem), required = false, key = KEY): { security: Credentials } => {
+const certificateOptions = (
+  pem: Pem | (() => Pem),
+  required = false,
+  key = KEY,
+): { security: Credentials } => {
   const certificates: Certificates = {
     pem: typeof pem === 'function' ? pem : () => pem,
     port: 0,
     portOffset: 0,
     required,
   }
-  return { security: { ...ring(key), certificates } }
+  return { security: { ...credentialsWithKeys(key), certificates } }
 }
 
-const MEMBER = { clusterId: CLUSTER, maxClusterVersion: 1, incarnation: 1 }
+const MEMBER_IDENTITY = { clusterId: CLUSTER_ID, maxClusterVersion: 1, incarnation: 1 }
 
 /** Returns the status text of the connection from `a` to `b`, which shows how it was authenticated. */
-const detail = (a: TestMember, b: TestMember): string => a.stateOf(b.id)?.detail ?? ''
+const connectionDetail = (a: TestMember, b: TestMember): string => a.stateOf(b.id)?.detail ?? ''
 const BY_CERTIFICATE = 'connected by certificate'
 
-const talk = async (a: TestMember, b: TestMember): Promise<void> => {
+const exchangeMessages = async (a: TestMember, b: TestMember): Promise<void> => {
   const { length } = b.receivedFrames
-  a.transport.send(0, b.id, message(MSG_APP, 1))
-  await b.until(() => b.receivedFrames.length > length)
+  a.transport.send(0, b.id, raftMessageOf(MSG_APP, 1))
+  await b.waitUntil(() => b.receivedFrames.length > length)
 }
 
 test('members that require certificates connect on the replica port, even with different network keys', () =>
   withMembers(
-    [usesCertificate(replicaPem('r1'), true), usesCertificate(replicaPem('r2'), true, OTHER_KEY)],
+    [certificateOptions(replicaPem('r1'), true), certificateOptions(replicaPem('r2'), true, OTHER_KEY)],
     async (a, b) => {
-      assert.equal(detail(a!, b!), BY_CERTIFICATE)
-      await talk(a!, b!)
-      await talk(b!, a!)
+      assert.equal(connectionDetail(a!, b!), BY_CERTIFICATE)
+      await exchangeMessages(a!, b!)
+      await exchangeMessages(b!, a!)
       assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
     },
   ))
@@ -48,13 +60,13 @@ test('members that require certificates connect on the replica port, even with d
 test('members that accept both methods connect by key and switch to certificates without rejections', () =>
   withMembers(
     [
-      { ...usesCertificate(replicaPem('r1')), keepaliveMs: 50 },
-      { ...usesCertificate(replicaPem('r2')), keepaliveMs: 50 },
+      { ...certificateOptions(replicaPem('r1')), keepaliveMs: 50 },
+      { ...certificateOptions(replicaPem('r2')), keepaliveMs: 50 },
     ],
     async (a, b) => {
-      await a!.until(() => detail(a!, b!) === BY_CERTIFICATE)
-      await b!.until(() => detail(b!, a!) === BY_CERTIFICATE)
-      await talk(a!, b!)
+      await a!.waitUntil(() => connectionDetail(a!, b!) === BY_CERTIFICATE)
+      await b!.waitUntil(() => connectionDetail(b!, a!) === BY_CERTIFICATE)
+      await exchangeMessages(a!, b!)
       assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
     },
   ))
@@ -62,8 +74,8 @@ test('members that accept both methods connect by key and switch to certificates
 test('members connect if they share at least one authentication method', async () => {
   const kinds = (name: string) => [
     {},
-    usesCertificate(replicaPem(name)),
-    usesCertificate(replicaPem(name), true),
+    certificateOptions(replicaPem(name)),
+    certificateOptions(replicaPem(name), true),
   ]
   for (const [i, j] of [
     [0, 1],
@@ -72,18 +84,21 @@ test('members connect if they share at least one authentication method', async (
     [2, 1],
   ] as const)
     await withMembers([kinds('r1')[i]!, kinds('r2')[j]!], async (a, b) => {
-      await talk(a!, b!)
-      await talk(b!, a!)
+      await exchangeMessages(a!, b!)
+      await exchangeMessages(b!, a!)
     })
 })
 
 test('a member with only the key is told that the other requires certificates', () =>
   withMembers(
-    [{}, usesCertificate(replicaPem('r2'), true)],
+    [{}, certificateOptions(replicaPem('r2'), true)],
     async (a, b) => {
       a!.transport.setPeers([b!.peer])
-      await a!.until(() => a!.stateOf(2)!.state === 'refused')
-      assert.match(detail(a!, b!), /accepts only certificates, not the network key: set --replica-tls-cert/)
+      await a!.waitUntil(() => a!.stateOf(2)!.state === 'refused')
+      assert.match(
+        connectionDetail(a!, b!),
+        /accepts only certificates, not the network key: set --replica-tls-cert/,
+      )
     },
     true,
   ))
@@ -107,10 +122,10 @@ const invalidCertificates: readonly [what: string, mine: Pem, its: Pem, message:
 for (const [what, mine, its, pattern] of invalidCertificates)
   test(`an invalid certificate (${what}) is rejected and reported on both sides, in both directions`, () =>
     withMembers(
-      [usesCertificate(mine, true), usesCertificate(its, true)],
+      [certificateOptions(mine, true), certificateOptions(its, true)],
       async (a, b) => {
         const waitForRejection = (m: TestMember, outgoing: boolean): Promise<void> =>
-          m.until(() =>
+          m.waitUntil(() =>
             m.transport.rejectedConnections.some((r) => r.outgoing === outgoing && pattern.test(r.message)),
           )
         a!.transport.setPeers([b!.peer])
@@ -126,26 +141,29 @@ for (const [what, mine, its, pattern] of invalidCertificates)
 
 test('with an invalid certificate, members stay connected by key if it is still accepted', () =>
   withMembers(
-    [{ ...usesCertificate(replicaPem('r1', foreignCa)), keepaliveMs: 50 }, usesCertificate(replicaPem('r2'))],
+    [
+      { ...certificateOptions(replicaPem('r1', foreignCa)), keepaliveMs: 50 },
+      certificateOptions(replicaPem('r2')),
+    ],
     async (a, b) => {
-      await a!.until(() => a!.transport.rejectedConnections.length > 0)
+      await a!.waitUntil(() => a!.transport.rejectedConnections.length > 0)
       assert.equal(a!.transport.rejectedConnections[0]!.certificate, true)
-      await talk(a!, b!)
-      assert.equal(detail(a!, b!), 'connected')
+      await exchangeMessages(a!, b!)
+      assert.equal(connectionDetail(a!, b!), 'connected')
     },
   ))
 
 test("the certificate must match the member ID's known name, not the name in the hello", () =>
   withMembers(
     [
-      { ...usesCertificate(replicaPem('r3'), true), self: { ...MEMBER, id: 1, name: 'r3' } },
-      usesCertificate(replicaPem('r2'), true),
+      { ...certificateOptions(replicaPem('r3'), true), self: { ...MEMBER_IDENTITY, id: 1, name: 'r3' } },
+      certificateOptions(replicaPem('r2'), true),
     ],
     async (a, b) => {
       // r3 dials as member 1, which is known as r1.
       b!.transport.setPeers([{ ...a!.peer, name: 'r1' }])
       a!.transport.setPeers([b!.peer])
-      await b!.until(() =>
+      await b!.waitUntil(() =>
         b!.transport.rejectedConnections.some((r) => /r3 is not valid for "r1"/.test(r.message)),
       )
       assert.equal(a!.stateOf(2)!.connectCount, 0)
@@ -157,7 +175,7 @@ test('certificates and CAs rotate without dropping connections, and removing a C
   let aheadMs = 0
   const pems = [replicaPem('r1'), replicaPem('r2')]
   const one = (i: number) => ({
-    ...usesCertificate(() => pems[i]!, true),
+    ...certificateOptions(() => pems[i]!, true),
     keepaliveMs: 50,
     maxMissedKeepalives: 100_000,
   })
@@ -167,20 +185,20 @@ test('certificates and CAs rotate without dropping connections, and removing a C
     // Standard rotation: trust both CAs everywhere, replace the certificates, then drop the old CA.
     for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, clusterCa, [clusterCa, foreignCa])
     for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, foreignCa, [clusterCa, foreignCa])
-    await talk(a!, b!)
+    await exchangeMessages(a!, b!)
     assert.deepEqual([a!.stateOf(2)!.connectCount, b!.stateOf(1)!.connectCount], connects)
     for (const i of [0, 1]) pems[i] = replicaPem(`r${i + 1}`, foreignCa)
-    await a!.until(() => a!.stateOf(2)!.connectCount === connects[0] + 3)
-    await b!.until(() => b!.stateOf(1)!.connectCount === connects[1] + 3)
-    await talk(a!, b!)
+    await a!.waitUntil(() => a!.stateOf(2)!.connectCount === connects[0] + 3)
+    await b!.waitUntil(() => b!.stateOf(1)!.connectCount === connects[1] + 3)
+    await exchangeMessages(a!, b!)
     assert.deepEqual([a!.transport.rejectedConnections, b!.transport.rejectedConnections], [[], []])
 
     // One member stops trusting the current CA. Existing connections last only for the grace period.
     pems[0] = { ...pems[0]!, ca: clusterCa.pair.cert }
-    await b!.until(() => b!.transport.rejectedConnections.length > 0)
-    await talk(a!, b!)
+    await b!.waitUntil(() => b!.transport.rejectedConnections.length > 0)
+    await exchangeMessages(a!, b!)
     aheadMs = CA_REMOVAL_GRACE_MS
-    await a!.until(() => a!.stateOf(2)!.state !== 'connected')
+    await a!.waitUntil(() => a!.stateOf(2)!.state !== 'connected')
     assert.match(a!.stateOf(2)!.lastError, /CA of the peer certificate|signed by a CA/)
   })
 })
@@ -200,7 +218,7 @@ test('the key port presents no certificate, because one would admit clients with
   both.close()
 
   await withMembers(
-    [usesCertificate(replicaPem('r1'))],
+    [certificateOptions(replicaPem('r1'))],
     async (a) => {
       for (const options of [{ rejectUnauthorized: false }, certificateClientOptions(replicaPem('r2'))]) {
         const dialed = tlsConnect({ port: a!.address.port, host: '127.0.0.1', ...options })
@@ -235,7 +253,7 @@ test('connection routes are tried in the expected order', () => {
     routesTo(security, { host: 'h', port: 5560 }, waitForRejection)
       .map(({ address, auth }) => `${typeof auth === 'string' ? auth : 'key'} ${address.port}`)
       .join(', ')
-  const { keys } = ring(KEY)
+  const { keys } = credentialsWithKeys(KEY)
   const certificates = { pem: () => replicaPem('r1'), port: 5561, portOffset: 1, required: false }
   assert.equal(describeRoutes({ keys }, 5561), 'key 5560')
   assert.equal(describeRoutes({ keys, certificates }, 0), 'key 5560, certificate 5560')

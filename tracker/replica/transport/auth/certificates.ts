@@ -20,11 +20,15 @@ export type Pem = {
   readonly ca: string
 }
 
-const COMMON = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: 'TLS_AES_128_GCM_SHA256' } as const
+const COMMON_TLS_OPTIONS = {
+  minVersion: 'TLSv1.3',
+  maxVersion: 'TLSv1.3',
+  ciphers: 'TLS_AES_128_GCM_SHA256',
+} as const
 
 /** Returns options for `tls.createServer`, and for `setSecureContext` after a reload. */
 export const certificateServerOptions = ({ cert, key, ca }: Pem): TlsOptions => ({
-  ...COMMON,
+  ...COMMON_TLS_OPTIONS,
   cert,
   key,
   ca,
@@ -36,19 +40,19 @@ export const certificateServerOptions = ({ cert, key, ca }: Pem): TlsOptions => 
 
 /** Returns options for `tls.connect`. */
 export const certificateClientOptions = (pem: Pem): TlsConnectOptions => ({
-  secureContext: contextOf(pem),
+  secureContext: secureContextOf(pem),
   rejectUnauthorized: false,
   checkServerIdentity: () => undefined,
 })
 
-const contexts = new WeakMap<Pem, SecureContext>()
+const secureContextCache = new WeakMap<Pem, SecureContext>()
 
-const contextOf = (pem: Pem): SecureContext => {
-  const known = contexts.get(pem)
+const secureContextOf = (pem: Pem): SecureContext => {
+  const known = secureContextCache.get(pem)
   if (known !== undefined) return known
   const { cert, key, ca } = pem
-  const context = createSecureContext({ ...COMMON, cert, key, ca })
-  contexts.set(pem, context)
+  const context = createSecureContext({ ...COMMON_TLS_OPTIONS, cert, key, ca })
+  secureContextCache.set(pem, context)
   return context
 }
 
@@ -58,14 +62,14 @@ export const certificatesIn = (text: string): X509Certificate[] =>
     (block) => new X509Certificate(block),
   )
 
-const roots = new WeakMap<Pem, ReadonlySet<string>>()
+const rootCertificateCache = new WeakMap<Pem, ReadonlySet<string>>()
 
 /** Returns the fingerprints of the trusted CAs. */
 export const rootsOf = (pem: Pem): ReadonlySet<string> => {
-  const known = roots.get(pem)
+  const known = rootCertificateCache.get(pem)
   if (known !== undefined) return known
   const all = new Set(certificatesIn(pem.ca).map(({ fingerprint256 }) => fingerprint256))
-  roots.set(pem, all)
+  rootCertificateCache.set(pem, all)
   return all
 }
 
@@ -83,7 +87,7 @@ export const rootOf = (socket: TLSSocket): string => {
 const MAX_CHAIN_LENGTH = 10
 
 /** Returns the DNS names in the peer's certificate, without verifying it. */
-export const namesOf = (socket: TLSSocket): readonly string[] =>
+export const peerCertificateNames = (socket: TLSSocket): readonly string[] =>
   dnsNamesOf(socket.getPeerCertificate()?.subjectaltname)
 
 /** Extracts the DNS names from a subjectAltName in Node's format: `DNS:r1, IP Address:10.0.0.1`. */
@@ -111,7 +115,7 @@ export const namesMatchMember = (names: readonly string[], { name, host }: Membe
  * is valid.
  */
 export const verifyPeerCertificate = (socket: TLSSocket, who: MemberName | null): string => {
-  const names = namesOf(socket)
+  const names = peerCertificateNames(socket)
   const description = `the certificate for ${names.slice(0, MAX_NAMES_SHOWN).join(', ') || '(no DNS name)'}`
   if (socket.isSessionReused()) return 'resumed TLS sessions are not accepted; a certificate is required'
   if (!socket.authorized) return authorizationErrorMessage(socket, description)

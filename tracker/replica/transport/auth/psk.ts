@@ -31,13 +31,16 @@ export const pskOf = (networkKey: string): Psk => ({
 /** Parses a key file with one key per line, ignoring blank lines. Throws if it has no keys or too many. */
 export const parseKeyFile = (text: string): readonly Psk[] => {
   const lines = text.split(/\r?\n/).filter((line) => line.trim() !== '')
-  if (lines.length === 0) throw new Error('no network key found: replicas need a shared key to connect to each other')
+  if (lines.length === 0)
+    throw new Error('no network key found: replicas need a shared key to connect to each other')
   if (lines.length > MAX_KEYS)
-    throw new Error(`found ${lines.length} network keys, but the maximum is ${MAX_KEYS}; a key rotation needs only two`)
+    throw new Error(
+      `found ${lines.length} network keys, but the maximum is ${MAX_KEYS}; a key rotation needs only two`,
+    )
   return lines.map((line) => pskOf(line.trim()))
 }
 
-const COMMON = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: CIPHERS } as const
+const COMMON_TLS_OPTIONS = { minVersion: 'TLSv1.3', maxVersion: 'TLSv1.3', ciphers: CIPHERS } as const
 
 /** The PSK identity that each incoming connection presented. */
 const presentedIdentities = new WeakMap<object, string>()
@@ -50,7 +53,7 @@ export const presentedIdentity = (socket: object): string => presentedIdentities
  * effect.
  */
 export const pskServerOptions = (keys: () => readonly Psk[]): TlsOptions => ({
-  ...COMMON,
+  ...COMMON_TLS_OPTIONS,
   secureOptions: constants.SSL_OP_NO_TICKET,
   pskCallback: (socket: TLSSocket, identity: string) => {
     presentedIdentities.set(socket, identity)
@@ -70,7 +73,7 @@ export const presentedValidKey = (socket: object, keys: readonly Psk[]): boolean
  * client.
  */
 export const pskClientOptions = (psk: Psk, name = ''): TlsConnectOptions => ({
-  ...COMMON,
+  ...COMMON_TLS_OPTIONS,
   ...(name === '' ? {} : { servername: name }),
   ca: [],
   pskCallback: () => ({ psk: psk.key, identity: psk.identity }),
@@ -80,7 +83,7 @@ export const pskClientOptions = (psk: Psk, name = ''): TlsConnectOptions => ({
 /** Returns true if the handshake used the PSK. Otherwise TLS 1.3 has fallen back to certificates. */
 export const usedPsk = (socket: TLSSocket): boolean => socket.isSessionReused()
 
-const KEY_ERRORS = new Set([
+const WRONG_KEY_ERROR_CODES = new Set([
   'ERR_SSL_BINDER_DOES_NOT_VERIFY',
   'ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR',
   'ERR_SSL_NO_SUITABLE_SIGNATURE_ALGORITHM',
@@ -90,5 +93,7 @@ const KEY_ERRORS = new Set([
 /** Returns true if a handshake error, on either side, means that the keys differ. */
 export const isWrongKey = (error: unknown): boolean => {
   const code = (error as NodeJS.ErrnoException | null)?.code
-  return typeof code === 'string' && (KEY_ERRORS.has(code) || code.endsWith('ALERT_HANDSHAKE_FAILURE'))
+  return (
+    typeof code === 'string' && (WRONG_KEY_ERROR_CODES.has(code) || code.endsWith('ALERT_HANDSHAKE_FAILURE'))
+  )
 }

@@ -8,9 +8,10 @@ import { Echoes, raftType, WireClock } from './echo.ts'
 import { BATCH, type Frame, KEEPALIVE, newFrame, RAFT } from './frame.ts'
 
 /** Encodes a raftpb.Message from member 1 to member 2. Type and term must be below 128. */
-const message = (type: number, term: number): Uint8Array => Uint8Array.of(8, type, 16, 2, 24, 1, 32, term)
+const raftMessageOf = (type: number, term: number): Uint8Array =>
+  Uint8Array.of(8, type, 16, 2, 24, 1, 32, term)
 
-const frame = (change: Partial<Frame>): Frame => ({
+const frameWith = (change: Partial<Frame>): Frame => ({
   ...newFrame(),
   kind: RAFT,
   from: 1,
@@ -20,22 +21,22 @@ const frame = (change: Partial<Frame>): Frame => ({
 
 test('a follower echoes only frames that reset its election timer', () => {
   const cases: [Partial<Frame>, boolean][] = [
-    [{ body: message(MSG_APP, 5) }, true],
-    [{ body: message(MSG_HEARTBEAT, 5) }, true],
-    [{ body: message(MSG_VOTE, 5) }, false],
-    [{ body: message(MSG_HEARTBEAT_RESP, 5) }, false],
+    [{ body: raftMessageOf(MSG_APP, 5) }, true],
+    [{ body: raftMessageOf(MSG_HEARTBEAT, 5) }, true],
+    [{ body: raftMessageOf(MSG_VOTE, 5) }, false],
+    [{ body: raftMessageOf(MSG_HEARTBEAT_RESP, 5) }, false],
     [{ kind: KEEPALIVE }, false],
-    [{ kind: BATCH, body: message(MSG_APP, 5) }, false],
+    [{ kind: BATCH, body: raftMessageOf(MSG_APP, 5) }, false],
     // A message from an older term in a frame of the current one.
-    [{ body: message(MSG_APP, 4) }, false],
-    [{ body: message(MSG_APP, 5), isLeader: false }, false],
-    [{ body: message(MSG_APP, 5), term: 4 }, false],
-    [{ body: message(MSG_APP, 5).subarray(0, 7) }, false],
+    [{ body: raftMessageOf(MSG_APP, 4) }, false],
+    [{ body: raftMessageOf(MSG_APP, 5), isLeader: false }, false],
+    [{ body: raftMessageOf(MSG_APP, 5), term: 4 }, false],
+    [{ body: raftMessageOf(MSG_APP, 5).subarray(0, 7) }, false],
   ]
   for (const [change, counts] of cases) {
     const echoes = new Echoes()
     echoes.setTerm(5)
-    echoes.recordFrame(frame({ term: 5, sentUs: 77, ...change }), false)
+    echoes.recordFrame(frameWith({ term: 5, sentUs: 77, ...change }), false)
     assert.equal(echoes.echoFor(1), counts ? 77 : -1, JSON.stringify(change))
   }
 })
@@ -43,9 +44,9 @@ test('a follower echoes only frames that reset its election timer', () => {
 test('a leader echoes the newest timestamp of any frame in its term', () => {
   const echoes = new Echoes()
   echoes.setTerm(5)
-  echoes.recordFrame(frame({ kind: KEEPALIVE, isLeader: false, term: 5, sentUs: 20, echoMs: 3 }), true)
-  echoes.recordFrame(frame({ kind: KEEPALIVE, isLeader: false, term: 5, sentUs: 10, echoMs: 2 }), true)
-  echoes.recordFrame(frame({ kind: KEEPALIVE, isLeader: false, term: 4, sentUs: 30, echoMs: 9 }), true)
+  echoes.recordFrame(frameWith({ kind: KEEPALIVE, isLeader: false, term: 5, sentUs: 20, echoMs: 3 }), true)
+  echoes.recordFrame(frameWith({ kind: KEEPALIVE, isLeader: false, term: 5, sentUs: 10, echoMs: 2 }), true)
+  echoes.recordFrame(frameWith({ kind: KEEPALIVE, isLeader: false, term: 4, sentUs: 30, echoMs: 9 }), true)
   assert.equal(echoes.echoFor(1), 20)
   assert.equal(echoes.echoed.get(1), 3)
   assert.equal(echoes.echoFor(2), -1)
@@ -54,12 +55,12 @@ test('a leader echoes the newest timestamp of any frame in its term', () => {
 test('a new term or a restart of the member clears its timestamps', () => {
   const echoes = new Echoes()
   echoes.setTerm(5)
-  echoes.recordFrame(frame({ term: 5, sentUs: 20, echoMs: 3 }), true)
+  echoes.recordFrame(frameWith({ term: 5, sentUs: 20, echoMs: 3 }), true)
   echoes.setTerm(5)
   assert.equal(echoes.echoFor(1), 20)
   echoes.forget(1)
   assert.deepEqual([echoes.echoFor(1), echoes.echoed.get(1)], [-1, undefined])
-  echoes.recordFrame(frame({ term: 5, sentUs: 20, echoMs: 3 }), true)
+  echoes.recordFrame(frameWith({ term: 5, sentUs: 20, echoMs: 3 }), true)
   echoes.setTerm(6)
   assert.deepEqual([echoes.echoFor(1), echoes.echoed.get(1)], [-1, undefined])
 })
@@ -67,7 +68,7 @@ test('a new term or a restart of the member clears its timestamps', () => {
 test('a frame without an echo records nothing', () => {
   const echoes = new Echoes()
   echoes.setTerm(1)
-  echoes.recordFrame(frame({ term: 1, sentUs: 1 }), true)
+  echoes.recordFrame(frameWith({ term: 1, sentUs: 1 }), true)
   assert.equal(echoes.echoed.has(1), false)
 })
 
@@ -114,7 +115,7 @@ test('heartbeats and appends encoded by the core are recognized', async () => {
         assert.equal(raftType(data), messageInfo(data)!.type)
         const echoes = new Echoes()
         echoes.setTerm(term)
-        echoes.recordFrame(frame({ term, from: id, sentUs: 1, body: data }), false)
+        echoes.recordFrame(frameWith({ term, from: id, sentUs: 1, body: data }), false)
         if (echoes.echoFor(id) === 1) counted.push(raftType(data))
         core.step(groups.get(to)!, data)
       }

@@ -13,20 +13,20 @@ export const raftType = (message: Uint8Array): number =>
   message.length >= 2 && message[0] === 0x08 && message[1]! < 0x80 ? message[1]! : -1
 
 export class Echoes {
-  private current = 0
+  private currentTerm = 0
   /** Each member's newest `sentUs` that may be echoed. */
   private readonly timestampsToEcho = new Map<number, number>()
   /** The newest local time, in milliseconds, that each member has echoed in this term. */
   readonly echoed = new Map<number, number>()
 
   get term(): number {
-    return this.current
+    return this.currentTerm
   }
 
   /** Sets the current term. A new term discards all timestamps. */
   setTerm(term: number): void {
-    if (term === this.current) return
-    this.current = term
+    if (term === this.currentTerm) return
+    this.currentTerm = term
     this.timestampsToEcho.clear()
     this.echoed.clear()
   }
@@ -37,7 +37,7 @@ export class Echoes {
    * heartbeats.
    */
   recordFrame(frame: Frame, isLeader: boolean): void {
-    if (frame.term !== this.current) return
+    if (frame.term !== this.currentTerm) return
     if (frame.echoMs > (this.echoed.get(frame.from) ?? Number.NEGATIVE_INFINITY))
       this.echoed.set(frame.from, frame.echoMs)
     if (!isLeader && !restartsElectionTimer(frame)) return

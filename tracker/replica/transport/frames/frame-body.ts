@@ -9,7 +9,7 @@
 //   STREAM_ACK    u32 stream, u8 status (0 continue, 1 complete, 2 rejected), 3 zero bytes,
 //                 u32 next chunk, rejection reason
 
-import { get48, HEADER_BYTES, newFrame, put48, REJECTED, writeHeader } from './frame.ts'
+import { HEADER_BYTES, newFrame, REJECTED, readUint48, writeHeader, writeUint48 } from './frame.ts'
 
 const BATCH_HEAD_BYTES = 12
 const NOTICE_BYTES = 12
@@ -26,15 +26,15 @@ export const encodeBatchHead = (incarnation: number, number: number, verdict = 0
   const bytes = new Uint8Array(BATCH_HEAD_BYTES)
   const view = new DataView(bytes.buffer)
   view.setUint32(0, incarnation, true)
-  put48(view, 4, number)
+  writeUint48(view, 4, number)
   view.setUint16(10, verdict, true)
   return bytes
 }
 
 const decodeBatchId = (body: Uint8Array): { name: BatchId; last: number } | null => {
   if (body.length < BATCH_HEAD_BYTES) return null
-  const view = viewOf(body)
-  const name = { incarnation: view.getUint32(0, true), number: get48(view, 4) }
+  const view = dataViewOf(body)
+  const name = { incarnation: view.getUint32(0, true), number: readUint48(view, 4) }
   return { name, last: view.getUint16(10, true) }
 }
 
@@ -72,7 +72,7 @@ export const decodeStreamBegin = (
   body: Uint8Array,
 ): { stream: number; totalBytes: number; head: Uint8Array } | null => {
   if (body.length < 16 || body.length > 16 + MAX_STREAM_HEAD_BYTES) return null
-  const view = viewOf(body)
+  const view = dataViewOf(body)
   const totalBytes = view.getFloat64(8, true)
   if (!(totalBytes >= 0)) return null
   return { stream: view.getUint32(0, true), totalBytes, head: body.subarray(16) }
@@ -93,7 +93,7 @@ export const decodeStreamPart = (
   body: Uint8Array,
 ): { stream: number; number: number; bytes: Uint8Array } | null => {
   if (body.length < 8) return null
-  const view = viewOf(body)
+  const view = dataViewOf(body)
   return { stream: view.getUint32(0, true), number: view.getUint32(4, true), bytes: body.subarray(8) }
 }
 
@@ -112,7 +112,7 @@ export const encodeStreamAck = (ack: StreamAck): Uint8Array => {
 
 export const decodeStreamAck = (body: Uint8Array): StreamAck | null => {
   if (body.length < 12) return null
-  const view = viewOf(body)
+  const view = dataViewOf(body)
   const status = view.getUint8(4)
   if (status > STREAM_REJECTED) return null
   const message = new TextDecoder().decode(body.subarray(12))
@@ -165,10 +165,10 @@ export type Hello = {
   readonly life?: IncarnationInfo
 }
 
-export const encodeHello = (hello: Hello): Uint8Array => json(hello)
+export const encodeHello = (hello: Hello): Uint8Array => encodeJson(hello)
 
 export const decodeHello = (body: Uint8Array): Hello | null => {
-  const h = parse(body)
+  const h = parseJsonObject(body)
   if (h === null || typeof h.clusterId !== 'string' || typeof h.name !== 'string') return null
   if (h.address !== undefined && typeof h.address !== 'string') return null
   if (h.tlsPort !== undefined && !(isCount(h.tlsPort) && h.tlsPort < 65_536)) return null
@@ -212,7 +212,7 @@ const MAX_MESSAGE_LENGTH = 1000
 
 /** Encodes a rejection as JSON. The message is sent under the key `sentence`, which older releases read. */
 export const encodeRejection = ({ message, ...rest }: Rejection): Uint8Array =>
-  json({ ...rest, sentence: message.slice(0, MAX_MESSAGE_LENGTH) })
+  encodeJson({ ...rest, sentence: message.slice(0, MAX_MESSAGE_LENGTH) })
 
 /** Encodes a complete REJECTED frame, for a peer that is rejected before it has identified itself. */
 export const rejectionFrame = (rejection: Rejection): Uint8Array => {
@@ -225,15 +225,15 @@ export const rejectionFrame = (rejection: Rejection): Uint8Array => {
 }
 
 export const decodeRejection = (body: Uint8Array): Rejection | null => {
-  const r = parse(body)
+  const r = parseJsonObject(body)
   if (r === null || typeof r.sentence !== 'string' || typeof r.code !== 'string') return null
   const code = REJECTION_CODES.find((c) => c === r.code) ?? 'malformed'
   return { code, message: r.sentence, ...(r.final === true ? { final: true } : {}) }
 }
 
-const json = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
+const encodeJson = (value: unknown): Uint8Array => new TextEncoder().encode(JSON.stringify(value))
 
-const parse = (body: Uint8Array): Record<string, unknown> | null => {
+const parseJsonObject = (body: Uint8Array): Record<string, unknown> | null => {
   try {
     const value: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body))
     return typeof value === 'object' && value !== null ? (value as Record<string, unknown>) : null
@@ -242,4 +242,4 @@ const parse = (body: Uint8Array): Record<string, unknown> | null => {
   }
 }
 
-const viewOf = (body: Uint8Array): DataView => new DataView(body.buffer, body.byteOffset, body.byteLength)
+const dataViewOf = (body: Uint8Array): DataView => new DataView(body.buffer, body.byteOffset, body.byteLength)

@@ -5,10 +5,10 @@
 import { checkHeader, type Frame, type FrameError, HEADER_BYTES, newFrame, readHeader } from './frame.ts'
 
 /** A reassembly buffer larger than this is released after use. */
-const KEEP_BYTES = 1024 * 1024
-const INITIAL_BYTES = 4096
+const MAX_RETAINED_BUFFER_BYTES = 1024 * 1024
+const INITIAL_BUFFER_BYTES = 4096
 /** Size of a full TLS record (RFC 8446, section 5.1). Large frames arrive in pieces of this size. */
-const RECORD_BYTES = 16 * 1024
+const TLS_RECORD_BYTES = 16 * 1024
 const EMPTY = new Uint8Array(0)
 
 export class FrameDecoder {
@@ -19,11 +19,11 @@ export class FrameDecoder {
   private readonly frame = newFrame()
   private piece: Uint8Array = EMPTY
   private view = new DataView(this.piece.buffer)
-  private at = 0
+  private readOffset = 0
   /** True if a frame was read in place, so that a view of the current piece may exist. */
   private pieceInUse = false
   /** Reassembly buffer. It holds `heldBytes` of the `neededBytes` bytes that are required. */
-  private reassembly = new Uint8Array(INITIAL_BYTES)
+  private reassemblyBuffer = new Uint8Array(INITIAL_BUFFER_BYTES)
   private heldBytes = 0
   private neededBytes = HEADER_BYTES
 
@@ -34,10 +34,11 @@ export class FrameDecoder {
   /** Supplies the next piece. `next` must have returned null for the previous one. */
   push(piece: Uint8Array): void {
     if (this.error !== null) return
-    if (this.at < this.piece.length) throw new Error('the previous input buffer has not been fully decoded')
+    if (this.readOffset < this.piece.length)
+      throw new Error('the previous input buffer has not been fully decoded')
     this.piece = piece
     this.view = new DataView(piece.buffer, piece.byteOffset, piece.byteLength)
-    this.at = 0
+    this.readOffset = 0
     this.pieceInUse = false
   }
 
@@ -48,7 +49,13 @@ export class FrameDecoder {
    */
   free(): void {
     const { buffer, length } = this.piece
-    if (this.pieceInUse || this.at < length || length < RECORD_BYTES || length < buffer.byteLength) return
+    if (
+      this.pieceInUse ||
+      this.readOffset < length ||
+      length < TLS_RECORD_BYTES ||
+      length < buffer.byteLength
+    )
+      return
     this.push(EMPTY)
     if (buffer instanceof ArrayBuffer) buffer.transfer(0)
   }
@@ -60,15 +67,15 @@ export class FrameDecoder {
   next(): Frame | null {
     if (this.error !== null) return null
     if (this.heldBytes > 0) return this.reassemble()
-    const left = this.piece.length - this.at
+    const left = this.piece.length - this.readOffset
     if (left >= HEADER_BYTES) {
-      const body = checkHeader(this.view, this.at, this.maxBodyBytes)
+      const body = checkHeader(this.view, this.readOffset, this.maxBodyBytes)
       if (typeof body !== 'number') return this.fail(body)
       if (left >= HEADER_BYTES + body) {
-        const from = this.at
-        this.at += HEADER_BYTES + body
+        const from = this.readOffset
+        this.readOffset += HEADER_BYTES + body
         this.pieceInUse = true
-        return this.read(this.piece, this.view, from, body)
+        return this.readFrame(this.piece, this.view, from, body)
       }
     }
     return left > 0 ? this.reassemble() : null
@@ -77,30 +84,31 @@ export class FrameDecoder {
   private reassemble(): Frame | null {
     if (this.heldBytes === 0) this.neededBytes = HEADER_BYTES
     for (;;) {
-      const n = Math.min(this.neededBytes - this.heldBytes, this.piece.length - this.at)
-      this.reassembly.set(this.piece.subarray(this.at, this.at + n), this.heldBytes)
+      const n = Math.min(this.neededBytes - this.heldBytes, this.piece.length - this.readOffset)
+      this.reassemblyBuffer.set(this.piece.subarray(this.readOffset, this.readOffset + n), this.heldBytes)
       this.heldBytes += n
-      this.at += n
+      this.readOffset += n
       if (this.heldBytes < this.neededBytes) return null
-      const view = new DataView(this.reassembly.buffer)
+      const view = new DataView(this.reassemblyBuffer.buffer)
       const body = checkHeader(view, 0, this.maxBodyBytes)
       if (typeof body !== 'number') return this.fail(body)
       if (this.heldBytes === HEADER_BYTES + body) {
-        const whole = this.reassembly
+        const whole = this.reassemblyBuffer
         this.heldBytes = 0
-        if (whole.length > KEEP_BYTES) this.reassembly = new Uint8Array(INITIAL_BYTES)
-        return this.read(whole, view, 0, body)
+        if (whole.length > MAX_RETAINED_BUFFER_BYTES)
+          this.reassemblyBuffer = new Uint8Array(INITIAL_BUFFER_BYTES)
+        return this.readFrame(whole, view, 0, body)
       }
       this.neededBytes = HEADER_BYTES + body
-      if (this.reassembly.length < this.neededBytes) {
+      if (this.reassemblyBuffer.length < this.neededBytes) {
         const larger = new Uint8Array(this.neededBytes)
-        larger.set(this.reassembly.subarray(0, this.heldBytes))
-        this.reassembly = larger
+        larger.set(this.reassemblyBuffer.subarray(0, this.heldBytes))
+        this.reassemblyBuffer = larger
       }
     }
   }
 
-  private read(bytes: Uint8Array, view: DataView, from: number, body: number): Frame {
+  private readFrame(bytes: Uint8Array, view: DataView, from: number, body: number): Frame {
     readHeader(view, from, this.frame)
     this.frame.body = bytes.subarray(from + HEADER_BYTES, from + HEADER_BYTES + body)
     return this.frame
@@ -109,7 +117,7 @@ export class FrameDecoder {
   private fail(error: FrameError): null {
     this.error = error
     this.piece = EMPTY
-    this.at = 0
+    this.readOffset = 0
     return null
   }
 }

@@ -37,21 +37,21 @@ import { FrameDecoder } from './frame-decoder.ts'
 
 const RUNS = Number(process.env.FUZZ_RUNS ?? 300)
 
-const id = fc.integer({ min: 0, max: 2 ** 52 - 1 })
-const word = fc.integer({ min: 0, max: 2 ** 32 - 1 })
-const number48 = fc.integer({ min: 0, max: 2 ** 48 - 1 })
-const head: fc.Arbitrary<Head> = fc.record({
+const arbitraryMemberId = fc.integer({ min: 0, max: 2 ** 52 - 1 })
+const arbitraryUint32 = fc.integer({ min: 0, max: 2 ** 32 - 1 })
+const arbitraryUint48 = fc.integer({ min: 0, max: 2 ** 48 - 1 })
+const arbitraryHead: fc.Arbitrary<Head> = fc.record({
   kind: fc.integer({ min: 1, max: 15 }),
   maxClusterVersion: fc.integer({ min: 0, max: 255 }),
-  clusterHigh: word,
-  clusterLow: word,
-  from: id,
-  to: id,
-  group: word,
-  sentUs: number48,
+  clusterHigh: arbitraryUint32,
+  clusterLow: arbitraryUint32,
+  from: arbitraryMemberId,
+  to: arbitraryMemberId,
+  group: arbitraryUint32,
+  sentUs: arbitraryUint48,
 })
-const stamp: fc.Arbitrary<Stamp> = fc.record({
-  term: number48,
+const arbitraryStamp: fc.Arbitrary<Stamp> = fc.record({
+  term: arbitraryUint48,
   isLeader: fc.boolean(),
   diskFailing: fc.boolean(),
   leaseAgeMs: fc.oneof(
@@ -59,32 +59,36 @@ const stamp: fc.Arbitrary<Stamp> = fc.record({
     // Multiples of 1/8 ms are whole microseconds and exact in binary.
     fc.integer({ min: 0, max: 2 ** 25 }).map((n) => n / 8),
   ),
-  commit: number48,
-  echoUs: fc.oneof(fc.constant(-1), number48),
+  commit: arbitraryUint48,
+  echoUs: fc.oneof(fc.constant(-1), arbitraryUint48),
 })
-type Sample = { head: Head; stamp: Stamp; body: Uint8Array }
-const sample: fc.Arbitrary<Sample> = fc.record({ head, stamp, body: fc.uint8Array({ maxLength: 5000 }) })
+type FrameSample = { head: Head; stamp: Stamp; body: Uint8Array }
+const arbitraryFrame: fc.Arbitrary<FrameSample> = fc.record({
+  head: arbitraryHead,
+  stamp: arbitraryStamp,
+  body: fc.uint8Array({ maxLength: 5000 }),
+})
 
-const encode = (s: Sample): Buffer => {
+const encodeSample = (s: FrameSample): Buffer => {
   const bytes = Buffer.alloc(HEADER_BYTES + s.body.length)
   writeHeader(new DataView(bytes.buffer, bytes.byteOffset), 0, s.head, s.stamp, s.body.length)
   bytes.set(s.body, HEADER_BYTES)
   return bytes
 }
 
-const copy = (f: Frame): Frame => ({ ...f, body: Uint8Array.from(f.body) })
+const copyFrame = (f: Frame): Frame => ({ ...f, body: Uint8Array.from(f.body) })
 
 const decodeAll = (decoder: FrameDecoder, pieces: Iterable<Uint8Array>): Frame[] => {
   const out: Frame[] = []
   for (const piece of pieces) {
     decoder.push(piece)
-    for (let f = decoder.next(); f !== null; f = decoder.next()) out.push(copy(f))
+    for (let f = decoder.next(); f !== null; f = decoder.next()) out.push(copyFrame(f))
   }
   return out
 }
 
 /** Splits `bytes` at each fraction in `cuts`, taken of the remaining length. */
-const cut = (bytes: Buffer, cuts: readonly number[]): Buffer[] => {
+const splitAt = (bytes: Buffer, cuts: readonly number[]): Buffer[] => {
   const out: Buffer[] = []
   let at = 0
   for (const c of cuts) {
@@ -96,18 +100,18 @@ const cut = (bytes: Buffer, cuts: readonly number[]): Buffer[] => {
   return out
 }
 
-const share = fc.double({ min: 0, max: 1, noNaN: true })
+const arbitraryFraction = fc.double({ min: 0, max: 1, noNaN: true })
 
 test('frames round-trip however the stream is split', () => {
   fc.assert(
     fc.property(
-      fc.array(sample, { maxLength: 8 }),
-      fc.array(share, { maxLength: 20 }),
+      fc.array(arbitraryFrame, { maxLength: 8 }),
+      fc.array(arbitraryFraction, { maxLength: 20 }),
       fc.boolean(),
       (samples, cuts, byByte) => {
-        const bytes = Buffer.concat(samples.map(encode))
+        const bytes = Buffer.concat(samples.map(encodeSample))
         const pieces =
-          byByte && bytes.length < 3000 ? [...bytes].map((b) => Buffer.from([b])) : cut(bytes, cuts)
+          byByte && bytes.length < 3000 ? [...bytes].map((b) => Buffer.from([b])) : splitAt(bytes, cuts)
         const got = decodeAll(new FrameDecoder(MAX_FRAME_BYTES), pieces)
         assert.equal(got.length, samples.length)
         for (const [i, s] of samples.entries()) {
@@ -124,8 +128,9 @@ test('frames round-trip however the stream is split', () => {
 
 test('a large piece is freed once copied, but not if a frame or another piece shares its buffer', () => {
   const RECORD = 16 * 1024
-  const [one] = fc.sample(sample, { seed: 1, numRuns: 1 })
-  const frameOf = (bytes: number) => encode({ ...one!, body: new Uint8Array(bytes - HEADER_BYTES).fill(7) })
+  const [one] = fc.sample(arbitraryFrame, { seed: 1, numRuns: 1 })
+  const frameOf = (bytes: number) =>
+    encodeSample({ ...one!, body: new Uint8Array(bytes - HEADER_BYTES).fill(7) })
   const long = frameOf(3 * RECORD)
   const own = (bytes: Uint8Array) => Uint8Array.from(bytes)
   const pieces = [
@@ -149,7 +154,7 @@ test('a large piece is freed once copied, but not if a frame or another piece sh
 })
 
 test('the header has the documented layout', () => {
-  const bytes = encode({
+  const bytes = encodeSample({
     head: {
       kind: BATCH,
       maxClusterVersion: 3,
@@ -160,7 +165,14 @@ test('the header has the documented layout', () => {
       group: 0x11121314,
       sentUs: 0x212223242526,
     },
-    stamp: { term: 0x313233343536, isLeader: true, diskFailing: true, leaseAgeMs: 1.0001, commit: 7, echoUs: 9 },
+    stamp: {
+      term: 0x313233343536,
+      isLeader: true,
+      diskFailing: true,
+      leaseAgeMs: 1.0001,
+      commit: 7,
+      echoUs: 9,
+    },
     body: Buffer.from('body'),
   })
   assert.equal(
@@ -171,7 +183,11 @@ test('the header has the documented layout', () => {
 })
 
 test('an oversized, unknown or malformed frame stops decoding', () => {
-  const usesTrustedCertificate = encode({ head: sampleHead(RAFT), stamp: noStamp(), body: new Uint8Array(10) })
+  const usesTrustedCertificate = encodeSample({
+    head: sampleHead(RAFT),
+    stamp: emptyStamp(),
+    body: new Uint8Array(10),
+  })
   const faults: [string, (b: Buffer) => void][] = [
     ['too long', (b) => b.writeUInt32LE(11, 0)],
     ['unknown kind', (b) => b.writeUInt8(RELAY + 1, 4)],
@@ -185,7 +201,9 @@ test('an oversized, unknown or malformed frame stops decoding', () => {
       const downLink = Buffer.from(usesTrustedCertificate)
       corrupt(downLink)
       const decoder = new FrameDecoder(10)
-      const pieces = torn ? [usesTrustedCertificate, downLink.subarray(0, 30), downLink.subarray(30)] : [Buffer.concat([usesTrustedCertificate, downLink, usesTrustedCertificate])]
+      const pieces = torn
+        ? [usesTrustedCertificate, downLink.subarray(0, 30), downLink.subarray(30)]
+        : [Buffer.concat([usesTrustedCertificate, downLink, usesTrustedCertificate])]
       assert.equal(decodeAll(decoder, pieces).length, 1)
       assert.equal(decoder.error, fault)
       assert.equal(decodeAll(decoder, [usesTrustedCertificate]).length, 0)
@@ -195,15 +213,15 @@ test('an oversized, unknown or malformed frame stops decoding', () => {
 test('arbitrary input never makes a decoder throw or exceed the size limit', () => {
   fc.assert(
     fc.property(
-      fc.array(sample, { maxLength: 3 }),
+      fc.array(arbitraryFrame, { maxLength: 3 }),
       fc.uint8Array({ maxLength: 300 }),
-      share,
+      arbitraryFraction,
       (s, noise, where) => {
-        const bytes = Buffer.concat(s.map(encode))
+        const bytes = Buffer.concat(s.map(encodeSample))
         const at = Math.floor(where * bytes.length)
         const mixed = Buffer.concat([bytes.subarray(0, at), noise, bytes.subarray(at)])
         const decoder = new FrameDecoder(8000)
-        for (const f of decodeAll(decoder, cut(mixed, [0.3, 0.5]))) {
+        for (const f of decodeAll(decoder, splitAt(mixed, [0.3, 0.5]))) {
           assert.ok(f.body.length <= 8000)
           for (const decode of [
             decodeBatch,
@@ -225,7 +243,7 @@ test('arbitrary input never makes a decoder throw or exceed the size limit', () 
 test('writeHeader throws RangeError for out-of-range values', () => {
   const view = new DataView(new ArrayBuffer(HEADER_BYTES))
   const write = (head: Partial<Head>, stamp: Partial<Stamp>, body = 0): void =>
-    writeHeader(view, 0, { ...sampleHead(RAFT), ...head }, { ...noStamp(), ...stamp }, body)
+    writeHeader(view, 0, { ...sampleHead(RAFT), ...head }, { ...emptyStamp(), ...stamp }, body)
   for (const wrong of [
     () => write({ from: 2 ** 52 }, {}),
     () => write({ to: -1 }, {}),
@@ -240,7 +258,7 @@ test('writeHeader throws RangeError for out-of-range values', () => {
 
 test('frame bodies round-trip', () => {
   fc.assert(
-    fc.property(word, number48, fc.uint8Array(), fc.string(), (a, n, bytes, text) => {
+    fc.property(arbitraryUint32, arbitraryUint48, fc.uint8Array(), fc.string(), (a, n, bytes, text) => {
       const batch = decodeBatch(Buffer.concat([encodeBatchHead(a, n), bytes]))!
       assert.deepEqual([batch.incarnation, batch.number], [a, n])
       assert.deepEqual(Buffer.from(batch.section), Buffer.from(bytes))
@@ -298,7 +316,7 @@ const sampleHead = (kind: number): Head => ({
   sentUs: 5,
 })
 
-const noStamp = (): Stamp => ({
+const emptyStamp = (): Stamp => ({
   term: 1,
   isLeader: false,
   diskFailing: false,

@@ -22,7 +22,7 @@
 export const HEADER_BYTES = 64
 /** Maximum size of a frame, including the header. */
 export const MAX_FRAME_BYTES = 16 * 1024 * 1024
-const FORMAT = 1
+const FRAME_FORMAT_VERSION = 1
 
 /** An encoded raftpb.Message. */
 export const RAFT = 1
@@ -160,17 +160,17 @@ export const writeHeader = (
     at + 6,
     (stamp.isLeader ? IS_LEADER : 0) | (stamp.diskFailing ? DISK_FAILING : 0) | (echo ? ECHO : 0),
   )
-  view.setUint8(at + 7, FORMAT)
+  view.setUint8(at + 7, FRAME_FORMAT_VERSION)
   view.setUint32(at + 8, head.clusterHigh, false)
   view.setUint32(at + 12, head.clusterLow, false)
-  putId(view, at + 16, head.from)
-  putId(view, at + 24, head.to)
+  writeMemberId(view, at + 16, head.from)
+  writeMemberId(view, at + 24, head.to)
   view.setUint32(at + 32, head.group, true)
   view.setUint32(at + 36, leaseUs >= 0 && leaseUs < NO_LEASE ? leaseUs : NO_LEASE, true)
-  put48(view, at + 40, stamp.term)
-  put48(view, at + 46, stamp.commit)
-  put48(view, at + 52, head.sentUs)
-  put48(view, at + 58, echo ? stamp.echoUs : 0)
+  writeUint48(view, at + 40, stamp.term)
+  writeUint48(view, at + 46, stamp.commit)
+  writeUint48(view, at + 52, head.sentUs)
+  writeUint48(view, at + 58, echo ? stamp.echoUs : 0)
 }
 
 /**
@@ -181,7 +181,7 @@ export type FrameError = 'not a frame' | 'unknown kind' | 'unknown flags' | 'too
 
 /** Validates the header at `at`. Returns the body length, or the reason why it is invalid. */
 export const checkHeader = (view: DataView, at: number, maxBodyBytes: number): number | FrameError => {
-  if (view.getUint8(at + 7) !== FORMAT) return 'not a frame'
+  if (view.getUint8(at + 7) !== FRAME_FORMAT_VERSION) return 'not a frame'
   const kind = view.getUint8(at + 4)
   if (kind === 0 || kind > LAST_KIND) return 'unknown kind'
   if ((view.getUint8(at + 6) & ~ALL_FLAGS) !== 0) return 'unknown flags'
@@ -201,32 +201,32 @@ export const readHeader = (view: DataView, at: number, out: Frame): void => {
   out.diskFailing = (flags & DISK_FAILING) !== 0
   out.clusterHigh = view.getUint32(at + 8, false)
   out.clusterLow = view.getUint32(at + 12, false)
-  out.from = getId(view, at + 16)
-  out.to = getId(view, at + 24)
+  out.from = readMemberId(view, at + 16)
+  out.to = readMemberId(view, at + 24)
   out.group = view.getUint32(at + 32, true)
   out.leaseAgeMs = lease === NO_LEASE ? Number.POSITIVE_INFINITY : lease / 1000
-  out.term = get48(view, at + 40)
-  out.commit = get48(view, at + 46)
-  out.sentUs = get48(view, at + 52)
-  out.echoUs = (flags & ECHO) !== 0 ? get48(view, at + 58) : -1
+  out.term = readUint48(view, at + 40)
+  out.commit = readUint48(view, at + 46)
+  out.sentUs = readUint48(view, at + 52)
+  out.echoUs = (flags & ECHO) !== 0 ? readUint48(view, at + 58) : -1
   out.echoMs = Number.NEGATIVE_INFINITY
 }
 
-const putId = (view: DataView, at: number, id: number): void => {
+const writeMemberId = (view: DataView, at: number, id: number): void => {
   if (!(id >= 0 && id < 2 ** 52)) throw new RangeError(`invalid member ID ${id}: it must be below 2^52`)
   view.setUint32(at, id >>> 0, true)
   view.setUint32(at + 4, Math.floor(id / TWO_32), true)
 }
 
-const getId = (view: DataView, at: number): number =>
+const readMemberId = (view: DataView, at: number): number =>
   view.getUint32(at, true) + view.getUint32(at + 4, true) * TWO_32
 
 /** Writes a 48-bit integer, which is enough for 8.9 years of microseconds and for any log index. */
-export const put48 = (view: DataView, at: number, n: number): void => {
+export const writeUint48 = (view: DataView, at: number, n: number): void => {
   if (!(n >= 0 && n < TWO_48)) throw new RangeError(`${n} does not fit in 48 bits`)
   view.setUint32(at, n >>> 0, true)
   view.setUint16(at + 4, Math.floor(n / TWO_32), true)
 }
 
-export const get48 = (view: DataView, at: number): number =>
+export const readUint48 = (view: DataView, at: number): number =>
   view.getUint32(at, true) + view.getUint16(at + 4, true) * TWO_32
