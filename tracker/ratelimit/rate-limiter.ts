@@ -21,9 +21,10 @@ const IDLE_GAP_MS = 1000
 const MIN_ALLOWANCE = 16
 const UNLIMITED = 2 ** 30
 /**
- * At the onset of a flood its addresses still have low levels. During the first ONSET_MS of an overload, the
- * limiter therefore also detects addresses that send more than BURST requests within about BURST_MS. An
- * overload counts as new only after RECOVERY_MS without one. Times are in milliseconds.
+ * At the onset of a flood its addresses still have low levels. During the first FLOOD_ONSET_MS of an
+ * overload, the limiter therefore also detects addresses that send more than MAX_BURST_REQUESTS requests
+ * within about BURST_WINDOW_MS. An overload counts as new only after RECOVERY_MS without one. Times are in
+ * milliseconds.
  */
 const FLOOD_ONSET_MS = 1000
 const RECOVERY_MS = 2000

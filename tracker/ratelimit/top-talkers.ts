@@ -5,7 +5,8 @@
 import { formatNetwork } from '@skep/wire/net/network.ts'
 
 /**
- * Number of counters for networks, and also for torrents. Any key with a share above 1/ENTRIES has a counter.
+ * Number of counters for networks, and also for torrents. Any key with a share above 1/ENTRIES_PER_TABLE has
+ * a counter.
  */
 const ENTRIES_PER_TABLE = 64
 /** Maximum number of networks, and of torrents, in a report. */

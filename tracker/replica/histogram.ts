@@ -6,7 +6,7 @@ const BUCKET_BOUNDS_MS = [
 ] as const
 
 export type Histogram = {
-  /** One count per bound in `BOUNDS_MS`, plus the overflow bucket. */
+  /** One count per bound in `BUCKET_BOUNDS_MS`, plus the overflow bucket. */
   readonly counts: number[]
   sumMs: number
   count: number

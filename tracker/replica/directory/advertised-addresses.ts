@@ -70,7 +70,7 @@ export class AdvertisedAddresses {
   }
 
   /**
-   * Returns the extra addresses to dial. Unlike `changed`, it includes unconfirmed incarnations that
+   * Returns the extra addresses to dial. Unlike `changedAddresses`, it includes unconfirmed incarnations that
    * connected directly.
    */
   addressesToDial(directory: Directory, leader: number): AdvertisedAddress[] {

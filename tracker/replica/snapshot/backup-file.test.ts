@@ -123,7 +123,7 @@ const restoreIntoNewLog = async (file: Buffer, disk: MemoryDisk = memoryDisk()):
     memberId: 77,
     convertBootstrapRecord: (bootstrapRecord) => ({
       ...(bootstrapRecord as BootstrapRecord),
-      clusterId: TO,
+      clusterId: TARGET_CLUSTER_ID,
       idKey: NEW_KEY,
     }),
     convertChunks: (chunks) =>

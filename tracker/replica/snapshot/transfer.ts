@@ -195,8 +195,8 @@ export type OutgoingSnapshot = {
 
 /**
  * Schedules outgoing transfers with a concurrency limit and backoff. The caller starts those returned by
- * `startDue`, and reports to Raft after `done` or when `failed` returns true, so that no MsgSnap is reported
- * twice.
+ * `startDue`, and reports to Raft after `recordSuccess` or when `recordFailure` returns true, so that no
+ * MsgSnap is reported twice.
  */
 export class SendSchedule {
   private readonly activeTransfers = new Map<number, OutgoingSnapshot>()

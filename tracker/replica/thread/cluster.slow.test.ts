@@ -12,14 +12,14 @@ import { monotonicMs } from '../../threads/state.ts'
 import type { MembershipReply } from '../membership/controller.ts'
 import { verifyBackupFile } from '../snapshot/backup-file.ts'
 import { countSeeders } from './front-end.case.ts'
-import { type TestReplica, waitForSeeders, withGroup } from './group.case.ts'
+import { addPeersAndAssertApplied, type TestReplica, withGroup } from './group.case.ts'
 
 test('three replicas bootstrap a cluster, each serves its own clients, and leadership transfers on request', () =>
   withGroup(4, async (group, dir) => {
     const all = await Promise.all([0, 1, 2].map((i) => group.start(i, 3)))
     await Promise.all(all.map((one) => one.handle.serving))
     for (let round = 0; round < 10; round++)
-      await Promise.all(all.map((one, i) => waitForSeeders(one, 7, (i * 10 + round) * 20, 20)))
+      await Promise.all(all.map((one, i) => addPeersAndAssertApplied(one, 7, (i * 10 + round) * 20, 20)))
     const statuses = await Promise.all(all.map((one) => one.handle.status()))
     assert.equal(new Set(statuses.map((s) => s.clusterId)).size, 1)
     const leader = all[statuses.findIndex((s) => s.role === 'leader')]!
@@ -29,7 +29,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
 
     const reply = await leader.handle.members({ kind: 'transfer', to: followers[0]!.name })
     assert.ok(reply.ok, reply.message)
-    await Promise.all(all.map((one, i) => waitForSeeders(one, 8, i * 20, 20)))
+    await Promise.all(all.map((one, i) => addPeersAndAssertApplied(one, 8, i * 20, 20)))
     assert.equal((await followers[0]!.handle.status()).role, 'leader')
     const no = await leader.handle.members({ kind: 'transfer', to: leader.name })
     assert.match(no.message, /is not the leader: send the request to/)
@@ -39,7 +39,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
     // A fourth replica joins and catches up.
     const late = await group.start(3, 0, { join: [`127.0.0.1:${group.ports[0]}`], initialMembers: [] })
     await late.handle.serving
-    await waitForSeeders(late, 9, 0, 20)
+    await addPeersAndAssertApplied(late, 9, 0, 20)
     assert.equal(countSeeders(late.handle, 7), 600)
     assert.equal(readSettings(new Store(late.handle.store).control).numwantDefault, 33)
     // With purge, it leaves the cluster before deleting its data.
@@ -49,7 +49,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
 
     // The leader stops gracefully, and the others keep serving.
     await followers[0]!.handle.stop({ purge: false })
-    await Promise.all([leader, followers[1]!].map((one, i) => waitForSeeders(one, 10, i * 20, 20)))
+    await Promise.all([leader, followers[1]!].map((one, i) => addPeersAndAssertApplied(one, 10, i * 20, 20)))
     await Promise.all([leader, followers[1]!].map((one) => one.handle.stop({ purge: false })))
   }))
 
@@ -58,7 +58,7 @@ test('a partitioned leader loses its lease, the others continue, and its pending
     const quick = { keepaliveMs: 100 }
     const all = await Promise.all([0, 1, 2].map((i) => group.start(i, 3, quick)))
     await Promise.all(all.map((one) => one.handle.serving))
-    await Promise.all(all.map((one, i) => waitForSeeders(one, 7, i * 20, 20)))
+    await Promise.all(all.map((one, i) => addPeersAndAssertApplied(one, 7, i * 20, 20)))
     const statuses = await Promise.all(all.map((one) => one.handle.status()))
     const old = all[statuses.findIndex((s) => s.role === 'leader')]!
     const others = all.filter((one) => one !== old)
@@ -70,7 +70,7 @@ test('a partitioned leader loses its lease, the others continue, and its pending
     await injectFault(cut)
     const hasWaiting = old.front.addPeers(8, 0, 5)
     // These commit through the next leader, possibly before the old leader notices.
-    await Promise.all(others.map((one, i) => waitForSeeders(one, 9, i * 20, 20)))
+    await Promise.all(others.map((one, i) => addPeersAndAssertApplied(one, 9, i * 20, 20)))
     const terms = await Promise.all(others.map(async (one) => (await one.handle.status()).term))
     assert.ok(terms[0]! > statuses[0]!.term)
     assert.equal(old.front.control.canServeReads(monotonicMs()), false)
@@ -86,7 +86,7 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
       [0, 1, 2].map((i) => group.start(i, 3, { preferHighest: true, keepaliveMs: 100 })),
     )
     await Promise.all(all.map((one) => one.handle.serving))
-    await Promise.all(all.map((one, i) => waitForSeeders(one, 7, i * 20, 20)))
+    await Promise.all(all.map((one, i) => addPeersAndAssertApplied(one, 7, i * 20, 20)))
     const leading = async (): Promise<TestReplica> => {
       for (;;) {
         const statuses = await Promise.all(all.map((one) => one.handle.status()))
@@ -98,7 +98,7 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
     assert.match(await first.handle.drain(true), /^r\d leads$/)
     const next = await leading()
     assert.notEqual(next, first)
-    await waitForSeeders(first, 8, 0, 20)
+    await addPeersAndAssertApplied(first, 8, 0, 20)
     // Draining is idempotent, and the other members learn about it.
     assert.match(await first.handle.drain(true), new RegExp(`^${next.name} is the leader$`))
     const seen = async () => (await next.handle.status()).members

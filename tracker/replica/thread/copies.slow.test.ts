@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { COPY } from '@skep/cli/exit-codes.ts'
 import { countSeeders } from './front-end.case.ts'
-import { type Group, type TestReplica, waitForSeeders, withGroup } from './group.case.ts'
+import { addPeersAndAssertApplied, type Group, type TestReplica, withGroup } from './group.case.ts'
 import { ReplicaFailed } from './handle.ts'
 
 const TIMING_OPTIONS = { keepaliveMs: 1000 }
@@ -64,7 +64,7 @@ for (const moved of [false, true])
     () =>
       withGroup(3, async (group, dir) => {
         const some = await startAll(group)
-        await Promise.all(some.map((one, i) => waitForSeeders(one, 7, i * 20, 20)))
+        await Promise.all(some.map((one, i) => addPeersAndAssertApplied(one, 7, i * 20, 20)))
         const leader = await leaderOf(some)
         const victim = some.find((one) => one !== leader)!
         const others = some.filter((one) => one !== victim)
@@ -76,7 +76,7 @@ for (const moved of [false, true])
         await again.handle.serving
         for (let round = 0; round < 5; round++)
           await Promise.all(
-            [again, ...others].map((one, n) => waitForSeeders(one, 8, (round * 3 + n) * 20, 20)),
+            [again, ...others].map((one, n) => addPeersAndAssertApplied(one, 8, (round * 3 + n) * 20, 20)),
           )
         await again.handle.stop({ purge: false })
         const other = others.find((one) => one !== leader)!
@@ -90,7 +90,7 @@ for (const moved of [false, true])
           () => group.start(i, 3, TIMING_OPTIONS),
           /an outdated copy of its data directory/,
         )
-        await Promise.all(others.map((one, n) => waitForSeeders(one, 9, n * 20, 20)))
+        await Promise.all(others.map((one, n) => addPeersAndAssertApplied(one, 9, n * 20, 20)))
         for (const one of others) assert.equal(countSeeders(one.handle, 8), 300)
         const rejections = await Promise.all(
           others.map(async (one) => (await one.handle.status()).lastIncarnationRejection),
@@ -105,14 +105,14 @@ for (const moved of [false, true])
 test('a stale data directory is still rejected after a full cluster restart', TEST_OPTIONS, () =>
   withGroup(3, async (group, dir) => {
     const some = await startAll(group)
-    await Promise.all(some.map((one, i) => waitForSeeders(one, 7, i * 20, 20)))
+    await Promise.all(some.map((one, i) => addPeersAndAssertApplied(one, 7, i * 20, 20)))
     await some[2]!.handle.stop({ purge: false })
     await cp(join(dir, 'r2'), join(dir, 'older'), { recursive: true, preserveTimestamps: true })
     const again = await group.start(2, 3, TIMING_OPTIONS)
     await again.handle.serving
     const now = [some[0]!, some[1]!, again]
     await Promise.all([some[0]!, some[1]!].map((one) => waitForIncarnation(one, again)))
-    await Promise.all(now.map((one, i) => waitForSeeders(one, 8, i * 20, 20)))
+    await Promise.all(now.map((one, i) => addPeersAndAssertApplied(one, 8, i * 20, 20)))
     await Promise.all(now.map((one) => one.handle.stop({ purge: false })))
     await rm(join(dir, 'r2'), { recursive: true })
     await cp(join(dir, 'older'), join(dir, 'r2'), { recursive: true, preserveTimestamps: true })
@@ -133,7 +133,7 @@ for (const who of ['follower', 'leader'] as const)
     () =>
       withGroup(4, async (group, dir) => {
         const some = await startAll(group)
-        await Promise.all(some.map((one, i) => waitForSeeders(one, 7, i * 20, 20)))
+        await Promise.all(some.map((one, i) => addPeersAndAssertApplied(one, 7, i * 20, 20)))
         const leader = await leaderOf(some)
         const original = who === 'leader' ? leader : some.find((one) => one !== leader)!
         const i = indexOf(original)
@@ -145,7 +145,7 @@ for (const who of ['follower', 'leader'] as const)
           replicaPort: group.ports[3]!,
         }
         await assertRejected(() => group.start(i, 3, endpoint, copy), /twice|an outdated copy/)
-        await Promise.all(some.map((one, n) => waitForSeeders(one, 8, n * 20, 20)))
+        await Promise.all(some.map((one, n) => addPeersAndAssertApplied(one, 8, n * 20, 20)))
         for (const one of some) assert.equal(countSeeders(one.handle, 7), 60)
         assert.ok((await original.handle.status()).serving)
         await Promise.all(some.map((one) => one.handle.stop({ purge: false })))

@@ -89,7 +89,7 @@ export const withGroup = (ports: number, run: (group: Group, dir: string) => Pro
     })
   })
 
-export const waitForSeeders = async (
+export const addPeersAndAssertApplied = async (
   one: TestReplica,
   hash: number,
   first: number,

@@ -55,7 +55,7 @@ export class Outbox {
 
   /**
    * Returns all queued frames as one write, or null if there are none or too much is in flight. Call
-   * `written` when the write completes.
+   * `onWriteFinished` when the write completes.
    */
   take(): CoalescedWrite | null {
     if (this.frameCount === 0 || this.inFlightBytes >= IN_FLIGHT_BYTES) return null

@@ -127,16 +127,16 @@ export class Accounts {
 }
 
 /**
- * Returns a nonzero hash of the peer_id. The `key` parameter is left out, because some clients change it with
- * every announce.
+ * Returns a nonzero hash of the peer_id. The `hashInput` parameter is left out, because some clients change
+ * it with every announce.
  */
 export const clientHashOf = (words: Int32Array, at: number): number =>
   peerTag(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
 
 /**
  * Returns the tag that identifies a client across addresses, for the logged record at words[at]. With a
- * passkey, the tag is derived from the passkey instead of the client's `key`. That lets a revocation find the
- * peer, and no other user can produce the same tag.
+ * passkey, the tag is derived from the passkey instead of the client's `hashInput`. That lets a revocation
+ * find the peer, and no other user can produce the same tag.
  */
 export const peerTagIn = (words: Int32Array, at: number, hash: number): number =>
   (words[at]! & (HAS_PASSKEY | DETAILS)) === (HAS_PASSKEY | DETAILS)

@@ -95,7 +95,8 @@ export class ConnectionIds {
   }
 
   /**
-   * `hash` for an IPv4 address, unrolled like `Hashing.hashFiveWords` because almost every datagram needs it.
+   * `hashAddress` for an IPv4 address, unrolled like `Hashing.hashFiveWords` because almost every datagram
+   * needs it.
    */
   // biome-ignore format: four lines per round are easier to compare with the specification
   private hashIpv4(window: number, address: number): void {

@@ -13,9 +13,9 @@ import type { Store } from '../table/store.ts'
 
 const { IPV6, SEEDER } = change
 const { formOf, sizeOf, slotOf } = sets
-const { C_INDEX_LEVEL, C_INDEX_OLD, E_TAGS, PAGE, RECORD, TAGGED } = layout
+const { C_INDEX_LEVEL, C_INDEX_OLD, E_TAGS, UNITS_PER_PAGE, TORRENT_RECORD_WORDS, HAS_TAG_INDEX } = layout
 const { T_EXTENSION, T_FLAGS, T_LEECHERS, T_SEEDERS } = layout
-const { WHOLE } = pages
+const { WHOLE_PAGE_KIND } = pages
 
 /** Maximum number of announces per batch, a power of two. The data of more would not stay in the cache. */
 const BATCH_SIZE = 128
@@ -38,16 +38,17 @@ const addresses = new Int32Array(BATCH_SIZE)
 const kinds = new Int32Array(BATCH_SIZE)
 const marks = new Int32Array(BATCH_SIZE)
 /**
- * `registered`: the positions in this batch. `open`: those whose torrent has not been found yet. `slots`: the
- * index slot that each probes next. `records`: the record that the slot points to.
+ * `registeredPositions`: the positions in this batch. `unresolvedPositions`: those whose torrent has not been
+ * found yet. `nextIndexSlots`: the index slot that each probes next. `candidateRecords`: the record that the
+ * slot points to.
  */
 const registeredPositions = new Int32Array(BATCH_SIZE)
 const unresolvedPositions = new Int32Array(BATCH_SIZE)
 const nextIndexSlots = new Int32Array(BATCH_SIZE)
 const candidateRecords = new Int32Array(BATCH_SIZE)
 /**
- * `leaves` holds directory offsets, later replaced by their page numbers. `sizes` holds the unit counts of
- * those pages.
+ * `leaves` holds directory offsets, later replaced by their page numbers. `leafUnitCounts` holds the unit
+ * counts of those pages.
  */
 const leaves = new Int32Array(BATCH_SIZE * 2 * MAX_LEAVES)
 const leafUnitCounts = new Int32Array(leaves.length)
@@ -69,8 +70,8 @@ export class Prefetcher {
   /**
    * Registers a lookup of a peer in the swarm of the info_hash at words[at]. For IPv6, only the torrent
    * record is prefetched. `position` must be below MAX_PREFETCH_BATCH, and `word0` is as in
-   * tracker/swarm/table/change.ts. Finish the batch with `forResponses` or `forChanges` before another
-   * instance on this thread registers anything.
+   * tracker/swarm/table/change.ts. Finish the batch with `prefetchForResponses` or `prefetchForChanges`
+   * before another instance on this thread registers anything.
    */
   register(
     position: number,
@@ -137,7 +138,7 @@ export class Prefetcher {
     const { torrentHints } = this
     const { index, torrents: T } = this.store
     for (let j = 0; j < n; j++)
-      candidateRecords[j] = (index[base | (nextIndexSlots[j]! & (base - 1))]! - 1) * RECORD
+      candidateRecords[j] = (index[base | (nextIndexSlots[j]! & (base - 1))]! - 1) * TORRENT_RECORD_WORDS
     let sum = 0
     for (let j = 0; j < n; j++) {
       // malloc starts a large buffer 16 bytes into a cache line, so each record spans two lines.
@@ -181,13 +182,13 @@ export class Prefetcher {
       if (k < 0 || (word0 & IPV6) !== 0) continue
       const seeder = (word0 & SEEDER) !== 0
       const own = k + (seeder ? T_SEEDERS : T_LEECHERS)
-      const leechersSuffice = seeder && sizeOf(T[k + T_LEECHERS + 1]!) >= PAGE
+      const leechersSuffice = seeder && sizeOf(T[k + T_LEECHERS + 1]!) >= UNITS_PER_PAGE
       for (let at = k + T_LEECHERS; at <= k + T_SEEDERS; at += 2) {
         const root = T[at]!
         const word = T[at + 1]!
         const depth = formOf(word) - 32
-        if (formOf(word) <= WHOLE) listed = listRun(listed, root * 3, sizeOf(word), 3)
-        else if (changes && (T[k + T_FLAGS]! & TAGGED) === 0)
+        if (formOf(word) <= WHOLE_PAGE_KIND) listed = listRun(listed, root * 3, sizeOf(word), 3)
+        else if (changes && (T[k + T_FLAGS]! & HAS_TAG_INDEX) === 0)
           // Without a tag index, a tag search scans all leaves.
           for (let slot = Math.min(1 << depth, MAX_LEAVES) - 1; slot >= 0; slot--)
             leaves[count++] = root + slot
@@ -207,7 +208,7 @@ export class Prefetcher {
     let count = 0
     for (let j = 0; j < n; j++) {
       const k = this.torrentHints[registeredPositions[j]!]!
-      if (k < 0 || (store.torrents[k + T_FLAGS]! & TAGGED) === 0) continue
+      if (k < 0 || (store.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) === 0) continue
       const at = store.extensionOffsetOf(k) + E_TAGS
       const depth = formOf(store.extensions[at + 1]!) - 32
       if (depth >= 0)
@@ -218,14 +219,17 @@ export class Prefetcher {
   }
 }
 
-/** This function and `listRun` append to `lines`. They take its current length and return the new one. */
+/**
+ * This function and `listRun` append to `cacheLineOffsets`. They take its current length and return the new
+ * one.
+ */
 function listLeaves(listed: number, { directory, pages, stride }: sets.Family, count: number): number {
   const unitWords = stride >> 1
   for (let i = 0; i < count; i++) leaves[i] = directory.words[leaves[i]!]!
   for (let i = 0; i < count; i++) leafUnitCounts[i] = pages.count(leaves[i]!)
   let n = listed
   for (let i = 0; i < count; i++)
-    n = listRun(n, Math.imul(leaves[i]!, PAGE * unitWords), leafUnitCounts[i]!, unitWords)
+    n = listRun(n, Math.imul(leaves[i]!, UNITS_PER_PAGE * unitWords), leafUnitCounts[i]!, unitWords)
   return n
 }
 
@@ -234,7 +238,7 @@ function listLeaves(listed: number, { directory, pages, stride }: sets.Family, c
  * word after the run, where the next peer would be inserted.
  */
 function listRun(listed: number, from: number, units: number, unitWords: number): number {
-  const length = Math.min(units, PAGE) * unitWords
+  const length = Math.min(units, UNITS_PER_PAGE) * unitWords
   const end = listed + ((length + CACHE_LINE_WORDS - 1) >> 4)
   let n = listed
   let q = from

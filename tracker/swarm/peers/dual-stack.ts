@@ -13,11 +13,11 @@ const {
   E_TAGS,
   E_DUAL_STACK_LEECHERS: E_TWIN_LEECHERS,
   E_DUAL_STACK_SEEDERS: E_TWIN_SEEDERS,
-  PAGE,
+  UNITS_PER_PAGE,
   T_FLAGS,
   T_LEECHERS,
   T_SEEDERS,
-  TAGGED,
+  HAS_TAG_INDEX,
 } = layout
 
 /**
@@ -50,7 +50,7 @@ export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number)
         ? -1
         : form <= WHOLE_PAGE_KIND
           ? scanTags(family, set[at]!, sizeOf(set[at + 1]!), tag)
-          : (store.torrents[k + T_FLAGS]! & TAGGED) === 0
+          : (store.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) === 0
             ? scanLeaves(family, set, at, tag)
             : findInLeaves(store, k, family, set, at, tag)
     if (unit >= 0) return { unit, seeder: i === 1 }
@@ -67,7 +67,7 @@ function scanLeaves(family: Family, set: Int32Array, at: number, tag: number): n
   const depth = formOf(set[at + 1]!) - 32
   for (let slot = 0; slot < 1 << depth; ) {
     const page = directory.words[set[at]! + slot]!
-    const unit = scanTags(family, page * PAGE, pages.count(page), tag)
+    const unit = scanTags(family, page * UNITS_PER_PAGE, pages.count(page), tag)
     if (unit >= 0) return unit
     slot += 1 << Math.max(0, depth - pages.depth(page))
   }
@@ -92,7 +92,7 @@ function findInLeaves(
     // All index entries of a tag are in one leaf, because only the tag is hashed.
     setTagKey(tags, tag, 0)
     const leaf = tags.leafOf(extensions, e + E_TAGS, tags.hashKey())
-    first = leaf * PAGE
+    first = leaf * UNITS_PER_PAGE
     count = tags.pages.count(leaf)
   }
   const { words } = tags
@@ -100,7 +100,11 @@ function findInLeaves(
     if (words[q] !== tag) continue
     const hash = words[q + 1]! >>> 0
     const page = family.leafOf(set, at, hash)
-    for (let unit = page * PAGE + family.pages.count(page) - 1; unit >= page * PAGE; unit--)
+    for (
+      let unit = page * UNITS_PER_PAGE + family.pages.count(page) - 1;
+      unit >= page * UNITS_PER_PAGE;
+      unit--
+    )
       if (tagOf(family, unit) === tag && family.hashOf(unit) === hash) return unit
   }
   return -1
@@ -126,7 +130,7 @@ export function rememberTag(
   seeder: boolean,
   hash: number,
 ): boolean {
-  if ((store.torrents[k + T_FLAGS]! & TAGGED) === 0) {
+  if ((store.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) === 0) {
     if (hasPeerSetOfSize(store, k, TAG_INDEX_MIN_PEERS)) buildTagIndex(store, k)
   } else if (tag !== 0) addTag(store, k, tag, hash)
   if (tag === 0) return false
@@ -150,14 +154,14 @@ export function forgetTag(
   if (tag === 0) return
   const counterpart = findPeerByTag(store, k, !v6, tag)
   if (counterpart !== null) countDualStackPair(store, k, seeder, counterpart.seeder, -1)
-  if ((store.torrents[k + T_FLAGS]! & TAGGED) === 0) return
+  if ((store.torrents[k + T_FLAGS]! & HAS_TAG_INDEX) === 0) return
   const e = store.extensionOffsetOf(k)
   setTagKey(store.tags, tag, hash)
   const unit = store.tags.find(store.extensions, e + E_TAGS)
   if (unit >= 0) store.tags.remove(store.extensions, e + E_TAGS, unit)
   if (!hasPeerSetOfSize(store, k, TAG_INDEX_DROP_PEERS)) {
     store.tags.clear(store.extensions, e + E_TAGS)
-    store.torrents[k + T_FLAGS]! &= ~TAGGED
+    store.torrents[k + T_FLAGS]! &= ~HAS_TAG_INDEX
   }
 }
 
@@ -190,7 +194,7 @@ function buildTagIndex(store: Store, k: number): void {
     store.count('tag_index_full')
     return
   }
-  store.torrents[k + T_FLAGS]! |= TAGGED
+  store.torrents[k + T_FLAGS]! |= HAS_TAG_INDEX
   const add = (family: Family, set: Int32Array, at: number) =>
     family.each(set, at, (unit) => {
       const tag = tagOf(family, unit)

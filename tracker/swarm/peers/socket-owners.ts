@@ -1,12 +1,13 @@
 // Tracks which replica owns the connection of a WebSocket peer. A browser has no address, and its socket ends
 // with the replica process that holds it. Each member incarnation with such peers therefore gets an owner
-// slot, and each peer has one bit per owner. An owner ends when a later incarnation of the member
-// commits a batch, when the member is removed, or after OWNER_TIMEOUT_MS without a batch. Nothing is then
-// routed to it, and the sweep removes the peers that have no other owner. If all slots are taken, new peers
-// are rejected as in a full table.
+// slot, and each peer has one bit per owner. An owner ends when a later incarnation of the member commits a
+// batch, when the member is removed, or after OWNER_TIMEOUT_MS without a batch. Nothing is then routed to it,
+// and the sweep removes the peers that have no other owner. If all slots are taken, new peers are rejected as
+// in a full table.
 //
-// A slot has 4 words: member ID (low, high), incarnation and state. The state is 0 for a free slot, or LIVE |
-// the time bucket of the last batch, or ENDED | the number of sweep rounds until the slot can be reused.
+// A slot has 4 words: member ID (low, high), incarnation and state. The state is 0 for a free slot, or
+// OWNER_LIVE_FLAG | the time bucket of the last batch, or OWNER_ENDED_FLAG | the number of sweep rounds until
+// the slot can be reused.
 
 import {
   BUCKET_MS,

@@ -32,7 +32,7 @@ const {
   E_SEEDERS,
   E_TAGS,
   HAS_PRIVATE,
-  RECORD,
+  TORRENT_RECORD_WORDS,
   T_COMPLETED,
   T_EMPTY_SINCE,
   T_FLAGS,
@@ -358,16 +358,16 @@ export class Table {
     const s = this.store
     const c = s.control
     let number = c[C_TORRENT_FREE]! - 1
-    if (number >= 0) c[C_TORRENT_FREE] = s.torrents[number * RECORD + T_FREE]!
+    if (number >= 0) c[C_TORRENT_FREE] = s.torrents[number * TORRENT_RECORD_WORDS + T_FREE]!
     else {
       number = c[C_TORRENT_TOP]!
       if (number >= s.buffers.limits.torrents) return -1
       c[C_TORRENT_TOP] = number + 1
     }
-    const k = number * RECORD
+    const k = number * TORRENT_RECORD_WORDS
     this.beginWrite(k)
     for (let i = 0; i < 5; i++) s.torrents[k + i] = words[hash + i]!
-    for (let i = T_COMPLETED; i < RECORD; i++) s.torrents[k + i] = 0
+    for (let i = T_COMPLETED; i < TORRENT_RECORD_WORDS; i++) s.torrents[k + i] = 0
     s.torrents[k + T_STATE] = 1
     c[C_TORRENTS]!++
     this.endWrite(k)
@@ -406,7 +406,7 @@ export class Table {
   dropTorrent(k: number): void {
     const s = this.store
     this.beginWrite(k)
-    removeIndex(s, k / RECORD + 1)
+    removeIndex(s, k / TORRENT_RECORD_WORDS + 1)
     const e = s.extensionOffsetOf(k)
     for (const at of [T_LEECHERS, T_SEEDERS]) s.peers4.clear(s.torrents, k + at)
     if (e >= 0) {
@@ -414,13 +414,13 @@ export class Table {
       clearWebPeers(s, e)
       s.tags.clear(s.extensions, e + E_TAGS)
       s.extensions[e + E_FREE] = s.control[C_EXTENSION_FREE]!
-      s.control[C_EXTENSION_FREE] = e / RECORD + 1
+      s.control[C_EXTENSION_FREE] = e / TORRENT_RECORD_WORDS + 1
     }
     freePublication(s, k)
     s.torrents.fill(0, k, k + T_SEQUENCE)
-    s.torrents.fill(0, k + T_COMPLETED, k + RECORD)
+    s.torrents.fill(0, k + T_COMPLETED, k + TORRENT_RECORD_WORDS)
     s.torrents[k + T_FREE] = s.control[C_TORRENT_FREE]!
-    s.control[C_TORRENT_FREE] = k / RECORD + 1
+    s.control[C_TORRENT_FREE] = k / TORRENT_RECORD_WORDS + 1
     s.control[C_TORRENTS]!--
     this.endWrite(k)
   }
@@ -442,7 +442,7 @@ export class Table {
   beginWrite(k: number): void {
     const s = this.store
     if (s.cow.active) {
-      s.cow.beforeWrite(TORRENTS_BUFFER, k * 4, (k + RECORD) * 4)
+      s.cow.beforeWrite(TORRENTS_BUFFER, k * 4, (k + TORRENT_RECORD_WORDS) * 4)
       const e = s.extensionOffsetOf(k)
       if (e >= 0) s.guardExtension(e)
     }

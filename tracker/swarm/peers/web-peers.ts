@@ -88,7 +88,7 @@ function writeDetails(family: Family, unit: number, words: Int32Array, at: numbe
 
 /**
  * Removes `owner` from the peer in `peers6.key`. If no live owner remains, returns the peer, which the caller
- * must remove with `removeWeb` under the seqlock. Otherwise returns null.
+ * must remove with `removeWebUnit` under the seqlock. Otherwise returns null.
  */
 export function releaseOwner(
   store: Store,

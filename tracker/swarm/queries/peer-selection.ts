@@ -11,8 +11,8 @@ import * as layout from '../table/layout.ts'
 import * as pages from '../table/pages.ts'
 
 const { formOf, sizeOf, slotOf } = sets
-const { PAGE } = layout
-const { WHOLE } = pages
+const { UNITS_PER_PAGE } = layout
+const { WHOLE_PAGE_KIND } = pages
 
 /** Maximum number of leaves visited per set for one response. */
 const MAX_LEAVES = 256
@@ -102,9 +102,9 @@ export class PeerSelector {
     start: number,
     o: number,
   ): number {
-    if (formOf(word) > WHOLE)
+    if (formOf(word) > WHOLE_PAGE_KIND)
       return this.copyFromLeaves(f, root, formOf(word) - 32, count, nextRandom, start, o)
-    const n = Math.min(sizeOf(word), PAGE)
+    const n = Math.min(sizeOf(word), UNITS_PER_PAGE)
     const from = n <= count ? 0 : Math.imul(start, n) >> 16
     return this.bulkCopy
       ? this.copyIpv4Run(f, root, n, from, count, o)
@@ -126,11 +126,11 @@ export class PeerSelector {
     let d = o
     for (let leaves = 0, walked = 0, left = count; leaves < MAX_LEAVES && walked < slots; leaves++) {
       const page = f.directory.words[root + slot]!
-      const n = Math.min(f.pages.count(page), PAGE)
+      const n = Math.min(f.pages.count(page), UNITS_PER_PAGE)
       const from = leaves === 0 ? Math.imul(start, n) >> 16 : 0
       d = this.bulkCopy
-        ? this.copyIpv4Run(f, page * PAGE, n, from, left, d)
-        : this.copyRun(f, page * PAGE, n, from, left, d)
+        ? this.copyIpv4Run(f, page * UNITS_PER_PAGE, n, from, left, d)
+        : this.copyRun(f, page * UNITS_PER_PAGE, n, from, left, d)
       if (d === end) break
       left = (end - d) / f.keyLength
       const span = 1 << Math.max(0, depth - f.pages.depth(page))
@@ -168,7 +168,7 @@ export class PeerSelector {
     return (d >> 1) + 3
   }
 
-  /** Like `copyRun4`, but for either family and with a check of each peer. */
+  /** Like `copyIpv4Run`, but for either family and with a check of each peer. */
   private copyRun(f: Family, first: number, n: number, start: number, count: number, o: number): number {
     const { out } = this
     const u = f.units

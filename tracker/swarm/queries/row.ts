@@ -14,7 +14,7 @@ export class SwarmRow {
   leechers = 0
   completed = 0
   published = false
-  /** The publication in the format of `readWords`. Valid if `published` is true. */
+  /** The publication in the format of `readPublicationWords`. Valid if `published` is true. */
   readonly publication = new Int32Array(MAX_PUBLICATION_WORDS)
   /** The swarm's sequence number at the read. The swarm is unchanged as long as it still has this number. */
   sequence = 0

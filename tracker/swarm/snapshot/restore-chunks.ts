@@ -5,7 +5,7 @@
 // chunks before they are proposed.
 //
 // A chunk is a sequence of records. Each starts with these words:
-//   0     flags: MORE (continues the previous torrent), DETAILED (12 more words per peer)
+//   0     flags: CONTINUATION_FLAG (continues the previous torrent), HAS_DETAILS_FLAG (12 more words per peer)
 //   1-5   info_hash
 //   6     completed downloads
 //   7     time buckets since the last peer left + 1, 0 if there are peers
@@ -15,7 +15,7 @@
 //   11    age of the publication in seconds
 //
 // The publication follows, and then the peers, IPv4 first. Each peer has its address (1 or 4 words), `port <<
-// 16 | SEEDS | age in buckets`, its tag, and its details (0 or 12 words).
+// 16 | SEEDER_MASK | age in buckets`, its tag, and its details (0 or 12 words).
 
 import { tagOf } from '../peers/dual-stack.ts'
 import { DETAIL_WORDS } from '../table/change.ts'
@@ -43,7 +43,7 @@ const MAX_CHUNK_WORDS = 32 * 1024
 export const RECORD_HEADER_WORDS = 12
 export const CONTINUATION_FLAG = 1
 export const HAS_DETAILS_FLAG = 2
-/** SEEDS and AGE are masks for the word after a peer's address. */
+/** SEEDER_MASK and AGE_MASK are masks for the word after a peer's address. */
 export const SEEDER_MASK = 0x8000
 export const AGE_MASK = 0x7fff
 /** Age in time buckets beyond which a peer has expired under any settings. */

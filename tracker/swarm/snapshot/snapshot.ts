@@ -2,9 +2,10 @@
 // order, 64 KiB per chunk, and all-zero chunks are omitted. Members at the same applied index produce
 // identical bytes.
 //
-// A chunk has a five-word header: magic, buffer number (or FIRST or LAST), block number, data length in
-// bytes, and checksum. The data follows, padded to a multiple of 4 bytes. The FIRST chunk holds a JSON
-// manifest with the limits and the used bytes per buffer. The LAST chunk holds the number of chunks.
+// A chunk has a five-word header: magic, buffer number (or FIRST_CHUNK_MARKER or LAST_CHUNK_MARKER), block
+// number, data length in bytes, and checksum. The data follows, padded to a multiple of 4 bytes. The
+// FIRST_CHUNK_MARKER chunk holds a JSON manifest with the limits and the used bytes per buffer. The
+// LAST_CHUNK_MARKER chunk holds the number of chunks.
 
 import { outgrownIndex } from '../peers/torrent-index.ts'
 import { ClusterVersionUnsupported, MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
@@ -32,7 +33,10 @@ import { BUFFER_NAMES, type Store } from '../table/store.ts'
 const MAGIC = 0x534b4350 // "SKCP"
 const FIRST_CHUNK_MARKER = 0xf1
 const LAST_CHUNK_MARKER = 0xf2
-/** Buffer number of a staged restore chunk (staging.ts). These follow LAST and are not part of the table. */
+/**
+ * Buffer number of a staged restore chunk (staging.ts). These follow LAST_CHUNK_MARKER and are not part of
+ * the table.
+ */
 export const STAGED_CHUNK_MARKER = 0xf3
 const CHUNK_HEADER_BYTES = 20
 

@@ -5,7 +5,7 @@
 //
 // Values of `form`:
 //   0           empty
-//   1-12        a block of CAP_OF[form] units at `root`
+//   1-12        a block of CAPACITY_BY_KIND[form] units at `root`
 //   32 + depth  a directory at `root`, indexed by the top `depth` bits of the unit's hash
 
 import { DETAIL_WORDS } from './change.ts'
@@ -15,7 +15,7 @@ import type { Hashing } from './hashing.ts'
 import * as layout from './layout.ts'
 import { CAPACITY_BY_KIND, type Pages, WHOLE_PAGE_KIND } from './pages.ts'
 
-const { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, PAGE } = layout
+const { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, UNITS_PER_PAGE } = layout
 
 const SIZE_MASK = (1 << 26) - 1
 const MAX_DEPTH = 24
@@ -77,7 +77,7 @@ export class Family {
     this.view = new DataView(options.units)
     this.details = new Int32Array(options.details ?? new SharedArrayBuffer(0))
     this.pages = options.pages
-    this.highUnits = (1 << (32 - Math.clz32((options.pages.limit * PAGE - 1) >>> 25))) - 1
+    this.highUnits = (1 << (32 - Math.clz32((options.pages.limit * UNITS_PER_PAGE - 1) >>> 25))) - 1
     this.directory = options.directory
     this.control = options.control
     this.hashing = options.hashing
@@ -110,9 +110,9 @@ export class Family {
     const word = set[at + 1]!
     const form = formOf(word)
     if (form === 0) return -1
-    if (form <= WHOLE_PAGE_KIND) return this.scanForKey(root, Math.min(sizeOf(word), PAGE))
+    if (form <= WHOLE_PAGE_KIND) return this.scanForKey(root, Math.min(sizeOf(word), UNITS_PER_PAGE))
     const page = this.leafOf(set, at, this.hashKey())
-    return this.scanForKey(page * PAGE, Math.min(this.pages.count(page), PAGE))
+    return this.scanForKey(page * UNITS_PER_PAGE, Math.min(this.pages.count(page), UNITS_PER_PAGE))
   }
 
   /** Compares the end of the key first, because peers from one network share a prefix. */
@@ -156,10 +156,10 @@ export class Family {
     if (form > WHOLE_PAGE_KIND) {
       const hash = this.hashing.peer4(address, port)
       const page = this.directory.words[first + slotOf(hash, form - 32)]!
-      first = page * PAGE
+      first = page * UNITS_PER_PAGE
       n = this.pages.count(page)
     }
-    if (n > PAGE) n = PAGE
+    if (n > UNITS_PER_PAGE) n = UNITS_PER_PAGE
     const end = first + n
     const tail = (address >>> 16) | (port << 16)
     for (let unit = this.seek(first, end, 1, tail); unit >= 0; unit = this.seek(unit + 1, end, 1, tail))
@@ -218,9 +218,9 @@ export class Family {
       return
     }
     const hash = this.hashOf(unit)
-    const page = Math.floor(unit / PAGE)
+    const page = Math.floor(unit / UNITS_PER_PAGE)
     const count = this.pages.count(page) - 1
-    this.moveUnits(page * PAGE + count, unit, 1)
+    this.moveUnits(page * UNITS_PER_PAGE + count, unit, 1)
     this.pages.setLeaf(page, count, this.pages.depth(page))
     set[at + 1] = (word & ~SIZE_MASK) | size
     if (size <= MERGE_THRESHOLD) this.collapseToBlock(set, at)
@@ -285,7 +285,7 @@ export class Family {
       for (let i = 0; i < n; i++) visit(set[at]! + i)
     } else
       this.eachLeaf(set, at, (page) => {
-        for (let i = 0, n = this.pages.count(page); i < n; i++) visit(page * PAGE + i)
+        for (let i = 0, n = this.pages.count(page); i < n; i++) visit(page * UNITS_PER_PAGE + i)
       })
   }
 
@@ -360,7 +360,7 @@ export class Family {
       return false
     }
     const size = sizeOf(set[at + 1]!)
-    this.moveUnits(set[at]!, page * PAGE, size)
+    this.moveUnits(set[at]!, page * UNITS_PER_PAGE, size)
     this.pages.setLeaf(page, size, 0)
     this.pages.free(set[at]!, WHOLE_PAGE_KIND)
     this.directory.guardWords(offset, 1)
@@ -376,9 +376,9 @@ export class Family {
       const depth = formOf(set[at + 1]!) - 32
       const page = this.directory.words[set[at]! + slotOf(hash, depth)]!
       const count = this.pages.count(page)
-      if (count < PAGE) {
+      if (count < UNITS_PER_PAGE) {
         this.pages.setLeaf(page, count + 1, this.pages.depth(page))
-        return page * PAGE + count
+        return page * UNITS_PER_PAGE + count
       }
       if (this.pages.depth(page) === depth && !this.doubleDirectory(set, at)) return -1
       if (!this.splitLeaf(set, at, page, hash)) return -1
@@ -412,10 +412,11 @@ export class Family {
     if (sibling < 0) return false
     let stay = 0
     let gone = 0
-    for (let i = 0; i < PAGE; i++) {
-      const unit = page * PAGE + i
-      if (((this.hashOf(unit) >>> (31 - local)) & 1) === 1) this.moveUnits(unit, sibling * PAGE + gone++, 1)
-      else this.moveUnits(unit, page * PAGE + stay++, 1)
+    for (let i = 0; i < UNITS_PER_PAGE; i++) {
+      const unit = page * UNITS_PER_PAGE + i
+      if (((this.hashOf(unit) >>> (31 - local)) & 1) === 1)
+        this.moveUnits(unit, sibling * UNITS_PER_PAGE + gone++, 1)
+      else this.moveUnits(unit, page * UNITS_PER_PAGE + stay++, 1)
     }
     this.pages.setLeaf(page, stay, local + 1)
     this.pages.setLeaf(sibling, gone, local + 1)
@@ -441,7 +442,7 @@ export class Family {
     const a = this.pages.count(page)
     const b = this.pages.count(buddy)
     if (this.pages.depth(buddy) !== local || a + b > MERGE_THRESHOLD) return
-    this.moveUnits(buddy * PAGE, page * PAGE + a, b)
+    this.moveUnits(buddy * UNITS_PER_PAGE, page * UNITS_PER_PAGE + a, b)
     this.pages.setLeaf(page, a + b, local - 1)
     this.pages.freeLeaf(buddy)
     const first = (mine & ~1) * span
@@ -460,7 +461,7 @@ export class Family {
     let filled = 0
     this.eachLeaf(set, at, (page) => {
       const n = this.pages.count(page)
-      this.moveUnits(page * PAGE, unit + filled, n)
+      this.moveUnits(page * UNITS_PER_PAGE, unit + filled, n)
       filled += n
     })
     this.eachLeaf(set, at, (page) => this.pages.freeLeaf(page))

@@ -3,7 +3,7 @@
 // shared memory, so equal logs give equal bytes.
 //
 // Metadata words of a page:
-//   0    kind | count << 8 | depth << 16; kind is 0 (free), 1-12 (blocks of CAPS[kind - 1]) or 31 (leaf)
+//   0    kind | count << 8 | depth << 16; kind is 0 (free), 1-12 (blocks of BLOCK_CAPACITIES[kind - 1]) or 31 (leaf)
 //   1-2  bit mask of free blocks
 //   3    next page + 1 in the list of partly used or free pages
 //   4    previous page + 1
@@ -11,15 +11,18 @@
 import type { CopyOnWrite } from './cow.ts'
 import * as layout from './layout.ts'
 
-const { C_FAMILIES, F_FREE, F_PARTIAL, F_TOP, FAMILY_WORDS, PAGE, PAGE_WORDS } = layout
+const { C_FAMILIES, F_FREE, F_PARTIAL, F_TOP, FAMILY_WORDS, UNITS_PER_PAGE, PAGE_WORDS } = layout
 
-/** CAPS[k] is the number of units in a block of kind k + 1. */
+/** BLOCK_CAPACITIES[k] is the number of units in a block of kind k + 1. */
 const BLOCK_CAPACITIES = [1, 2, 3, 4, 6, 8, 10, 12, 16, 21, 32, 64] as const
 export const WHOLE_PAGE_KIND = BLOCK_CAPACITIES.length
 const LEAF_PAGE_KIND = 31
-/** CAPS as a typed array, indexed by kind. */
+/** BLOCK_CAPACITIES as a typed array, indexed by kind. */
 export const CAPACITY_BY_KIND = Uint8Array.from([0, ...BLOCK_CAPACITIES])
-const BLOCKS_PER_PAGE_BY_KIND = Uint8Array.from([0, ...BLOCK_CAPACITIES.map((c) => Math.floor(PAGE / c))])
+const BLOCKS_PER_PAGE_BY_KIND = Uint8Array.from([
+  0,
+  ...BLOCK_CAPACITIES.map((c) => Math.floor(UNITS_PER_PAGE / c)),
+])
 
 export class Pages {
   declare readonly words: Int32Array<SharedArrayBuffer>
@@ -97,15 +100,15 @@ export class Pages {
     const bit = 31 - Math.clz32(mask & -mask)
     this.words[w + half] = mask & ~(1 << bit)
     if (this.words[w + 1] === 0 && this.words[w + 2] === 0) this.unlink(page, kind)
-    return page * PAGE + (half === 1 ? bit : bit + 32) * CAPACITY_BY_KIND[kind]!
+    return page * UNITS_PER_PAGE + (half === 1 ? bit : bit + 32) * CAPACITY_BY_KIND[kind]!
   }
 
   /** Frees a block, and also its page if that becomes empty. */
   free(unit: number, kind: number): void {
-    const page = Math.floor(unit / PAGE)
+    const page = Math.floor(unit / UNITS_PER_PAGE)
     this.guardWords(page)
     const w = page * PAGE_WORDS
-    const slot = (unit - page * PAGE) / CAPACITY_BY_KIND[kind]!
+    const slot = (unit - page * UNITS_PER_PAGE) / CAPACITY_BY_KIND[kind]!
     const wasFull = this.words[w + 1] === 0 && this.words[w + 2] === 0
     if (slot < 32) this.words[w + 1]! |= 1 << slot
     else this.words[w + 2]! |= 1 << (slot - 32)

@@ -4,7 +4,7 @@
 // log.
 //
 // Publication record in the log, in words:
-//   0     name length in bytes (bits 0-7), PRIVATE, BY_TOKEN
+//   0     name length in bytes (bits 0-7), PRIVATE_FLAG, BY_TOKEN_FLAG
 //   1-5   info_hash
 //   6-7   size in bytes (low, high)
 //   8     piece length in bytes, 0 if unknown
@@ -192,8 +192,8 @@ export const PUBLISHED_PUBLIC = 1
 const PUBLISHED_PRIVATE = 2
 
 /**
- * Returns OPEN, CLOSED (private, BEP 27) or UNPUBLISHED. The same consistency rule applies as for
- * `readPublication`.
+ * Returns PUBLISHED_PUBLIC, PUBLISHED_PRIVATE (private, BEP 27) or UNPUBLISHED. The same consistency rule
+ * applies as for `readPublication`.
  */
 export function publicationKind(store: Store, k: number): number {
   const word = store.publications[(store.torrents[k + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS + 1]
@@ -218,7 +218,7 @@ export function readPublication(store: Store, k: number): Publication | null {
   return readPublicationWords(store, k, words) ? decodePublication(words) : null
 }
 
-/** Size of the output of `readWords`: a log record whose word 1 holds the publication time. */
+/** Size of the output of `readPublicationWords`: a log record whose word 1 holds the publication time. */
 export const MAX_PUBLICATION_WORDS = HEAD_WORDS + 64
 
 /**
@@ -247,7 +247,7 @@ export function readPublicationWords(store: Store, k: number, to: Int32Array): b
   return true
 }
 
-/** Decodes the output of `readWords`. */
+/** Decodes the output of `readPublicationWords`. */
 export const decodePublication = (words: Int32Array<ArrayBuffer>): Publication => ({
   name: decodeName(words),
   sizeBytes: (BigInt(words[7]! >>> 0) << 32n) | BigInt(words[6]! >>> 0),

@@ -39,8 +39,8 @@ const {
   E_DUAL_STACK_SEEDERS: E_TWIN_SEEDERS,
   E_WEB_LEECHERS,
   E_WEB_SEEDERS,
-  PAGE,
-  RECORD,
+  UNITS_PER_PAGE,
+  TORRENT_RECORD_WORDS,
   T_COMPLETED,
   T_EXTENSION,
   T_LEECHERS,
@@ -202,7 +202,7 @@ export class Store {
     for (let n = 0; n < MAX_PROBES; n++) {
       const entry = index[base + slot]!
       if (entry === 0) return -1
-      const k = (entry - 1) * RECORD
+      const k = (entry - 1) * TORRENT_RECORD_WORDS
       if (entry > 0 && T[k] === words[at] && this.hasInfoHash(k, words, at)) return k
       slot = (slot + 1) & mask
     }
@@ -216,7 +216,9 @@ export class Store {
 
   /** Returns the offset of a torrent's extension record, or -1 if it has none. */
   extensionOffsetOf(k: number): number {
-    return this.torrents[k + T_EXTENSION]! === 0 ? -1 : (this.torrents[k + T_EXTENSION]! - 1) * RECORD
+    return this.torrents[k + T_EXTENSION]! === 0
+      ? -1
+      : (this.torrents[k + T_EXTENSION]! - 1) * TORRENT_RECORD_WORDS
   }
 
   /**
@@ -228,21 +230,21 @@ export class Store {
     if (has >= 0) return has
     const c = this.control
     let number = c[C_EXTENSION_FREE]! - 1
-    if (number >= 0) c[C_EXTENSION_FREE] = this.extensions[number * RECORD + E_FREE]!
+    if (number >= 0) c[C_EXTENSION_FREE] = this.extensions[number * TORRENT_RECORD_WORDS + E_FREE]!
     else {
       number = c[C_EXTENSION_TOP]!
       if (number >= this.buffers.limits.extensions) return -1
       c[C_EXTENSION_TOP] = number + 1
     }
-    this.guardExtension(number * RECORD)
-    this.extensions.fill(0, number * RECORD, (number + 1) * RECORD)
+    this.guardExtension(number * TORRENT_RECORD_WORDS)
+    this.extensions.fill(0, number * TORRENT_RECORD_WORDS, (number + 1) * TORRENT_RECORD_WORDS)
     this.torrents[k + T_EXTENSION] = number + 1
-    return number * RECORD
+    return number * TORRENT_RECORD_WORDS
   }
 
   /** Call before modifying an extension record. Replica thread only. */
   guardExtension(e: number): void {
-    if (this.cow.active) this.cow.beforeWrite(EXTENSIONS_BUFFER, e * 4, (e + RECORD) * 4)
+    if (this.cow.active) this.cow.beforeWrite(EXTENSIONS_BUFFER, e * 4, (e + TORRENT_RECORD_WORDS) * 4)
   }
 
   /** Increments a replicated event counter. Replica thread only. */
@@ -326,7 +328,9 @@ export class Store {
     const { torrents, pages4, pages6 } = this.buffers.limits
     const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL_FRACTION
     if (full(this.control[C_TORRENTS]!, torrents)) return true
-    return full(this.peers4.inUse, pages4 * PAGE) || full(this.peers6.inUse, pages6 * PAGE)
+    return (
+      full(this.peers4.inUse, pages4 * UNITS_PER_PAGE) || full(this.peers6.inUse, pages6 * UNITS_PER_PAGE)
+    )
   }
 
   counters(): Record<Counter, number> {
@@ -337,12 +341,12 @@ export class Store {
   get bytesInUse(): number {
     const unit = this.buffers.limits.details ? 48 : 0
     return (
-      this.control[C_TORRENTS]! * RECORD * 4 +
+      this.control[C_TORRENTS]! * TORRENT_RECORD_WORDS * 4 +
       2 ** this.control[C_INDEX_LEVEL]! * 4 +
       this.peers4.pages.highWaterMark * 64 * (12 + unit) +
       this.peers6.pages.highWaterMark * 64 * (24 + unit) +
       this.tags.pages.highWaterMark * 64 * 8 +
-      this.control[C_PUBLICATION_TOP]! * RECORD * 4 +
+      this.control[C_PUBLICATION_TOP]! * TORRENT_RECORD_WORDS * 4 +
       this.control[C_CREDENTIALS + 1]! * CREDENTIAL_WORDS * 4 +
       this.control[C_ACCOUNTS]! * ACCOUNT_WORDS * 4
     )
