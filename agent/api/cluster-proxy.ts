@@ -92,11 +92,11 @@ export class ClusterProxy {
     )
     const clientClosed = (): void => void upstreamRequest.destroy()
     socket.once('close', clientClosed)
-    upstreamRequest.on('upgrade', ({ headers: upstreamResponse }, upstream, upstreamHead) => {
+    upstreamRequest.on('upgrade', ({ headers: upstreamHeaders }, upstream, upstreamHead) => {
       upstreamRequest.setTimeout(0)
       upstream.setTimeout(0)
       const fields = ['upgrade', 'connection', 'sec-websocket-accept', 'sec-websocket-protocol']
-      const lines = fields.map((name) => `${name}: ${String(upstreamResponse[name])}\r\n`)
+      const lines = fields.map((name) => `${name}: ${String(upstreamHeaders[name])}\r\n`)
       socket.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('')}\r\n`)
       socket.write(upstreamHead)
       upstream.write(head)

@@ -30,12 +30,12 @@ export class NetworkChangeDetector {
   }
 }
 
-/** Calls `addressChanged` after a suspend or address change. Returns a function that stops watching. */
-export function watchNetworkChanges(addressChanged: () => void): () => void {
+/** Calls `onChange` after a suspend or address change. Returns a function that stops watching. */
+export function watchNetworkChanges(onChange: () => void): () => void {
   const moves = new NetworkChangeDetector()
   const poll = async (): Promise<void> => {
     const sourceAddresses = await Promise.all([sourceAddress(4), sourceAddress(6)])
-    if (moves.observe(sourceAddresses.join(' ').trim(), Date.now(), performance.now())) addressChanged()
+    if (moves.observe(sourceAddresses.join(' ').trim(), Date.now(), performance.now())) onChange()
   }
   void poll()
   const timer = setInterval(() => void poll(), POLL_INTERVAL_MS)

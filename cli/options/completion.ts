@@ -50,9 +50,8 @@ export function completionScript<C>(shell: string, program: CompletionSpec<C>): 
 const subcommandEntries = <C>({ subcommands }: CompletionSpec<C>): [string, readonly string[]][] =>
   Object.entries({ ...subcommands, completion: SHELLS })
 
-const extraFlagEntries = <C>({
-  extraFlags: extraFlagCases,
-}: CompletionSpec<C>): [string, readonly ExtraFlag[]][] => Object.entries(extraFlagCases ?? {})
+const extraFlagEntries = <C>({ extraFlags }: CompletionSpec<C>): [string, readonly ExtraFlag[]][] =>
+  Object.entries(extraFlags ?? {})
 
 /** Returns the subcommands, separated by spaces. An empty result means that files are completed. */
 const subcommandsOf = (words: readonly string[]): string =>

@@ -241,12 +241,12 @@ function mergeFileRows(before: Details | null, { files }: Details): Pick<Details
   return { files: merged }
 }
 
-function applyChanges({ changed: onStateChange, removed }: TransferChanges): void {
+function applyChanges({ changed, removed }: TransferChanges): void {
   agent.value = transfers.agent
   const { order } = selection.peek()
   let moved = removed.length > 0
   for (const infoHash of removed) rowSignals.delete(infoHash)
-  for (const infoHash of onStateChange) {
+  for (const infoHash of changed) {
     const row = transfers.torrents.get(infoHash)!
     const known = rowSignals.get(infoHash)
     moved ||= known === undefined || affectsOrder(known.peek(), row, order)

@@ -38,9 +38,9 @@ class HugePages {
    * Collapses the whole huge pages within each view. It does one at a time, because the Raft log needs the
    * other threads of Node's pool.
    */
-  async collapse(getFilledRanges: readonly ArrayBufferView[]): Promise<void> {
+  async collapse(ranges: readonly ArrayBufferView[]): Promise<void> {
     const { pageBytes, tried } = this
-    for (const view of getFilledRanges) {
+    for (const view of ranges) {
       if (view.byteLength < pageBytes) continue
       const from = addressOf(view)
       const last = from + view.byteLength - pageBytes

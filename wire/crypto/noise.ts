@@ -78,10 +78,10 @@ class SymmetricState {
   }
 
   /** Mixes in a Diffie-Hellman result. Throws if the public key is invalid. */
-  mixKey(secret: Uint8Array, responderCipher: Uint8Array): void {
+  mixKey(secret: Uint8Array, publicKey: Uint8Array): void {
     const keys = hkdf(
       sha256,
-      x25519.getSharedSecret(secret, responderCipher),
+      x25519.getSharedSecret(secret, publicKey),
       this.chainingKey,
       undefined,
       2 * KEY_BYTES,

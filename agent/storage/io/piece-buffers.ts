@@ -176,13 +176,13 @@ export class PieceBuffers {
     const partial = this.partialPieces.get(piece)
     if (partial === undefined) return
     this.detach(partial)
-    const cleanUp = partial.writing.then(
+    const writesSettled = partial.writing.then(
       () => this.free(partial),
       () => this.free(partial),
     )
-    this.discardedPieceWrites.set(piece, cleanUp)
-    void cleanUp.then(
-      () => this.discardedPieceWrites.get(piece) === cleanUp && this.discardedPieceWrites.delete(piece),
+    this.discardedPieceWrites.set(piece, writesSettled)
+    void writesSettled.then(
+      () => this.discardedPieceWrites.get(piece) === writesSettled && this.discardedPieceWrites.delete(piece),
     )
   }
 

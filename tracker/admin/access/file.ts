@@ -162,8 +162,10 @@ function watchFolders(
  * cluster.
  */
 export async function readCommittedDigest({ digestPath, clusterId }: DigestLocation): Promise<string> {
-  const [entryType, digest = ''] = (await readFile(digestPath, 'utf8').catch(() => '')).trim().split(' ')
-  return entryType === clusterId ? digest : ''
+  const [storedClusterId, digest = ''] = (await readFile(digestPath, 'utf8').catch(() => ''))
+    .trim()
+    .split(' ')
+  return storedClusterId === clusterId ? digest : ''
 }
 
 export const saveCommittedDigest = (

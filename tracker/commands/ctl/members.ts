@@ -160,8 +160,8 @@ const eventLine = ({
 }: EventsResponse): string => {
   const label = memberNumber === 0 ? '' : `, ID ${memberNumber}`
   const memberText = memberId === 0n ? '' : `: ${memberName}${label}`
-  const parseDurationMs = at.replace('T', ' ').replace('Z', '')
-  return `${parseDurationMs}  term ${String(term).padEnd(4)}  ${kind}${memberText}${detail === '' ? '' : ` (${detail})`}`
+  const time = at.replace('T', ' ').replace('Z', '')
+  return `${time}  term ${String(term).padEnd(4)}  ${kind}${memberText}${detail === '' ? '' : ` (${detail})`}`
 }
 
 const CUTS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }

@@ -65,8 +65,8 @@ export const decideRequest = (v: ClusterView, request: MembershipRequest): Membe
     const id = resolveMemberId(v, text)
     if (typeof id === 'string') {
       // Removal is idempotent, because the client may have missed the first response.
-      const removedMembers = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
-      return request.kind === 'remove' && removedMembers ? doneStep(id) : rejectStep(id)
+      const wasRemoved = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
+      return request.kind === 'remove' && wasRemoved ? doneStep(id) : rejectStep(id)
     }
     if (!ids.includes(id)) ids.push(id)
   }
@@ -98,10 +98,10 @@ const decideAdd = (v: ClusterView, r: Extract<MembershipRequest, { kind: 'add' }
     return rejectPermanently(
       `invalid member address "${r.address}": use the host:port at which other replicas can reach the replica port`,
     )
-  const removedMembers = v.directory.removed.find((m) => m.id === r.id)
-  if (removedMembers !== undefined)
+  const removed = v.directory.removed.find((m) => m.id === r.id)
+  if (removed !== undefined)
     return rejectPermanently(
-      `member ${r.id} ("${removedMembers.name}") was removed by log entry ${removedMembers.index}, and member IDs are never reused: ` +
+      `member ${r.id} ("${removed.name}") was removed by log entry ${removed.index}, and member IDs are never reused: ` +
         'delete the data directory of that replica and start it with --join to add it as a new member',
     )
   const numberField = numberForNewMember(v, r.name, r.number ?? 0)

@@ -137,7 +137,7 @@ const PRIVATE_TRACKER_NOTICE = `<p>This tracker is private: each user has person
 
 /** Renders the start page. Statistics that are missing from `stats` are left out. */
 export function startPage(urls: readonly string[], version: string, ready: Probe, stats: Stats): string {
-  const formatValue = [
+  const statKeys = [
     'name',
     'id',
     'role',
@@ -149,7 +149,7 @@ export function startPage(urls: readonly string[], version: string, ready: Probe
     'leechers',
     'responsesPerSecond',
   ]
-  const rows = [...formatValue, 'intervalSeconds', 'uptimeSeconds'].filter((key) => key in stats)
+  const rows = [...statKeys, 'intervalSeconds', 'uptimeSeconds'].filter((key) => key in stats)
   return page(
     'Skep: a BitTorrent tracker',
     `<h1>Skep</h1>
