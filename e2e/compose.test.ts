@@ -9,7 +9,7 @@ import { newCommand } from '@skep/cli/command.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import type { OptionTable } from '@skep/cli/options/options.ts'
 import { parse } from 'yaml'
-import { TABLE as TRACKER } from '../tracker/config/table.ts'
+import { OPTION_TABLE as TRACKER } from '../tracker/config/table.ts'
 
 type Service = {
   readonly command?: readonly string[]

@@ -29,15 +29,15 @@ export type OperatorConfig = {
 
 const DNS_LABEL = /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/
 
-const name = (limits: string, isValid: (text: string) => boolean): OptionType<string> => ({
+const nameOptionType = (limits: string, isValid: (text: string) => boolean): OptionType<string> => ({
   placeholder: 'name',
   limits,
   schema: v.pipe(v.string(), v.check(isValid)),
   format: (value) => value,
 })
-const OBJECT_NAME = name('a valid Kubernetes name', (text) => text === '' || DNS_LABEL.test(text))
+const OBJECT_NAME = nameOptionType('a valid Kubernetes name', (text) => text === '' || DNS_LABEL.test(text))
 
-const TABLE: OptionTable<OperatorConfig> = {
+const OPTION_TABLE: OptionTable<OperatorConfig> = {
   prefix: 'SKEP_OPERATOR',
   programs: 'skep operator',
   otherVariables: ['SKEP_OPERATOR_CONFIG'],
@@ -54,7 +54,7 @@ const TABLE: OptionTable<OperatorConfig> = {
     imageRepository: {
       flag: 'image-repository',
       group: 'reconcile',
-      type: name('a repository such as registry.example/skep', (text) => !/\s/.test(text)),
+      type: nameOptionType('a repository such as registry.example/skep', (text) => !/\s/.test(text)),
       default: '',
       defaultText: 'none',
       description: "Image repository for TrackerClusters that do not set one. Usually the operator's own.",
@@ -130,5 +130,9 @@ export function readConfig(
     'skep operator',
     'Runs the Kubernetes operator, which reconciles TrackerCluster, TorrentPolicy and TrackerBackup resources.',
   )
-  return resolveConfig(addFlags(command, TABLE).parse([...args], { from: 'user' }), TABLE, environment)
+  return resolveConfig(
+    addFlags(command, OPTION_TABLE).parse([...args], { from: 'user' }),
+    OPTION_TABLE,
+    environment,
+  )
 }

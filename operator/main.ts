@@ -22,22 +22,22 @@ import { controlClients, liveMembers } from './controller/members.ts'
 import { reconcilePolicy } from './controller/policy.ts'
 import { type ReconcileResult, reasonOf, reconcile } from './controller/reconcile.ts'
 import { syncSettings } from './controller/settings.ts'
-import { keyOf, keysToReconcile, partsOf, startWorkers } from './controller/workers.ts'
+import { keyOf, keysToReconcile, parseQueueKey, startWorkers } from './controller/workers.ts'
 import { type LiveApi, liveApi } from './kube/api.ts'
 import { type Kube, openKube } from './kube/client.ts'
 import { REAL_CLOCK } from './kube/clock.ts'
-import { elect } from './kube/leader-elector.ts'
+import { runLeaderElection } from './kube/leader-elector.ts'
 import { newQueue, type Queue } from './kube/queue.ts'
 import { STALE_AFTER_MS } from './kube/watch.ts'
 import { type Metrics, newMetrics } from './metrics.ts'
 
 /** Grace period for running reconciles after a stop signal. */
-const STOP_MS = 10_000
+const SHUTDOWN_TIMEOUT_MS = 10_000
 /** Liveness fails if a watch has neither received data nor retried for this long. */
-const STUCK_MS = 2 * STALE_AFTER_MS
+const WATCH_STUCK_AFTER_MS = 2 * STALE_AFTER_MS
 
 export async function operatorCommand(args: string[]): Promise<number> {
-  const job = args[0] === undefined ? undefined : JOBS[args[0]]
+  const job = args[0] === undefined ? undefined : JOB_COMMANDS[args[0]]
   if (job !== undefined) return await (await job())(args.slice(1))
   try {
     const { config, configText } = readConfig(args, process.env)
@@ -45,25 +45,25 @@ export async function operatorCommand(args: string[]): Promise<number> {
       process.stdout.write(configText)
       return OK
     }
-    return await operate(config)
+    return await runOperator(config)
   } catch (error) {
     return reportError(error, 'skep operator')
   }
 }
 
 /** Subcommands that run in Job pods. */
-const JOBS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<number>>>> = {
-  'backup-run': async () => (await import('./jobs/backup.ts')).backupRun,
-  'restore-run': async () => (await import('./jobs/backup.ts')).restoreRun,
-  'purge-run': async () => (await import('./jobs/purge.ts')).purgeRun,
+const JOB_COMMANDS: Readonly<Record<string, () => Promise<(args: string[]) => Promise<number>>>> = {
+  'backup-run': async () => (await import('./jobs/backup.ts')).runBackupJob,
+  'restore-run': async () => (await import('./jobs/backup.ts')).runRestoreJob,
+  'purge-run': async () => (await import('./jobs/purge.ts')).runPurgeJob,
   crds: async () => (await import('./jobs/hooks.ts')).crdsCommand,
   'delete-cluster': async () => (await import('./jobs/hooks.ts')).deleteClusterCommand,
 }
 
-async function operate(config: OperatorConfig): Promise<number> {
+async function runOperator(config: OperatorConfig): Promise<number> {
   const log = openLogger({ level: config.logLevel, format: 'json', name: 'operator' })
   const stop = new AbortController()
-  const stopReason = onSignals(stop, log)
+  const stopReason = stopOnSignals(stop, log)
   let kube: Kube
   try {
     kube = openKube()
@@ -113,12 +113,12 @@ async function operate(config: OperatorConfig): Promise<number> {
     return working.ended
   }
   const code = config.leaderElect
-    ? await whileLeading(kube, config, stop, log, startReconciling)
+    ? await runWhileLeader(kube, config, stop, log, startReconciling)
     : await runWithoutElection(startReconciling)
   stop.abort()
   metrics.setLeader(false)
   // After losing the Lease, exit immediately without waiting.
-  if (code === OK) await Promise.race([watching, sleep(STOP_MS)])
+  if (code === OK) await Promise.race([watching, sleep(SHUTDOWN_TIMEOUT_MS)])
   server?.close()
   log.info({ reason: stopReason() }, 'stopped')
   return code
@@ -133,7 +133,7 @@ const runWithoutElection = async (startReconciling: () => Promise<void>): Promis
  * Runs the workers while this process holds the Lease. Returns a failure code if the Lease is lost, because
  * running reconciles must not continue alongside a new leader.
  */
-const whileLeading = async (
+const runWhileLeader = async (
   kube: Kube,
   config: OperatorConfig,
   stop: AbortController,
@@ -146,10 +146,10 @@ const whileLeading = async (
   let working: Promise<void> | null = null
   // Hold the Lease until the last reconcile has finished.
   stop.signal.addEventListener('abort', () => {
-    Promise.race([working ?? Promise.resolve(), sleep(STOP_MS)]).then(() => released.abort())
+    Promise.race([working ?? Promise.resolve(), sleep(SHUTDOWN_TIMEOUT_MS)]).then(() => released.abort())
   })
   const election = { namespace, lease: config.lease, identity }
-  const end = await elect(kube, election, REAL_CLOCK, released.signal, (isLeader, holder) => {
+  const end = await runLeaderElection(kube, election, REAL_CLOCK, released.signal, (isLeader, holder) => {
     log.info(
       { holder, lease: config.lease },
       isLeader ? 'acquired the leader lease' : 'another operator holds the leader lease',
@@ -181,7 +181,7 @@ const newContext = (api: LiveApi, repository: string): { context: ReconcileConte
 const reconcilerOf =
   (context: ReconcileContext, lists: AccessLists, metrics: Metrics, log: Logger) =>
   async (key: string): Promise<number | null> => {
-    const { kind, namespace, name } = partsOf(key)
+    const { kind, namespace, name } = parseQueueKey(key)
     const cluster = `${namespace}/${name}`
     const from = performance.now()
     const record = (result: 'done' | 'failed', outcome: ReconcileResult): void =>
@@ -246,7 +246,7 @@ const listen = async (
     return await startProbeServer(config.metricsHost, config.metricsPort, {
       live: () => {
         // An unreachable API server does not fail liveness, since a restart would not help.
-        const stuck = api.caches.find((c) => c.idleMs() > STUCK_MS)
+        const stuck = api.caches.find((c) => c.idleMs() > WATCH_STUCK_AFTER_MS)
         return stuck === undefined
           ? ''
           : `the watch of ${stuck.target.kind} has been stalled for ${Math.round(stuck.idleMs() / 1000)} s`
@@ -265,7 +265,7 @@ const listen = async (
  * Installs signal handlers: the first signal stops after the running reconciles, the second exits
  * immediately. Returns a getter for the stop reason.
  */
-const onSignals = (stop: AbortController, log: Logger): (() => string) => {
+const stopOnSignals = (stop: AbortController, log: Logger): (() => string) => {
   let reason = 'no work left'
   for (const signal of ['SIGTERM', 'SIGINT'] as const)
     process.on(signal, () => {

@@ -72,7 +72,7 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
     help: '1 if this operator holds the leader lease.',
     registers,
   })
-  gauges(registers, caches, queued)
+  registerGauges(registers, caches, queued)
   return {
     contentType: registry.contentType,
     recordReconcile(kind, cluster, seconds, result, plan, wroteStatus) {
@@ -111,7 +111,11 @@ const setConditionGauges = (
   }
 }
 
-const gauges = (registers: Registry[], caches: () => readonly Cache[], queued: () => number): void => {
+const registerGauges = (
+  registers: Registry[],
+  caches: () => readonly Cache[],
+  queued: () => number,
+): void => {
   new Gauge({
     name: 'skep_operator_queue_keys',
     help: 'Resources that are queued or scheduled for a reconcile.',

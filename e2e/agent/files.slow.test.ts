@@ -131,7 +131,7 @@ test('torrents on two mounts of one directory share equal files and separate dif
   })
 })
 
-test('a second mount of the data directory is not written', async (t) => {
+test('the agent does not write into a second mount of its data directory', async (t) => {
   const f = await Fixture.start(t)
   await withMount(t, ['--bind', join(f.baseDir, 'data')], f.path('state'), async () => {
     await f.download(testTorrent('state', { 'settings.json': randomBytes(100) }))

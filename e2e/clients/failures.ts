@@ -140,7 +140,7 @@ const FAULTS: Record<string, Fault> = {
 
 export const hostCountFor = (failure: string): number => FAULTS[failure]!.hosts
 
-/** A tracker cluster with one injectable failure. `begin` injects the failure and `end` recovers from it. */
+/** A tracker cluster with one failure that can be injected and cleared. */
 export class FaultyTracker {
   private readonly fault: Fault
   private readonly context: FaultContext

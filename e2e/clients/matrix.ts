@@ -154,7 +154,7 @@ class MatrixRun {
     )
     this.startMs = performance.now()
     this.clientsStarted = Promise.all(this.clients.map((client, i) => this.startClient(client, hosts[i]!)))
-    // Avoid an unhandled rejection. Code that awaits `started` still sees the error.
+    // Avoid an unhandled rejection. Code that awaits `clientsStarted` still sees the error.
     this.clientsStarted.catch(() => {})
   }
 

@@ -61,7 +61,10 @@ export type ClusterRunOptions = {
 export type RoundResult = {
   readonly description: string
   readonly seconds: number
-  /** Longest gap between responses at an unaffected replica, in milliseconds. `silent` names that replica. */
+  /**
+   * Longest gap between responses at an unaffected replica, in milliseconds. `longestGapReplica` names that
+   * replica.
+   */
   readonly longestGapMs: number
   readonly longestGapReplica: string
   /** Number of unanswered requests to unaffected replicas. */

@@ -110,8 +110,8 @@ function flipBit(path: string, at: number, bit: number): void {
 }
 
 /**
- * Runs the corruption tests. The tracker in `setup` must be stopped and hold the joins recorded in `witness`.
- * It is started and killed under load once more before its files are copied.
+ * Runs the corruption tests. The tracker in `setup` must be stopped and hold the joins recorded in
+ * `recorder`. It is started and killed under load once more before its files are copied.
  */
 export async function runCorruptionTests(
   setup: TrackerSetup,

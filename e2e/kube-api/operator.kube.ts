@@ -17,17 +17,17 @@ import { keysToReconcile } from '@skep/operator/controller/workers.ts'
 import { type LiveApi, liveApi } from '@skep/operator/kube/api.ts'
 import { openKube } from '@skep/operator/kube/client.ts'
 import { REAL_CLOCK } from '@skep/operator/kube/clock.ts'
-import { elect } from '@skep/operator/kube/leader-elector.ts'
-import { backupRun, backupVolume } from '@skep/operator/resources/backup.ts'
-import { difference } from '@skep/operator/resources/drift.ts'
-import { job } from '@skep/operator/resources/jobs.ts'
-import { hashed } from '@skep/operator/resources/objects.ts'
+import { runLeaderElection } from '@skep/operator/kube/leader-elector.ts'
+import { backupJobOrCronJob, backupVolume } from '@skep/operator/resources/backup.ts'
+import { describeDrift } from '@skep/operator/resources/drift.ts'
+import { buildJob } from '@skep/operator/resources/jobs.ts'
+import { withHashAnnotation } from '@skep/operator/resources/objects.ts'
 import { CHART_DIR } from '../../tools/chart/generate.ts'
 import { renderChart } from '../../tools/chart/manifests.ts'
 import { parseYamlDocuments } from '../../tools/chart/yaml.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
-/** Timeout for the whole suite, because `until` has none. */
+/** Timeout for the whole suite, because `waitUntil` has none. */
 const TIMEOUT_MS = 300_000
 
 /** A spec that sets many optional fields and uses quantities that the API server normalizes. */
@@ -140,15 +140,15 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     } satisfies TrackerBackup
     const once = { ...backup, spec: { clusterName: 'jobs', storage: {} } }
     const all = [
-      job(cluster, s, 'restore', 0, { claimName: 'x', file: 'f.skep' }),
-      job(cluster, s, 'recover', 1, null),
-      job(cluster, s, 'purge', 2, null),
+      buildJob(cluster, s, 'restore', 0, { claimName: 'x', file: 'f.skep' }),
+      buildJob(cluster, s, 'recover', 1, null),
+      buildJob(cluster, s, 'purge', 2, null),
       backupVolume(backup)!,
-      backupRun(backup, cluster, s, 3),
-      backupRun(once, cluster, s, 3),
-    ].map(hashed)
+      backupJobOrCronJob(backup, cluster, s, 3),
+      backupJobOrCronJob(once, cluster, s, 3),
+    ].map(withHashAnnotation)
     for (const object of all)
-      assert.equal(difference(object, await api.apply(object)), null, object.metadata.name)
+      assert.equal(describeDrift(object, await api.apply(object)), null, object.metadata.name)
   })
 
   test('enforces UID and resourceVersion preconditions, and ignores missing objects on delete', async () => {
@@ -209,7 +209,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     const run = (identity: string) => {
       const end = new AbortController()
       const election = { namespace: 'default', lease: 'skep-operator', identity }
-      const done = elect(openKube(), election, REAL_CLOCK, end.signal, (ours) => {
+      const done = runLeaderElection(openKube(), election, REAL_CLOCK, end.signal, (ours) => {
         if (ours) holders.push(identity)
         notifyChange()
       })
@@ -268,7 +268,7 @@ async function operatorKubeconfig(server: ApiServer): Promise<string> {
 
 let nextChange = Promise.withResolvers<void>()
 
-/** Wakes `until` after a watched object or the Lease holder has changed. */
+/** Wakes `waitUntil` after a watched object or the Lease holder has changed. */
 function notifyChange(): void {
   nextChange.resolve()
   nextChange = Promise.withResolvers()

@@ -141,7 +141,10 @@ const command = suiteCommand(
   .option('--json <file>', 'Write the results and events to this file.')
   .addOption(seedOption())
 
-/** Adds `create` to the selection unless every selected scenario installs its own cluster (`alone`). */
+/**
+ * Adds `create` to the selection unless every selected scenario installs its own cluster
+ * (`installsOwnCluster`).
+ */
 const withCreateScenario = (chosen: readonly Scenario[]): readonly Scenario[] => {
   const needed = chosen.some(({ installsOwnCluster }) => installsOwnCluster !== true)
   return SCENARIOS.filter((one) => chosen.includes(one) || (one === createScenario && needed))

@@ -73,13 +73,14 @@ const pageScript = (token: string, transport: string, number: number): string =>
   import { Code, ConnectError, createClient } from '@connectrpc/connect'
   import { ${transport} } from '@connectrpc/connect-web'
   import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-  import { play } from '/e2e${join(import.meta.dirname, 'conformance.ts')}'
+  import { runConformanceSteps } from '/e2e${join(import.meta.dirname, 'conformance.ts')}'
   const withToken = (next) => (request) => {
     request.header.set('authorization', 'Bearer ${token}')
     return next(request)
   }
   const client = (interceptors) => createClient(Tracker, ${transport}({ baseUrl: location.origin, interceptors }))
-  window.played = play({ client: client([]), reader: client([withToken]), number: ${number}, Code, ConnectError })
+  const context = { client: client([]), reader: client([withToken]), number: ${number}, Code, ConnectError }
+  window.played = runConformanceSteps(context)
 `
 
 /** Runs the API test steps in a page. `transport` names the Connect-Web transport factory. */

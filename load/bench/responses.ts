@@ -2,7 +2,7 @@
 // sockets, log or threads: only the packet handler and `apply`. It is deterministic, so that callgrind can
 // count its instructions and cache misses (docs/performance/benchmarks.md).
 
-import { ANNOUNCE, EVENT_STARTED, swap } from '@skep/tracker/frontend/udp/protocol/constants.ts'
+import { ANNOUNCE, EVENT_STARTED, swapBytes32 } from '@skep/tracker/frontend/udp/protocol/constants.ts'
 import { PacketHandler } from '@skep/tracker/frontend/udp/protocol/packet.ts'
 import { PendingCommits } from '@skep/tracker/frontend/udp/protocol/pending.ts'
 import { counterBuffer, countsOf } from '@skep/tracker/frontend/udp/socket/counters.ts'
@@ -59,7 +59,7 @@ function writeRequest(i: number, peer: number, event: number): void {
   words[w + 17] = (peer & 3) === 0 ? 1 : 0
   words[w + 20] = event
   words[w + 22] = peer + 1
-  words[w + 23] = swap(NUM_WANT)
+  words[w + 23] = swapBytes32(NUM_WANT)
   words[w + 24] = 6881
   inbox.from[i * ADDRESS_WORDS + 1] = address
   inbox.lengths[i * 16 + 14] = ANNOUNCE_BYTES

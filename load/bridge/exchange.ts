@@ -32,7 +32,10 @@ export type ExchangeSettings = {
   readonly options: Uint8Array
 }
 
-/** BEP 15 lets a client use a connection ID for one minute. It is renewed earlier, after `ID_RENEW_MS`. */
+/**
+ * BEP 15 lets a client use a connection ID for one minute. It is renewed earlier, after
+ * `CONNECTION_ID_RENEW_MS`.
+ */
 const CONNECTION_ID_LIFETIME_MS = 60_000
 const CONNECTION_ID_RENEW_MS = 50_000
 /** Retry interval for connect requests. */
@@ -473,7 +476,7 @@ export class Exchange {
   }
 }
 
-/** Flag in `tries`: this request has already been retried with a new connection ID. */
+/** Flag in `retransmitCounts`: this request has already been retried with a new connection ID. */
 const ID_RENEWED_FLAG = 0x80
 
 /** Maps a peer to its torrent, deterministically. */

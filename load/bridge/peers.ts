@@ -5,7 +5,7 @@
 import { hashWordPair } from '../generator/random.ts'
 import { read32, type ViolationTally } from '../generator/verify.ts'
 
-/** First announced port. `PORTS` is the number of ports used. */
+/** First announced port. `PORT_RANGE_SIZE` is the number of ports used. */
 const FIRST_PORT = 1024
 const PORT_RANGE_SIZE = 64_000
 /**

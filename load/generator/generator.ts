@@ -174,7 +174,8 @@ export class Generator {
   }
 
   /**
-   * Initializes a run. Callers that drive several generators in one thread call it before the first `round`.
+   * Initializes a run. Callers that drive several generators in one thread call it before the first
+   * `sendAndReceive`.
    */
   begin(work: Workload, now: number): void {
     this.nextSendAt = now

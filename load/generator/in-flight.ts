@@ -18,12 +18,12 @@ export class InFlight {
   readonly sentAt: Float64Array
   /**
    * Number of peers known to be in the swarm when the request was sent, which is a lower bound for the
-   * response. `lowSeeders` is the same for seeders.
+   * response. `minSeeders` is the same for seeders.
    */
   readonly minPeers: Uint32Array
   readonly minSeeders: Uint32Array
   readonly transaction: Int32Array
-  /** The torrents of a scrape, `SCRAPE_HASHES` entries per slot. `rank` holds their number. */
+  /** The torrents of a scrape, `HASHES_PER_SCRAPE` entries per slot. `rank` holds their number. */
   readonly scrapedTorrents: Int32Array
   readonly countBySocket: Int32Array
   private readonly slotMask: number
@@ -55,7 +55,9 @@ export class InFlight {
     return this.freeCount
   }
 
-  /** Allocates a slot with a fresh transaction ID. The caller must first check that `room` is positive. */
+  /**
+   * Allocates a slot with a fresh transaction ID. The caller must first check that `freeSlots` is positive.
+   */
   allocate(kind: number, socket: number, torrent: number, rank: number, now: number): number {
     const slot = this.freeSlotStack[--this.freeCount]!
     this.sequence = (this.sequence + 1) >>> 0

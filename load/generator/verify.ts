@@ -3,7 +3,7 @@
 
 import { isSeeder, type Model, rankOf, type SourceLayout, swarmSizeOf } from './model.ts'
 
-/** The kinds of violation that fail a tracker. The kinds in `REMARKS` are only reported. */
+/** The kinds of violation that fail a tracker. The kinds in `WARNING_KINDS` are only reported. */
 export const FAULT_KINDS = [
   'unknownTransaction',
   'wrongAction',

@@ -4,91 +4,91 @@ import { parseNetwork } from '@skep/wire/net/network.ts'
 import * as v from 'valibot'
 import { RESERVED_OPTIONS } from './reserved-options.ts'
 import {
-  assumed,
   BOOLEAN,
+  boundedList,
   byteQuantity,
-  defaulted,
-  ENTRY_NAME,
-  integer,
-  list,
-  matching,
+  DATA_KEY_SCHEMA,
+  integerInRange,
   objectName,
   optional,
   STRING,
   STRING_MAP,
+  stringMatching,
+  withDefault,
+  withImplicitDefault,
   withRules,
 } from './schema.ts'
-import { bytesOf, durationMs, groupPort } from './units.ts'
+import { durationMs, multicastGroupPort, parseByteQuantity } from './units.ts'
 
 /** Default entry of the Secret that holds the network key. */
-export const KEY_ENTRY = 'network.key'
+export const NETWORK_KEY_ENTRY = 'network.key'
 
 /** The tracker supports at most 32 members. */
-const REPLICA_COUNT = integer(1, 32)
-const PORT = integer(1, 65_535)
-const MODE = v.picklist(['off', 'optional', 'required'])
-const SPREAD = v.picklist(['Required', 'Preferred', 'Off'])
+const REPLICA_COUNT = integerInRange(1, 32)
+const PORT = integerInRange(1, 65_535)
+const MODE_SCHEMA = v.picklist(['off', 'optional', 'required'])
+const SPREAD_POLICY = v.picklist(['Required', 'Preferred', 'Off'])
 /** An object that is copied to the pod spec without validation. */
 const ANY_OBJECT = v.record(STRING, v.unknown())
 
-const cidr = (example: string, isValid?: (range: string) => boolean) =>
-  matching(
+const cidrSchema = (example: string, isValid?: (range: string) => boolean) =>
+  stringMatching(
     /^([0-9.]+\/[0-9]{1,2}|[0-9a-fA-F:.]+\/[0-9]{1,3})$/,
     50,
     (range) => `"${range}" is not a CIDR range such as ${example}`,
     isValid,
   )
 
-const bytesAtLeast = (path: string, min: string, example: string) =>
+const minBytesRule = (path: string, min: string, example: string) =>
   withRules(
     byteQuantity(
       (size) => `must be a quantity of at least ${min}, such as ${example}, not "${size}"`,
-      (size) => bytesOf(size)! >= bytesOf(min)!,
+      (size) => parseByteQuantity(size)! >= parseByteQuantity(min)!,
     ),
     { rule: `quantity(self).compareTo(quantity('${min}')) >= 0`, message: `${path} must be at least ${min}` },
   )
 
-const NOT_LOOPBACK = 'cannot be lo: other hosts cannot reach the loopback interface'
+const LOOPBACK_INTERFACE_MESSAGE = 'cannot be lo: other hosts cannot reach the loopback interface'
 
 /** Linux limits interface names to 15 characters. */
-const interfaceName = (path: string) =>
+const interfaceNameSchema = (path: string) =>
   withRules(
     v.pipe(
-      matching(
+      stringMatching(
         /^[A-Za-z0-9_][A-Za-z0-9_.@-]*$/,
         15,
         (name) =>
           `"${name}" is not a valid network interface name (at most 15 characters, such as eth0); run ip -br link on a node to list them`,
       ),
-      v.check((name) => name !== 'lo', NOT_LOOPBACK),
+      v.check((name) => name !== 'lo', LOOPBACK_INTERFACE_MESSAGE),
     ),
-    { rule: "self != 'lo'", message: `${path} ${NOT_LOOPBACK}` },
+    { rule: "self != 'lo'", message: `${path} ${LOOPBACK_INTERFACE_MESSAGE}` },
   )
 
-const resources = (requests: string, limits: string) => {
+const resourcesSchema = (requests: string, limits: string) => {
   const quantities = v.record(STRING, v.union([STRING, v.number()]))
   return v.object({ requests: optional(quantities, requests), limits: optional(quantities, limits) })
 }
 
-const IMAGE = v.object({
-  repository: assumed(STRING, '', "Image repository. Defaults to the operator's repository."),
+const IMAGE_SCHEMA = v.object({
+  repository: withImplicitDefault(STRING, '', "Image repository. Defaults to the operator's repository."),
   tag: optional(STRING, "Image tag, which determines the version. Defaults to the operator's version."),
-  pullPolicy: defaulted(
+  pullPolicy: withDefault(
     v.picklist(['Always', 'IfNotPresent', 'Never']),
     'IfNotPresent',
     'Image pull policy.',
   ),
-  pullSecrets: assumed(
+  pullSecrets: withImplicitDefault(
     v.array(objectName('Secret')),
     [],
     'Names of image pull Secrets in the same namespace.',
   ),
 })
 
-const STORAGE = withRules(
+const STORAGE_SCHEMA = withRules(
   v.object({
-    size: defaulted(
-      bytesAtLeast('spec.storage.size', '256Mi', '2Gi'),
+    size: withDefault(
+      minBytesRule('spec.storage.size', '256Mi', '2Gi'),
       '2Gi',
       "Size of each replica's volume. It can be increased if the StorageClass allows volume expansion, " +
         'but never decreased.',
@@ -97,7 +97,7 @@ const STORAGE = withRules(
       objectName('StorageClass'),
       'StorageClass of the volumes. Immutable. Defaults to the default StorageClass.',
     ),
-    retention: defaulted(
+    retention: withDefault(
       v.picklist(['Retain', 'Delete']),
       'Retain',
       'Whether volumes are kept (Retain) or deleted (Delete) when the TrackerCluster is deleted or ' +
@@ -116,21 +116,25 @@ const STORAGE = withRules(
   },
 )
 
-const service = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', entries: Entries) =>
+const serviceSchema = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', entries: Entries) =>
   withRules(
     v.object({
-      type: defaulted(v.picklist(['ClusterIP', 'NodePort', 'LoadBalancer']), 'LoadBalancer', 'Service type.'),
+      type: withDefault(
+        v.picklist(['ClusterIP', 'NodePort', 'LoadBalancer']),
+        'LoadBalancer',
+        'Service type.',
+      ),
       nodePort: optional(
         PORT,
         "Node port of a NodePort or LoadBalancer Service. It must be in the API server's node port range. " +
           'If unset, the API server allocates one.',
       ),
-      annotations: assumed(
+      annotations: withImplicitDefault(
         STRING_MAP,
         {},
         'Annotations for the Service, typically used to configure the load balancer.',
       ),
-      externalTrafficPolicy: defaulted(
+      externalTrafficPolicy: withDefault(
         v.picklist(['Local', 'Cluster']),
         'Local',
         'External traffic policy of the Service. Local preserves client IP addresses, which the tracker ' +
@@ -141,7 +145,7 @@ const service = <Entries extends v.ObjectEntries>(name: 'udp' | 'http', entries:
         'Load balancer class of the Service. Kubernetes does not allow changing it later.',
       ),
       loadBalancerSourceRanges: optional(
-        list(cidr('192.0.2.0/24'), 64),
+        boundedList(cidrSchema('192.0.2.0/24'), 64),
         'Client networks that the load balancer admits, in CIDR notation, if it supports this. By default ' +
           'all are admitted.',
       ),
@@ -160,25 +164,25 @@ const HTTP_PORT = withRules(PORT, {
   message: 'spec.services.http.port cannot be 5560 or 8169: the replicas use these ports internally',
 })
 
-const UDP_SERVICE = service('udp', { port: defaulted(PORT, 6969, PORT_DESCRIPTION) })
-const HTTP_SERVICE = service('http', {
-  port: defaulted(HTTP_PORT, 8168, PORT_DESCRIPTION),
-  trustedProxies: assumed(
-    list(cidr('10.0.0.0/8'), 64),
+const UDP_SERVICE = serviceSchema('udp', { port: withDefault(PORT, 6969, PORT_DESCRIPTION) })
+const HTTP_SERVICE = serviceSchema('http', {
+  port: withDefault(HTTP_PORT, 8168, PORT_DESCRIPTION),
+  trustedProxies: withImplicitDefault(
+    boundedList(cidrSchema('10.0.0.0/8'), 64),
     [],
     'Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the ' +
       "Ingress controller's pod network. By default no proxy is trusted.",
   ),
 })
 const PER_REPLICA_SERVICES = v.object({
-  enabled: defaulted(
+  enabled: withDefault(
     BOOLEAN,
     false,
     'Create a UDP and an HTTP Service for each replica, of the same types as the shared Services. ' +
       'While a replica is unavailable, its Services fail over to another replica. Defaults to false, ' +
       'because each LoadBalancer Service may incur a cost.',
   ),
-  annotations: assumed(
+  annotations: withImplicitDefault(
     v.pipe(STRING_MAP, v.maxEntries(32)),
     {},
     "Annotations for each per-replica Service. $(ORDINAL) in a value is replaced with the replica's " +
@@ -186,50 +190,50 @@ const PER_REPLICA_SERVICES = v.object({
   ),
 })
 
-const SERVICES = v.object({
-  udp: defaulted(UDP_SERVICE, {}, 'Service for UDP (BEP 15).'),
-  http: defaulted(HTTP_SERVICE, {}, 'Service for HTTP: announce, scrape, stats and metrics.'),
-  perReplica: assumed(
+const SERVICES_SCHEMA = v.object({
+  udp: withDefault(UDP_SERVICE, {}, 'Service for UDP (BEP 15).'),
+  http: withDefault(HTTP_SERVICE, {}, 'Service for HTTP: announce, scrape, stats and metrics.'),
+  perReplica: withImplicitDefault(
     PER_REPLICA_SERVICES,
     {},
     'Additional Services that give each replica its own address, for use as announce URL tiers (BEP 12).',
   ),
 })
 
-const XDP = v.object({
+const XDP_SCHEMA = v.object({
   interface: optional(
-    interfaceName('spec.xdp.interface'),
+    interfaceNameSchema('spec.xdp.interface'),
     'Node network interface on which to receive announces with AF_XDP, such as eth0. Requires ' +
       'hostNetwork, and the container starts as root. If unset, regular sockets are used.',
   ),
 })
 
-const MULTICAST_GROUP = matching(
+const MULTICAST_GROUP = stringMatching(
   /^(22[4-9]|23[0-9])(\.[0-9]{1,3}){3}:[0-9]{1,5}$/,
   21,
   (group) => `must be an IPv4 multicast group and port, such as 239.192.69.69:5556, not "${group}"`,
-  (group) => groupPort(group) !== null,
+  (group) => multicastGroupPort(group) !== null,
 )
 
-const MULTICAST = v.object({
-  enabled: defaulted(
+const MULTICAST_SCHEMA = v.object({
+  enabled: withDefault(
     BOOLEAN,
     false,
     'Run a multicast sidecar next to each replica. This implies hostNetwork and one node per replica.',
   ),
   interface: optional(
-    interfaceName('spec.multicast.interface'),
+    interfaceNameSchema('spec.multicast.interface'),
     'Node network interface to listen on, such as eth1. It must have the same name on every node. ' +
       'Defaults to the interface of the default route.',
   ),
-  group: defaulted(
+  group: withDefault(
     MULTICAST_GROUP,
     '239.192.69.69:5556',
     'IPv4 multicast group and port. Each cluster on a network link needs its own. The IPv6 group is ' +
       'ff15:: followed by the same four bytes.',
   ),
   resources: optional(
-    resources(
+    resourcesSchema(
       'Resource requests of the sidecar container, such as memory: 128Mi.',
       'Resource limits of the sidecar container.',
     ),
@@ -242,23 +246,23 @@ const NETWORK_KEY = v.object({
     objectName('Secret'),
     'Name of a Secret in the same namespace. If unset, the operator creates <name>-network-key.',
   ),
-  key: assumed(
-    ENTRY_NAME,
-    KEY_ENTRY,
+  key: withImplicitDefault(
+    DATA_KEY_SCHEMA,
+    NETWORK_KEY_ENTRY,
     'Entry of the Secret that holds the network key. Defaults to network.key.',
   ),
 })
 
-const CERTIFICATE_NAME = matching(
+const CERTIFICATE_NAME = stringMatching(
   /^(\*\.)?[A-Za-z0-9]([A-Za-z0-9.-]*[A-Za-z0-9])?$|^[0-9a-fA-F:.]+$/,
   253,
   (name) => `"${name}" is not a DNS name or an IP address`,
 )
 
-const TLS = withRules(
+const TLS_SCHEMA = withRules(
   v.object({
     mode: optional(
-      MODE,
+      MODE_SCHEMA,
       'TLS mode: "optional" (plaintext connections are also served), "required" (plaintext is allowed ' +
         'only for probes and from within the pod) or "off". Quote "off", or YAML parses it as a boolean. ' +
         'Defaults to "optional" if secretName is set, and to "off" otherwise.',
@@ -268,12 +272,12 @@ const TLS = withRules(
       'Name of a kubernetes.io/tls Secret in the same namespace. Changes to it take effect without a ' +
         'restart. If unset, the operator creates and renews the Secret <name>-tls, using its own CA.',
     ),
-    dnsNames: assumed(
-      list(CERTIFICATE_NAME, 32),
+    dnsNames: withImplicitDefault(
+      boundedList(CERTIFICATE_NAME, 32),
       [],
       'Additional DNS names and IP addresses for the operator-generated certificate. At most 32 entries.',
     ),
-    hsts: defaulted(
+    hsts: withDefault(
       BOOLEAN,
       false,
       'Send the Strict-Transport-Security (HSTS) header, which tells browsers to use only HTTPS.',
@@ -294,7 +298,7 @@ const TLS = withRules(
 
 const REPLICA_TLS = v.object({
   mode: optional(
-    MODE,
+    MODE_SCHEMA,
     'Replica TLS mode: "optional" (replicas authenticate with a certificate or the network key), ' +
       '"required" (with a certificate only) or "off". Quote "off", or YAML parses it as a boolean. A ' +
       'change between "off" and "required" goes through "optional" and takes two rolling updates. ' +
@@ -311,7 +315,7 @@ const REPLICA_TLS = v.object({
 /** More voters add commit latency. Seven tolerate three failures. */
 const VOTER_COUNT = withRules(
   v.pipe(
-    integer(1, 7),
+    integerInRange(1, 7),
     v.check(
       (n) => n % 2 === 1,
       ({ input }) => `must be odd: ${input} voters tolerate no more failures than ${input - 1}`,
@@ -323,8 +327,8 @@ const VOTER_COUNT = withRules(
   },
 )
 
-const KEEPALIVE = withRules(
-  matching(
+const KEEPALIVE_SCHEMA = withRules(
+  stringMatching(
     /^([0-9]+(ms|s|m))+$/,
     16,
     (duration) => `must be a duration from 50ms to 1m, such as 500ms or 1s, not "${duration}"`,
@@ -339,12 +343,12 @@ const KEEPALIVE = withRules(
 const INVALID_OPTION_VALUE = 'must be a single-line string; quote numbers and booleans'
 const OPTION_VALUE = v.pipe(
   // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern rejects NUL
-  matching(/^[^\n\x00]*$/, 4096, () => INVALID_OPTION_VALUE),
+  stringMatching(/^[^\n\x00]*$/, 4096, () => INVALID_OPTION_VALUE),
   v.minLength(1, INVALID_OPTION_VALUE),
 )
-const RESERVED_NAMES = Object.keys(RESERVED_OPTIONS).map((name) => `'${name}'`)
+const QUOTED_RESERVED_OPTIONS = Object.keys(RESERVED_OPTIONS).map((name) => `'${name}'`)
 
-const OPTIONS = withRules(
+const OPTIONS_SCHEMA = withRules(
   v.pipe(v.record(STRING, OPTION_VALUE), v.maxEntries(64)),
   {
     rule: "self.all(name, name.matches('^[a-z][a-z0-9-]*$'))",
@@ -352,35 +356,35 @@ const OPTIONS = withRules(
       'spec.options keys must be option names from skep tracker --help-all, without the leading dashes',
   },
   {
-    rule: `!self.exists(name, name in [${RESERVED_NAMES.join(', ')}])`,
+    rule: `!self.exists(name, name in [${QUOTED_RESERVED_OPTIONS.join(', ')}])`,
     message:
       'spec.options contains an option that the operator manages; most such options have their own spec field',
   },
 )
 
-const AUTOSCALING = withRules(
+const AUTOSCALING_SCHEMA = withRules(
   v.object({
-    min: defaulted(REPLICA_COUNT, 3, 'Minimum number of replicas.'),
-    max: defaulted(REPLICA_COUNT, 9, 'Maximum number of replicas.'),
-    announcesPerSecondPerReplica: defaulted(
-      integer(1, 100_000_000),
+    min: withDefault(REPLICA_COUNT, 3, 'Minimum number of replicas.'),
+    max: withDefault(REPLICA_COUNT, 9, 'Maximum number of replicas.'),
+    announcesPerSecondPerReplica: withDefault(
+      integerInRange(1, 100_000_000),
       20_000,
       'Target announce rate per replica. The cluster scales up when the rate is above the target and ' +
         'down when it is well below.',
     ),
-    memoryPercent: defaulted(
-      integer(1, 100),
+    memoryPercent: withDefault(
+      integerInRange(1, 100),
       85,
       'Swarm table usage, in percent, above which the status warns that the cluster needs more memory ' +
         'rather than more replicas.',
     ),
-    upAfterSeconds: defaulted(
-      integer(0, 86_400),
+    upAfterSeconds: withDefault(
+      integerInRange(0, 86_400),
       30,
       'Seconds that the load must stay high before scaling up.',
     ),
-    downAfterSeconds: defaulted(
-      integer(0, 86_400),
+    downAfterSeconds: withDefault(
+      integerInRange(0, 86_400),
       300,
       'Seconds that the load must stay low before scaling down.',
     ),
@@ -393,13 +397,13 @@ const AUTOSCALING = withRules(
 )
 
 const TOPOLOGY_SPREAD = v.object({
-  nodes: defaulted(
-    SPREAD,
+  nodes: withDefault(
+    SPREAD_POLICY,
     'Preferred',
     'Spreading across nodes: Required (at most one replica per node), Preferred (best effort) or Off.',
   ),
-  zones: defaulted(
-    SPREAD,
+  zones: withDefault(
+    SPREAD_POLICY,
     'Preferred',
     'Spreads replicas evenly across zones (maxSkew 1), so a zone can hold several replicas. Required ' +
       'leaves a pod pending if it would exceed the skew, Preferred schedules it anyway, and Off ' +
@@ -407,32 +411,32 @@ const TOPOLOGY_SPREAD = v.object({
   ),
 })
 
-const COPIED = 'Copied to the field of the same name in the pod spec.'
+const COPIED_FIELD_DESCRIPTION = 'Copied to the field of the same name in the pod spec.'
 
-const POD = withRules(
+const POD_SCHEMA = withRules(
   v.object({
-    labels: assumed(STRING_MAP, {}, 'Additional labels for the pods.'),
-    annotations: assumed(STRING_MAP, {}, 'Additional annotations for the pods.'),
-    nodeSelector: assumed(STRING_MAP, {}, COPIED),
-    tolerations: assumed(list(ANY_OBJECT, 64), [], 'Tolerations for the pods.'),
+    labels: withImplicitDefault(STRING_MAP, {}, 'Additional labels for the pods.'),
+    annotations: withImplicitDefault(STRING_MAP, {}, 'Additional annotations for the pods.'),
+    nodeSelector: withImplicitDefault(STRING_MAP, {}, COPIED_FIELD_DESCRIPTION),
+    tolerations: withImplicitDefault(boundedList(ANY_OBJECT, 64), [], 'Tolerations for the pods.'),
     affinity: optional(
       ANY_OBJECT,
       'Affinity rules for the pods. They replace the anti-affinity that the operator generates.',
     ),
-    priorityClassName: optional(STRING, COPIED),
-    runtimeClassName: optional(STRING, COPIED),
+    priorityClassName: optional(STRING, COPIED_FIELD_DESCRIPTION),
+    runtimeClassName: optional(STRING, COPIED_FIELD_DESCRIPTION),
     serviceAccountName: optional(
       STRING,
       'ServiceAccount of the pods. Replicas never call the Kubernetes API. If unset, the operator ' +
         'creates one.',
     ),
-    terminationGracePeriodSeconds: defaulted(
-      integer(10, 3600),
+    terminationGracePeriodSeconds: withDefault(
+      integerInRange(10, 3600),
       60,
       'Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10.',
     ),
-    drainSeconds: defaulted(
-      integer(0, 600),
+    drainSeconds: withDefault(
+      integerInRange(0, 600),
       5,
       'Seconds that a terminating replica keeps serving while load balancers stop routing to it, from 0 ' +
         'to 600.',
@@ -445,10 +449,10 @@ const POD = withRules(
   },
 )
 
-const ROLLOUT = v.object({
-  surge: defaulted(BOOLEAN, false, 'Run one extra replica during a rolling update.'),
-  settleSeconds: defaulted(
-    integer(0, 3600),
+const ROLLOUT_SCHEMA = v.object({
+  surge: withDefault(BOOLEAN, false, 'Run one extra replica during a rolling update.'),
+  settleSeconds: withDefault(
+    integerInRange(0, 3600),
     5,
     'Seconds that an updated pod must be ready before the next pod is replaced, from 0 to 3600.',
   ),
@@ -477,144 +481,148 @@ const RESTORE_FROM = withRules(
 )
 
 const SPEC_FIELDS = v.object({
-  replicas: defaulted(
+  replicas: withDefault(
     REPLICA_COUNT,
     3,
     'Number of tracker pods, from 1 to 32. All replicas serve clients. The largest odd number of them ' +
       'that does not exceed maxVoters are Raft voters, and the rest are learners.',
   ),
-  maxVoters: defaulted(
+  maxVoters: withDefault(
     VOTER_COUNT,
     5,
     'Maximum number of Raft voters: 1, 3, 5 or 7. More voters tolerate more failures but increase ' +
       'write latency.',
   ),
   tolerateFailures: optional(
-    integer(0, 3),
+    integerInRange(0, 3),
     'Number of simultaneous replica failures that the cluster must tolerate, from 0 to 3. A value of ' +
       'n requires at least 2n+1 replicas and voters. If unset, no minimum is enforced.',
   ),
-  image: defaulted(IMAGE, {}, 'Container image of the replicas. The tag determines their version.'),
-  storage: defaulted(STORAGE, {}, 'Persistent volume of each replica.'),
-  services: defaulted(
-    SERVICES,
+  image: withDefault(IMAGE_SCHEMA, {}, 'Container image of the replicas. The tag determines their version.'),
+  storage: withDefault(STORAGE_SCHEMA, {}, 'Persistent volume of each replica.'),
+  services: withDefault(
+    SERVICES_SCHEMA,
     {},
     'Services through which clients reach the cluster. UDP and HTTP have separate Services.',
   ),
-  hostNetwork: defaulted(
+  hostNetwork: withDefault(
     BOOLEAN,
     false,
     "Run the pods in the host's network namespace, which avoids all address translation. Each replica " +
       'then needs its own node.',
   ),
-  xdp: assumed(
-    XDP,
+  xdp: withImplicitDefault(
+    XDP_SCHEMA,
     {},
     "Serve UDP announces with AF_XDP (experimental) for higher throughput per core. This traffic bypasses the node's " +
       'firewall, connection tracking and NetworkPolicies.',
   ),
-  multicast: defaulted(
-    MULTICAST,
+  multicast: withDefault(
+    MULTICAST_SCHEMA,
     {},
     "Lets clients on the nodes' local network discover and query the cluster by multicast, without " +
       'knowing its address.',
   ),
-  networkKey: assumed(
+  networkKey: withImplicitDefault(
     NETWORK_KEY,
     {},
     'Shared secret from which the keys that encrypt traffic between replicas are derived. If unset, ' +
       'the operator generates one.',
   ),
-  tls: assumed(TLS, {}, 'TLS for client connections: HTTPS, secure WebSocket and the control API.'),
-  replicaTls: assumed(
+  tls: withImplicitDefault(
+    TLS_SCHEMA,
+    {},
+    'TLS for client connections: HTTPS, secure WebSocket and the control API.',
+  ),
+  replicaTls: withImplicitDefault(
     REPLICA_TLS,
     {},
     'Mutual TLS between replicas, as an alternative to authentication with the network key.',
   ),
   passkeys: optional(
-    MODE,
+    MODE_SCHEMA,
     'Whether clients need a passkey: "off" (passkeys are ignored), "optional" (an invalid passkey is ' +
       'rejected) or "required". Quote "off", or YAML parses it as a boolean. If unset, the value set ' +
       'with `skep ctl settings` applies, which is initially "off".',
   ),
-  tickets: optional(MODE, 'Deprecated: use passkeys, which takes precedence.'),
+  tickets: optional(MODE_SCHEMA, 'Deprecated: use passkeys, which takes precedence.'),
   denyNetworks: optional(
-    list(
-      cidr('192.0.2.0/24', (range) => parseNetwork(range) !== null),
+    boundedList(
+      cidrSchema('192.0.2.0/24', (range) => parseNetwork(range) !== null),
       1000,
     ),
     'Client networks that the tracker does not serve, in CIDR notation such as 192.0.2.0/24. At most ' +
       '1000 entries; [] clears the list. If unset, the list is managed with `skep ctl access networks`, ' +
       'so removing this field leaves the current list active.',
   ),
-  consistency: defaulted(
+  consistency: withDefault(
     v.picklist(['committed', 'relaxed']),
     'committed',
     'When the tracker responds to a request that changes state: "committed" (after a majority of ' +
       'voters has written it to disk) or "relaxed" (without waiting for the commit). Defaults to ' +
       '"committed".',
   ),
-  keepalive: defaulted(
-    KEEPALIVE,
+  keepalive: withDefault(
+    KEEPALIVE_SCHEMA,
     '1s',
     'Raft heartbeat interval, as a duration from 50ms to 1m, such as 500ms.',
   ),
-  missed: defaulted(
-    integer(2, 100),
+  missed: withDefault(
+    integerInRange(2, 100),
     2,
     'Number of missed heartbeats after which the leader is considered failed, from 2 to 100. Together ' +
       'with keepalive, it determines the election timeout.',
   ),
-  memory: defaulted(
-    bytesAtLeast('spec.memory', '16Mi', '512Mi'),
+  memory: withDefault(
+    minBytesRule('spec.memory', '16Mi', '512Mi'),
     '512Mi',
     "Memory for each replica's swarm table, as a quantity such as 512Mi. Immutable after the cluster " +
       'has bootstrapped.',
   ),
-  allowPrivate: defaulted(
+  allowPrivate: withDefault(
     v.picklist(['auto', 'on', 'off']),
     'auto',
     'How to treat peers with private IP addresses: "auto" (return them only to clients that also have ' +
       'private addresses), "on" (treat them like any other peer) or "off" (reject them). Quote "on" and ' +
       '"off", or YAML parses them as booleans. Defaults to "auto".',
   ),
-  preferHighest: defaulted(
+  preferHighest: withDefault(
     BOOLEAN,
     false,
     'Transfer leadership back to the highest-ranked replica once it has caught up. Defaults to false, ' +
       'which leaves leadership where it is.',
   ),
-  options: assumed(
-    OPTIONS,
+  options: withImplicitDefault(
+    OPTIONS_SCHEMA,
     {},
     'Additional `skep tracker` options, keyed by flag name without the leading dashes. Options that ' +
       'the operator manages are rejected.',
   ),
-  purgeOnDelete: defaulted(
+  purgeOnDelete: withDefault(
     BOOLEAN,
     false,
     "Erase each replica's Raft log and snapshots from its volume when the TrackerCluster is deleted.",
   ),
   autoscaling: optional(
-    AUTOSCALING,
+    AUTOSCALING_SCHEMA,
     'Scales the number of replicas with the announce rate. If unset, the cluster has the fixed size ' +
       'given by replicas.',
   ),
   resources: optional(
-    resources(
+    resourcesSchema(
       'Resource requests of the tracker container, such as cpu: 2.',
       'Resource limits of the tracker container. The memory limit must be at least spec.memory plus 256Mi.',
     ),
     'Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory ' +
       'plus 256Mi of memory.',
   ),
-  topologySpread: defaulted(TOPOLOGY_SPREAD, {}, 'How replicas are spread across nodes and zones.'),
-  pod: defaulted(POD, {}, 'Additional settings for the replica pods.'),
-  paused: defaulted(BOOLEAN, false, 'Pause reconciliation. The operator only updates the status.'),
-  hibernated: defaulted(BOOLEAN, false, 'Stop all pods but keep their volumes.'),
-  rollout: defaulted(ROLLOUT, {}, 'Rolling update settings.'),
-  replaceAfterSeconds: defaulted(
-    integer(30, 86_400),
+  topologySpread: withDefault(TOPOLOGY_SPREAD, {}, 'How replicas are spread across nodes and zones.'),
+  pod: withDefault(POD_SCHEMA, {}, 'Additional settings for the replica pods.'),
+  paused: withDefault(BOOLEAN, false, 'Pause reconciliation. The operator only updates the status.'),
+  hibernated: withDefault(BOOLEAN, false, 'Stop all pods but keep their volumes.'),
+  rollout: withDefault(ROLLOUT_SCHEMA, {}, 'Rolling update settings.'),
+  replaceAfterSeconds: withDefault(
+    integerInRange(30, 86_400),
     300,
     'Seconds that a replica may be unreachable before the operator recreates it with an empty volume, ' +
       'from 30 to 86400.',

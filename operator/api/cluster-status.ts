@@ -3,10 +3,10 @@
 import * as v from 'valibot'
 import { BOOLEAN, INT64, keyedList, optional, required, STRING } from './schema.ts'
 
-const GENERATION = 'The metadata.generation that this status is based on.'
-const REASON = required(STRING, 'Machine-readable reason in CamelCase.')
-const MESSAGE = required(STRING, 'Human-readable details.')
-const PHASE = 'Current phase.'
+const GENERATION_DESCRIPTION = 'The metadata.generation that this status is based on.'
+const REASON_FIELD = required(STRING, 'Machine-readable reason in CamelCase.')
+const MESSAGE_FIELD = required(STRING, 'Human-readable details.')
+const PHASE_DESCRIPTION = 'Current phase.'
 
 export const CONDITION = v.object({
   type: required(STRING, 'Type of the condition.'),
@@ -17,13 +17,13 @@ export const CONDITION = v.object({
     STRING,
     "Time at which the condition's status last changed, in RFC 3339 format.",
   ),
-  observedGeneration: required(INT64, GENERATION),
+  observedGeneration: required(INT64, GENERATION_DESCRIPTION),
 })
 
-export const OBSERVED_GENERATION = optional(INT64, GENERATION)
+export const OBSERVED_GENERATION = optional(INT64, GENERATION_DESCRIPTION)
 export const CONDITIONS = optional(keyedList(CONDITION, 'type'), 'Current conditions of the resource.')
 
-const MEMBER = v.object({
+const MEMBER_STATUS = v.object({
   name: required(STRING, 'Name of the member, which is also the name of its pod.'),
   id: optional(
     STRING,
@@ -46,8 +46,8 @@ const MEMBER = v.object({
 
 const LAST_STEP = v.object({
   kind: required(STRING, 'Kind of the step.'),
-  reason: REASON,
-  message: MESSAGE,
+  reason: REASON_FIELD,
+  message: MESSAGE_FIELD,
   fingerprint: required(STRING, 'Hash of the step and of the observed state in which it was chosen.'),
   count: required(
     INT64,
@@ -56,7 +56,7 @@ const LAST_STEP = v.object({
   at: required(STRING, 'Time of the step, in RFC 3339 format.'),
 })
 
-const AUTOSCALING = v.object({
+const AUTOSCALING_STATUS = v.object({
   highSince: optional(
     STRING,
     'Time since which the load has been above the scale-up threshold, in RFC 3339 format. Absent if ' +
@@ -71,11 +71,14 @@ const AUTOSCALING = v.object({
 
 const KEY_ROTATION = v.object({
   rotation: optional(STRING, 'Value of the skep.dev/rotate-key annotation for the current or last rotation.'),
-  phase: optional(v.picklist(['Adding', 'Swapping', 'Dropping', 'Done']), PHASE),
+  phase: optional(v.picklist(['Adding', 'Swapping', 'Dropping', 'Done']), PHASE_DESCRIPTION),
 })
 
-const RECOVERY = v.object({
-  phase: required(v.picklist(['Stopping', 'Rewriting', 'Wiping', 'Starting', 'Done', 'Refused']), PHASE),
+const RECOVERY_STATUS = v.object({
+  phase: required(
+    v.picklist(['Stopping', 'Rewriting', 'Wiping', 'Starting', 'Done', 'Refused']),
+    PHASE_DESCRIPTION,
+  ),
   accepted: required(STRING, 'Value of the skep.dev/recover annotation that requested the recovery.'),
   survivor: optional(
     INT64,
@@ -83,7 +86,7 @@ const RECOVERY = v.object({
       'which case an empty cluster is bootstrapped.',
   ),
   size: required(INT64, 'Number of pods before the recovery.'),
-  message: MESSAGE,
+  message: MESSAGE_FIELD,
 })
 
 export const CLUSTER_STATUS = v.object({
@@ -106,14 +109,14 @@ export const CLUSTER_STATUS = v.object({
   torrents: optional(INT64, 'Number of torrents in the swarm table.'),
   peers: optional(INT64, 'Number of peers in the swarm table.'),
   version: optional(STRING, 'Oldest version among the running replicas.'),
-  members: optional(keyedList(MEMBER, 'name'), 'State of each replica and its Raft membership.'),
+  members: optional(keyedList(MEMBER_STATUS, 'name'), 'State of each replica and its Raft membership.'),
   lastStep: optional(LAST_STEP, "The operator's most recent step and its reason."),
-  autoscaling: optional(AUTOSCALING, 'State of the autoscaler.'),
+  autoscaling: optional(AUTOSCALING_STATUS, 'State of the autoscaler.'),
   networkKey: optional(KEY_ROTATION, 'Progress of the network key rotation.'),
-  recovery: optional(RECOVERY, 'Progress of the recovery from quorum loss.'),
+  recovery: optional(RECOVERY_STATUS, 'Progress of the recovery from quorum loss.'),
   surge: optional(BOOLEAN, 'True while an extra replica is running for a rolling update.'),
   waiting: optional(
-    v.object({ reason: REASON, since: required(STRING, 'Start time (RFC 3339).') }),
+    v.object({ reason: REASON_FIELD, since: required(STRING, 'Start time (RFC 3339).') }),
     'What the operator is waiting for, and since when. Waiting too long for the same reason sets the ' +
       'Stalled condition.',
   ),

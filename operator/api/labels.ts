@@ -56,23 +56,23 @@ export const ROTATION_ANNOTATION = 'skep.dev/rotation'
 export const PHASE_ANNOTATION = 'skep.dev/rotation-phase'
 
 /** On a generated certificate Secret: a hash of the certificate's names, and its renewal time. */
-export const NAMES_ANNOTATION = 'skep.dev/certificate-names'
+export const CERTIFICATE_NAMES_ANNOTATION = 'skep.dev/certificate-names'
 export const RENEW_ANNOTATION = 'skep.dev/renew-after'
 
-export type Part = 'replica' | 'peers' | 'udp' | 'http' | 'own-udp' | 'own-http' | 'job' | 'backup'
+export type ClusterPart = 'replica' | 'peers' | 'udp' | 'http' | 'own-udp' | 'own-http' | 'job' | 'backup'
 
 /** Returns the labels that never change during a cluster's lifetime, for use in selectors. */
-export const identity = (cluster: string, part: Part): Record<string, string> => ({
+export const selectorLabels = (cluster: string, part: ClusterPart): Record<string, string> => ({
   [CLUSTER_LABEL]: cluster,
   [PART_LABEL]: part,
 })
 
-export const labels = (cluster: string, part: Part): Record<string, string> => ({
+export const standardLabels = (cluster: string, part: ClusterPart): Record<string, string> => ({
   'app.kubernetes.io/name': 'skep',
   'app.kubernetes.io/instance': cluster,
   'app.kubernetes.io/component': part,
   'app.kubernetes.io/managed-by': 'skep-operator',
-  ...identity(cluster, part),
+  ...selectorLabels(cluster, part),
 })
 
 /**
@@ -93,21 +93,21 @@ export const ownedBy = (owner: {
 ]
 
 /** Returns the metadata for an object owned by the cluster. */
-export const owned = (
+export const ownedMetadata = (
   { kind, metadata }: Pick<TrackerCluster, 'kind' | 'metadata'>,
   name: string,
-  part: Part,
+  part: ClusterPart,
   annotations: Readonly<Record<string, string>> = {},
 ): KubeObject['metadata'] => ({
   name,
   namespace: metadata.namespace,
-  labels: labels(metadata.name, part),
+  labels: standardLabels(metadata.name, part),
   ...(Object.keys(annotations).length === 0 ? {} : { annotations }),
   ownerReferences: ownedBy({ kind, metadata }),
 })
 
 /** Returns the label selector for all replica pods, regardless of template revision. */
 export const replicaSelector = (cluster: string): string =>
-  Object.entries(identity(cluster, 'replica'))
+  Object.entries(selectorLabels(cluster, 'replica'))
     .map(([key, value]) => `${key}=${value}`)
     .join(',')

@@ -5,9 +5,9 @@ export const podName = (cluster: string, ordinal: number): string => `${cluster}
 /** Matches the name that a StatefulSet gives to claims from its "data" template. */
 export const claimName = (cluster: string, ordinal: number): string => `data-${cluster}-${ordinal}`
 /** Name of the headless Service through which replicas find each other. */
-export const replicasName = (cluster: string): string => `${cluster}-replicas`
-export const udpName = (cluster: string): string => `${cluster}-udp`
-export const httpName = (cluster: string): string => `${cluster}-http`
+export const replicasServiceName = (cluster: string): string => `${cluster}-replicas`
+export const udpServiceName = (cluster: string): string => `${cluster}-udp`
+export const httpServiceName = (cluster: string): string => `${cluster}-http`
 /**
  * Name of a per-replica Service. It ends in a number and other Service names end in a word, so they cannot
  * collide across clusters.
@@ -15,14 +15,14 @@ export const httpName = (cluster: string): string => `${cluster}-http`
 export const perReplicaServiceName = (cluster: string, part: 'udp' | 'http', ordinal: number): string =>
   `${cluster}-${part}-${ordinal}`
 /** Name of the ConfigMap that holds one options file per pod. */
-export const configName = (cluster: string): string => `${cluster}-config`
+export const configMapName = (cluster: string): string => `${cluster}-config`
 /** Name of the pods' ServiceAccount. It has a suffix because a cluster may be named "default". */
-export const accountName = (cluster: string): string => `${cluster}-replica`
+export const serviceAccountName = (cluster: string): string => `${cluster}-replica`
 /** Name of an operator-generated certificate Secret. */
 export const certificateName = (cluster: string, purpose: 'tls' | 'replica-tls'): string =>
   `${cluster}-${purpose}`
 /** Name of the operator-generated network key Secret. */
-export const keyName = (cluster: string): string => `${cluster}-network-key`
+export const keySecretName = (cluster: string): string => `${cluster}-network-key`
 export const jobName = (cluster: string, purpose: string, ordinal: number): string =>
   `${cluster}-${purpose}-${ordinal}`
 
@@ -39,7 +39,7 @@ export const SIDECAR_PORT = 8170
 
 /** Returns the address at which other replicas reach the replica with this ordinal. */
 export const replicaAddress = (cluster: string, namespace: string, ordinal: number): string =>
-  `${podName(cluster, ordinal)}.${replicasName(cluster)}.${namespace}.svc:${REPLICA_PORT}`
+  `${podName(cluster, ordinal)}.${replicasServiceName(cluster)}.${namespace}.svc:${REPLICA_PORT}`
 
 /** Returns the ordinal at the end of a pod or claim name, or null if the name is not `<prefix>-<ordinal>`. */
 export const ordinalOf = (prefix: string, name: string): number | null => {

@@ -24,7 +24,7 @@ export const optional = <S extends Schema>(schema: S, description: string) =>
  * A field whose default the API server writes into the object. A scalar default is appended to the
  * description, unless the description already states it.
  */
-export const defaulted = <S extends Schema>(schema: S, value: v.InferInput<S>, description: string) => {
+export const withDefault = <S extends Schema>(schema: S, value: v.InferInput<S>, description: string) => {
   const isStated = typeof value === 'object' || description.includes('Defaults to')
   const text = isStated ? description : `${description} Defaults to ${value}.`
   return v.exactOptional(required(schema, text), value as NonNullable<v.InferInput<S>>)
@@ -34,11 +34,14 @@ export const defaulted = <S extends Schema>(schema: S, value: v.InferInput<S>, d
  * A field that stays unset in the stored object, and for which the operator assumes `value`. The default is a
  * function, which tells the CRD generator to omit it.
  */
-export const assumed = <S extends Schema>(schema: S, value: v.InferInput<S>, description: string) =>
-  v.exactOptional(required(schema, description), () => value as NonNullable<v.InferInput<S>>)
+export const withImplicitDefault = <S extends Schema>(
+  schema: S,
+  value: v.InferInput<S>,
+  description: string,
+) => v.exactOptional(required(schema, description), () => value as NonNullable<v.InferInput<S>>)
 
 /** A CEL validation rule, which only the API server evaluates. */
-type Rule = {
+type ValidationRule = {
   /** CEL expression. `self` is the field's value and `oldSelf` its previous value. */
   readonly rule: string
   readonly message: string
@@ -47,7 +50,7 @@ type Rule = {
 }
 
 /** Adds CEL rules to a schema. */
-export const withRules = <S extends Schema>(schema: S, ...rules: readonly Rule[]): S =>
+export const withRules = <S extends Schema>(schema: S, ...rules: readonly ValidationRule[]): S =>
   v.pipe(schema, v.metadata({ 'x-kubernetes-validations': rules })) as Schema as S
 
 /** Forbids changing the field at `path`. */
@@ -58,11 +61,11 @@ export const immutable = <S extends Schema>(schema: S, path: string): S =>
 export const keyedList = <S extends Schema>(item: S, key: string) =>
   v.pipe(v.array(item), v.metadata({ 'x-kubernetes-list-type': 'map', 'x-kubernetes-list-map-keys': [key] }))
 
-export const list = <S extends Schema>(item: S, maxItems: number) =>
+export const boundedList = <S extends Schema>(item: S, maxItems: number) =>
   v.pipe(v.array(item), v.maxLength(maxItems, `must have at most ${maxItems} entries`))
 
 /** An integer in a spec, from `min` to `max` inclusive. */
-export const integer = (min: number, max: number) => {
+export const integerInRange = (min: number, max: number) => {
   const message = ({ received }: v.BaseIssue<unknown>): string =>
     `must be an integer from ${min} to ${max}, not ${received}`
   return v.pipe(
@@ -78,7 +81,7 @@ export const integer = (min: number, max: number) => {
  * A string that matches `pattern`. `isValid` is an additional check that only the operator runs. `message`
  * returns the error for a value that fails any of the checks.
  */
-export const matching = (
+export const stringMatching = (
   pattern: RegExp,
   maxLength: number,
   message: (value: string) => string,
@@ -95,11 +98,11 @@ export const matching = (
 
 /** The name of a Kubernetes object of the given kind. */
 export const objectName = (kind: string) =>
-  matching(/^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/, 253, (name) => `"${name}" is not a valid ${kind} name`)
+  stringMatching(/^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/, 253, (name) => `"${name}" is not a valid ${kind} name`)
 
 /** A quantity of bytes, such as 512Mi. */
 export const byteQuantity = (message: (value: string) => string, isValid?: (value: string) => boolean) =>
-  matching(/^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$/, 32, message, isValid)
+  stringMatching(/^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$/, 32, message, isValid)
 
 export const STRING = v.string()
 export const BOOLEAN = v.boolean()
@@ -107,7 +110,7 @@ export const BOOLEAN = v.boolean()
 export const INT64 = v.pipe(v.number(), v.integer(), v.metadata({ format: 'int64' }))
 export const STRING_MAP = v.record(STRING, STRING)
 /** The name of an entry in a Secret or ConfigMap. */
-export const ENTRY_NAME = v.pipe(STRING, v.maxLength(253))
+export const DATA_KEY_SCHEMA = v.pipe(STRING, v.maxLength(253))
 
 type ObjectSchema = Schema & { readonly entries: v.ObjectEntries }
 

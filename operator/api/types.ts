@@ -5,18 +5,18 @@ import { CLUSTER_SPEC } from './cluster-spec.ts'
 import { CLUSTER_STATUS, type CONDITION, CONDITIONS, OBSERVED_GENERATION } from './cluster-status.ts'
 import {
   BOOLEAN,
+  boundedList,
   byteQuantity,
-  defaulted,
-  ENTRY_NAME,
+  DATA_KEY_SCHEMA,
   INT64,
   immutable,
-  integer,
-  list,
+  integerInRange,
   objectName,
   optional,
   required,
   STRING,
   type Stored,
+  withDefault,
   withRules,
 } from './schema.ts'
 
@@ -28,9 +28,9 @@ export const MAX_NAME_LENGTH = 50
 
 const IS_BOOTSTRAPPED = 'has(oldSelf.status) && has(oldSelf.status.clusterID)'
 
-const CLUSTER = withRules(
+const CLUSTER_SCHEMA = withRules(
   v.object({
-    spec: defaulted(CLUSTER_SPEC, {}, 'Desired state of the cluster. All fields are optional.'),
+    spec: withDefault(CLUSTER_SPEC, {}, 'Desired state of the cluster. All fields are optional.'),
     status: optional(CLUSTER_STATUS, 'Most recently observed state of the cluster.'),
   }),
   {
@@ -61,7 +61,7 @@ const CLUSTER_NAME = required(
 
 const HASH_SOURCE = v.object({
   configMapName: required(objectName('ConfigMap'), 'Name of the ConfigMap.'),
-  key: optional(ENTRY_NAME, 'Entry of the ConfigMap to read. Defaults to all entries.'),
+  key: optional(DATA_KEY_SCHEMA, 'Entry of the ConfigMap to read. Defaults to all entries.'),
 })
 
 const POLICY_SPEC = withRules(
@@ -73,7 +73,7 @@ const POLICY_SPEC = withRules(
         'rejected). A cluster can have one policy of each type. Immutable.',
     ),
     infoHashes: optional(
-      list(v.pipe(STRING, v.minLength(32), v.maxLength(4096)), 10_000),
+      boundedList(v.pipe(STRING, v.minLength(32), v.maxLength(4096)), 10_000),
       'Info hashes in hexadecimal or base32, or magnet links. At most 10000 entries. They are combined ' +
         'with those from infoHashesFrom.',
     ),
@@ -97,7 +97,7 @@ const POLICY_STATUS = v.object({
   conditions: CONDITIONS,
 })
 
-const POLICY = v.object({
+const POLICY_SCHEMA = v.object({
   spec: required(POLICY_SPEC, 'Desired contents of the list.'),
   status: optional(POLICY_STATUS, 'Most recently observed state of the list.'),
 })
@@ -107,7 +107,7 @@ const BACKUP_STORAGE = v.object({
     objectName('PersistentVolumeClaim'),
     'Name of an existing PersistentVolumeClaim. If unset, the operator creates the claim <name>-backup.',
   ),
-  size: defaulted(
+  size: withDefault(
     byteQuantity((size) => `must be a quantity such as 10Gi, not "${size}"`),
     '10Gi',
     'Size of the claim that the operator creates.',
@@ -125,13 +125,13 @@ export const BACKUP_SPEC = v.object({
     v.pipe(STRING, v.minLength(9), v.maxLength(100)),
     'Backup schedule in cron format, in UTC. If unset, one backup is taken immediately.',
   ),
-  suspend: defaulted(BOOLEAN, false, 'Suspends new backups.'),
-  keep: defaulted(
-    integer(1, 1000),
+  suspend: withDefault(BOOLEAN, false, 'Suspends new backups.'),
+  keep: withDefault(
+    integerInRange(1, 1000),
     7,
     'Number of backup files to keep, from 1 to 1000. Older files are deleted after a successful backup.',
   ),
-  storage: defaulted(BACKUP_STORAGE, {}, 'Volume that stores the backup files.'),
+  storage: withDefault(BACKUP_STORAGE, {}, 'Volume that stores the backup files.'),
 })
 
 const BACKUP_STATUS = v.object({
@@ -143,7 +143,7 @@ const BACKUP_STATUS = v.object({
   conditions: CONDITIONS,
 })
 
-const BACKUP = v.object({
+const BACKUP_SCHEMA = v.object({
   spec: required(BACKUP_SPEC, 'Source, schedule and destination of the backup.'),
   status: optional(BACKUP_STATUS, 'Results of the most recent backups.'),
 })
@@ -151,15 +151,15 @@ const BACKUP = v.object({
 /** The schema of each kind, without `apiVersion`, `kind` and `metadata`. */
 export const SCHEMAS = {
   TrackerCluster: required(
-    CLUSTER,
+    CLUSTER_SCHEMA,
     'A BitTorrent tracker whose swarm table is replicated to each of its pods by Raft.',
   ),
   TorrentPolicy: required(
-    POLICY,
+    POLICY_SCHEMA,
     'An allow list or deny list of torrents that the operator applies to every replica of a ' +
       'TrackerCluster.',
   ),
-  TrackerBackup: required(BACKUP, 'A one-time or scheduled backup of a TrackerCluster to a volume.'),
+  TrackerBackup: required(BACKUP_SCHEMA, 'A one-time or scheduled backup of a TrackerCluster to a volume.'),
 }
 
 type ObjectMeta = {

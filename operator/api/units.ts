@@ -1,17 +1,23 @@
 // Parses and formats durations, quantities and timestamps, with a few numeric helpers. The duration and
 // quantity parsers return null for invalid input, which validate.ts reports.
 
-const DURATIONS: Readonly<Record<string, number>> = { ms: 1, s: 1000, m: 60_000, h: 3_600_000, d: 86_400_000 }
+const MS_PER_UNIT: Readonly<Record<string, number>> = {
+  ms: 1,
+  s: 1000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+}
 
 /** Parses a duration such as `500ms`, `1s` or `1h30m` into milliseconds. Returns null if it is invalid. */
 export const durationMs = (text: string): number | null => {
   if (!/^(\d+(ms|s|m|h|d))+$/.test(text)) return null
   let sum = 0
-  for (const [, n, unit] of text.matchAll(/(\d+)(ms|s|m|h|d)/g)) sum += Number(n) * DURATIONS[unit!]!
+  for (const [, n, unit] of text.matchAll(/(\d+)(ms|s|m|h|d)/g)) sum += Number(n) * MS_PER_UNIT[unit!]!
   return sum
 }
 
-const SIZES: Readonly<Record<string, number>> = {
+const BYTES_PER_UNIT: Readonly<Record<string, number>> = {
   '': 1,
   k: 1e3,
   M: 1e6,
@@ -24,12 +30,12 @@ const SIZES: Readonly<Record<string, number>> = {
 }
 
 /** Parses a Kubernetes quantity such as 512Mi, 2Gi or 1.5G into bytes. Returns null if it is invalid. */
-export const bytesOf = (text: string): number | null => {
+export const parseByteQuantity = (text: string): number | null => {
   const m = /^(\d+(?:\.\d+)?)(Ki|Mi|Gi|Ti|k|M|G|T)?$/.exec(text)
-  return m === null ? null : Math.floor(Number(m[1]) * SIZES[m[2] ?? '']!)
+  return m === null ? null : Math.floor(Number(m[1]) * BYTES_PER_UNIT[m[2] ?? '']!)
 }
 
-export const mebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)}Mi`
+export const formatMebibytes = (bytes: number): string => `${Math.ceil(bytes / 2 ** 20)}Mi`
 
 /** Formats milliseconds since the epoch as RFC 3339 in whole seconds, as Kubernetes does. */
 export const rfc3339 = (ms: number): string => `${new Date(ms).toISOString().slice(0, 19)}Z`
@@ -39,7 +45,7 @@ export const epochMs = (text: string | undefined): number =>
   text === undefined ? Number.NaN : Date.parse(text)
 
 /** Returns the largest odd number that does not exceed `n`, and at least 1. */
-export const oddUpTo = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)
+export const largestOddAtMost = (n: number): number => Math.max(1, n % 2 === 1 ? n : n - 1)
 
 export const majority = (voters: number): number => Math.floor(voters / 2) + 1
 
@@ -61,7 +67,7 @@ export const fingerprint = (text: string): string => {
  * Returns the port of an IPv4 multicast endpoint such as `239.192.69.69:5556`, or null if the address or port
  * is invalid.
  */
-export const groupPort = (text: string): number | null => {
+export const multicastGroupPort = (text: string): number | null => {
   const [, first, ...rest] = /^(\d{1,3})\.(\d{1,3})\.(\d{1,3})\.(\d{1,3}):(\d{1,5})$/.exec(text) ?? []
   const port = Number(rest.pop())
   const fits = Number(first) >= 224 && Number(first) <= 239 && rest.every((byte) => Number(byte) <= 255)

@@ -5,17 +5,17 @@ import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import { withDefaults, withRepository } from './defaults.ts'
 import type { TrackerCluster, TrackerClusterSpec } from './types.ts'
-import { bytesOf, durationMs } from './units.ts'
+import { durationMs, parseByteQuantity } from './units.ts'
 import { validate } from './validate.ts'
 
-const bare = (spec: TrackerClusterSpec, name = 'public'): TrackerCluster => ({
+const resourceWithoutDefaults = (spec: TrackerClusterSpec, name = 'public'): TrackerCluster => ({
   apiVersion: 'skep.dev/v1alpha1',
   kind: 'TrackerCluster',
   metadata: { name, namespace: 'n', uid: 'u', generation: 1, resourceVersion: '1' },
   spec,
 })
 const resource = (spec: TrackerClusterSpec, name?: string): TrackerCluster =>
-  withRepository(bare(spec, name), 'registry.example/skep')
+  withRepository(resourceWithoutDefaults(spec, name), 'registry.example/skep')
 
 test('the image repository defaults to that of the operator, and validation fails if there is neither', () => {
   const own = { image: { repository: 'a.example/skep', tag: '2' } }
@@ -24,7 +24,7 @@ test('the image repository defaults to that of the operator, and validation fail
     tag: '1',
   })
   assert.deepEqual(resource(own).spec, own)
-  const [error] = validate(bare({}))
+  const [error] = validate(resourceWithoutDefaults({}))
   assert.equal(error?.path, 'spec.image.repository')
   assert.match(error.message, /docs\/kubernetes\/install\.md to build one/)
 })
@@ -56,7 +56,7 @@ test('parses durations and quantities, and rejects malformed ones', () => {
   assert.equal(durationMs('1h30m'), 5_400_000)
   assert.equal(durationMs('500ms'), 500)
   for (const wrong of ['', '1', 's', '1.5s', '-1s', '1s ']) assert.equal(durationMs(wrong), null, wrong)
-  assert.equal(bytesOf('512Mi'), 536_870_912)
-  assert.equal(bytesOf('1.5G'), 1_500_000_000)
-  for (const wrong of ['', 'Mi', '1MiB', '-1Mi', '1 Mi']) assert.equal(bytesOf(wrong), null, wrong)
+  assert.equal(parseByteQuantity('512Mi'), 536_870_912)
+  assert.equal(parseByteQuantity('1.5G'), 1_500_000_000)
+  for (const wrong of ['', 'Mi', '1MiB', '-1Mi', '1 Mi']) assert.equal(parseByteQuantity(wrong), null, wrong)
 })

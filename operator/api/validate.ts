@@ -8,31 +8,31 @@ import { type ResolvedSpec, withDefaults } from './defaults.ts'
 import { CONTROL_PORT, HEALTH_PORT, PROXIED_PORT, REPLICA_PORT, SIDECAR_PORT } from './names.ts'
 import { RESERVED_OPTIONS } from './reserved-options.ts'
 import { MAX_NAME_LENGTH, type TrackerCluster } from './types.ts'
-import { bytesOf, groupPort, mebibytes } from './units.ts'
+import { formatMebibytes, multicastGroupPort, parseByteQuantity } from './units.ts'
 
 export type FieldError = { readonly path: string; readonly message: string }
 
 /** Approximate memory that a replica needs in addition to the swarm table. */
-export const PROCESS_BYTES = 256 * 2 ** 20
+export const PROCESS_OVERHEAD_BYTES = 256 * 2 ** 20
 const DNS_LABEL = /^[a-z]([a-z0-9-]*[a-z0-9])?$/
 
 export const validate = (resource: TrackerCluster): readonly FieldError[] => {
   const errors: FieldError[] = []
-  const report: Report = (path, message) => void errors.push({ path, message })
+  const report: ReportFieldError = (path, message) => void errors.push({ path, message })
   checkName(resource, report)
   checkFields(resource, report)
   const s = withDefaults(resource.spec, '0.0.0')
   for (const check of [
-    sizes,
-    memoryLimit,
-    services,
-    xdp,
-    multicast,
-    certificates,
-    options,
-    image,
-    pods,
-    restore,
+    checkSizes,
+    checkMemoryLimit,
+    checkServices,
+    checkXdp,
+    checkMulticast,
+    checkCertificates,
+    checkOptions,
+    checkImage,
+    checkPods,
+    checkRestore,
   ])
     check(s, report)
   return errors
@@ -42,9 +42,9 @@ export const validate = (resource: TrackerCluster): readonly FieldError[] => {
 export const formatFieldErrors = (errors: readonly FieldError[]): string =>
   errors.map((f) => `${f.path}: ${f.message}`).join('; ')
 
-type Report = (path: string, message: string) => void
+type ReportFieldError = (path: string, message: string) => void
 
-const checkName = ({ metadata }: TrackerCluster, report: Report): void => {
+const checkName = ({ metadata }: TrackerCluster, report: ReportFieldError): void => {
   if (metadata.name.length > MAX_NAME_LENGTH || !DNS_LABEL.test(metadata.name))
     report(
       'metadata.name',
@@ -52,7 +52,7 @@ const checkName = ({ metadata }: TrackerCluster, report: Report): void => {
     )
 }
 
-const checkFields = ({ spec }: TrackerCluster, report: Report): void => {
+const checkFields = ({ spec }: TrackerCluster, report: ReportFieldError): void => {
   for (const { path = [], message } of v.safeParse(CLUSTER_SPEC, spec, { abortPipeEarly: true }).issues ??
     []) {
     const keys = path.filter(({ type }) => type !== 'array').map(({ key }) => key)
@@ -60,7 +60,7 @@ const checkFields = ({ spec }: TrackerCluster, report: Report): void => {
   }
 }
 
-const sizes = (s: ResolvedSpec, report: Report): void => {
+const checkSizes = (s: ResolvedSpec, report: ReportFieldError): void => {
   const { autoscaling: a, tolerateFailures: f } = s
   if (a !== undefined && a.min > a.max)
     report('spec.autoscaling.min', `${a.min} exceeds spec.autoscaling.max (${a.max})`)
@@ -72,20 +72,20 @@ const sizes = (s: ResolvedSpec, report: Report): void => {
     report('spec.maxVoters', `must be at least ${required}, because spec.tolerateFailures is ${f}`)
 }
 
-const memoryLimit = (s: ResolvedSpec, report: Report): void => {
-  const memory = bytesOf(s.memory)
+const checkMemoryLimit = (s: ResolvedSpec, report: ReportFieldError): void => {
+  const memory = parseByteQuantity(s.memory)
   const limit = s.resources?.limits?.memory
-  const limitBytes = limit === undefined ? null : bytesOf(String(limit))
+  const limitBytes = limit === undefined ? null : parseByteQuantity(String(limit))
   if (limit !== undefined && limitBytes === null)
     report('spec.resources.limits.memory', `must be a quantity such as 1Gi, not "${limit}"`)
-  if (limitBytes !== null && memory !== null && limitBytes < memory + PROCESS_BYTES)
+  if (limitBytes !== null && memory !== null && limitBytes < memory + PROCESS_OVERHEAD_BYTES)
     report(
       'spec.resources.limits.memory',
-      `${limit} is too low for spec.memory (${s.memory}) plus process overhead: must be at least ${mebibytes(memory + PROCESS_BYTES)}`,
+      `${limit} is too low for spec.memory (${s.memory}) plus process overhead: must be at least ${formatMebibytes(memory + PROCESS_OVERHEAD_BYTES)}`,
     )
 }
 
-const services = (s: ResolvedSpec, report: Report): void => {
+const checkServices = (s: ResolvedSpec, report: ReportFieldError): void => {
   const { udp, http } = s.services
   for (const field of ['udp', 'http'] as const)
     if (s.services[field].nodePort !== undefined && s.services[field].type === 'ClusterIP')
@@ -101,7 +101,10 @@ const services = (s: ResolvedSpec, report: Report): void => {
     report('spec.services.udp.port', `port ${PROXIED_PORT} is reserved for the replicas' internal use`)
 }
 
-const xdp = ({ xdp: { interface: name }, hostNetwork, options }: ResolvedSpec, report: Report): void => {
+const checkXdp = (
+  { xdp: { interface: name }, hostNetwork, options }: ResolvedSpec,
+  report: ReportFieldError,
+): void => {
   if (name !== undefined && !hostNetwork)
     report(
       'spec.xdp.interface',
@@ -114,12 +117,12 @@ const xdp = ({ xdp: { interface: name }, hostNetwork, options }: ResolvedSpec, r
     report('spec.options.udp-engine', 'conflicts with spec.xdp: remove this option')
 }
 
-const multicast = (
+const checkMulticast = (
   { multicast: m, services: { udp }, topologySpread, options }: ResolvedSpec,
-  report: Report,
+  report: ReportFieldError,
 ): void => {
   if (!m.enabled) return
-  const port = groupPort(m.group)
+  const port = multicastGroupPort(m.group)
   if (port === udp.port || port === PROXIED_PORT)
     report('spec.multicast.group', `port ${port} is already used by the replicas`)
   if (topologySpread.nodes === 'Off')
@@ -132,7 +135,7 @@ const multicast = (
       report(`spec.options.${option}`, 'cannot be set with spec.multicast: the sidecar depends on it')
 }
 
-const certificates = ({ tls, replicaTls }: ResolvedSpec, report: Report): void => {
+const checkCertificates = ({ tls, replicaTls }: ResolvedSpec, report: ReportFieldError): void => {
   if (tls.secretName !== undefined && tls.dnsNames.length > 0)
     report(
       'spec.tls.dnsNames',
@@ -147,7 +150,7 @@ const certificates = ({ tls, replicaTls }: ResolvedSpec, report: Report): void =
     report('spec.tls.hsts', 'requires TLS: it would lock browsers out while spec.tls.mode is off')
 }
 
-const options = (s: ResolvedSpec, report: Report): void => {
+const checkOptions = (s: ResolvedSpec, report: ReportFieldError): void => {
   for (const name of Object.keys(s.options)) {
     const path = `spec.options.${name}`
     const instead = RESERVED_OPTIONS[name]
@@ -164,7 +167,7 @@ const options = (s: ResolvedSpec, report: Report): void => {
   }
 }
 
-const image = (s: ResolvedSpec, report: Report): void => {
+const checkImage = (s: ResolvedSpec, report: ReportFieldError): void => {
   if (s.image.repository === '')
     report(
       'spec.image.repository',
@@ -172,7 +175,7 @@ const image = (s: ResolvedSpec, report: Report): void => {
     )
 }
 
-const pods = (s: ResolvedSpec, report: Report): void => {
+const checkPods = (s: ResolvedSpec, report: ReportFieldError): void => {
   const { pod } = s
   const min = pod.drainSeconds + 10
   if (pod.terminationGracePeriodSeconds < min)
@@ -187,7 +190,7 @@ const pods = (s: ResolvedSpec, report: Report): void => {
     )
 }
 
-const restore = ({ restoreFrom: r }: ResolvedSpec, report: Report): void => {
+const checkRestore = ({ restoreFrom: r }: ResolvedSpec, report: ReportFieldError): void => {
   if (r !== undefined && (r.backup === undefined) === (r.claimName === undefined))
     report('spec.restoreFrom', 'requires exactly one of backup and claimName')
 }

@@ -11,12 +11,13 @@ type Version = readonly number[]
  * has the feature, because the operator and the replicas ship in the same image.
  */
 export const lacksFeature = (feature: keyof typeof FIRST_VERSION_WITH, tag: string, own: string): boolean =>
-  isBefore(tag, FIRST_VERSION_WITH[feature]) && isBefore(tag, versionOf(own) ?? FIRST_VERSION_WITH[feature])
+  isOlderVersion(tag, FIRST_VERSION_WITH[feature]) &&
+  isOlderVersion(tag, versionOf(own) ?? FIRST_VERSION_WITH[feature])
 
 const versionOf = (tag: string): Version | null =>
   /^v?(\d+)\.(\d+)\.(\d+)/.exec(tag)?.slice(1).map(Number) ?? null
 
-const isBefore = (tag: string, other: Version): boolean => {
+const isOlderVersion = (tag: string, other: Version): boolean => {
   const version = versionOf(tag)
   if (version === null) return false
   const at = version.findIndex((n, i) => n !== other[i])

@@ -12,7 +12,7 @@ import type { TorrentPolicy, TrackerClusterSpec } from '../api/types.ts'
 import type { ControlClients } from './members.ts'
 
 /** `Networks` is the list of denied client networks. The other lists hold torrents. */
-type List = TorrentPolicy['spec']['list'] | 'Networks'
+type AccessListName = TorrentPolicy['spec']['list'] | 'Networks'
 export type ObservedAccessList = {
   readonly active: boolean
   readonly revision: number
@@ -23,10 +23,15 @@ export type ObservedAccessList = {
 }
 
 export type AccessLists = {
-  read(at: MemberAddress, list: List): Promise<ObservedAccessList>
+  read(at: MemberAddress, list: AccessListName): Promise<ObservedAccessList>
   /** Replaces the list and returns its new revision. Rejects if the current revision is not `revision`. */
-  replace(at: MemberAddress, list: List, hashes: readonly string[], revision: number): Promise<number>
-  disable(at: MemberAddress, list: List): Promise<void>
+  replace(
+    at: MemberAddress,
+    list: AccessListName,
+    hashes: readonly string[],
+    revision: number,
+  ): Promise<number>
+  disable(at: MemberAddress, list: AccessListName): Promise<void>
   settings(at: MemberAddress): Promise<Partial<ManagedSettings>>
   setSettings(at: MemberAddress, desired: Partial<ManagedSettings>): Promise<void>
 }
@@ -34,26 +39,37 @@ export type AccessLists = {
 /** Cluster-wide settings that are also fields of the spec. */
 export type ManagedSettings = Required<Pick<TrackerClusterSpec, 'allowPrivate' | 'passkeys'>>
 
-const LISTS = { Allow: AccessList.ALLOW, Deny: AccessList.DENY, Networks: AccessList.NETWORKS } as const
-const PRIVATE = { auto: AllowPrivateIps.AUTO, on: AllowPrivateIps.ON, off: AllowPrivateIps.OFF } as const
+const ACCESS_LIST_VALUES = {
+  Allow: AccessList.ALLOW,
+  Deny: AccessList.DENY,
+  Networks: AccessList.NETWORKS,
+} as const
+const ALLOW_PRIVATE_VALUES = {
+  auto: AllowPrivateIps.AUTO,
+  on: AllowPrivateIps.ON,
+  off: AllowPrivateIps.OFF,
+} as const
 const PASSKEY_MODES = {
   off: PasskeyMode.OFF,
   optional: PasskeyMode.OPTIONAL,
   required: PasskeyMode.REQUIRED,
 } as const
-const TIMEOUT_MS = 10_000
+const CALL_TIMEOUT_MS = 10_000
 
 export const liveAccessLists = (clients: ControlClients): AccessLists => {
-  const timeoutMs = TIMEOUT_MS
+  const timeoutMs = CALL_TIMEOUT_MS
   return {
     async read(at, list) {
-      const { active, revision, entries } = await clients(at).getAccess({ list: LISTS[list] }, { timeoutMs })
+      const { active, revision, entries } = await clients(at).getAccess(
+        { list: ACCESS_LIST_VALUES[list] },
+        { timeoutMs },
+      )
       return { active, revision, hashes: entries.map((h) => Buffer.from(h).toString('hex')).sort() }
     },
     async replace(at, list, hashes, expectedRevision) {
       const done = await clients(at).changeAccess(
         {
-          list: LISTS[list],
+          list: ACCESS_LIST_VALUES[list],
           operation: AccessOperation.REPLACE,
           entries: hashes.map((h) => new Uint8Array(Buffer.from(h, 'hex'))),
           expectedRevision,
@@ -63,19 +79,22 @@ export const liveAccessLists = (clients: ControlClients): AccessLists => {
       return done.revision
     },
     async disable(at, list) {
-      await clients(at).changeAccess({ list: LISTS[list], operation: AccessOperation.OFF }, { timeoutMs })
+      await clients(at).changeAccess(
+        { list: ACCESS_LIST_VALUES[list], operation: AccessOperation.OFF },
+        { timeoutMs },
+      )
     },
     async settings(at) {
       const { settings } = await clients(at).getSettings({}, { timeoutMs })
       return {
-        ...enumField('allowPrivate', PRIVATE, settings?.allowPrivateIps),
+        ...enumField('allowPrivate', ALLOW_PRIVATE_VALUES, settings?.allowPrivateIps),
         ...enumField('passkeys', PASSKEY_MODES, settings?.passkeys),
       }
     },
     async setSettings(at, { allowPrivate, passkeys }) {
       await clients(at).changeSettings(
         {
-          ...(allowPrivate === undefined ? {} : { allowPrivateIps: PRIVATE[allowPrivate] }),
+          ...(allowPrivate === undefined ? {} : { allowPrivateIps: ALLOW_PRIVATE_VALUES[allowPrivate] }),
           ...(passkeys === undefined ? {} : { passkeys: PASSKEY_MODES[passkeys] }),
         },
         { timeoutMs },

@@ -7,19 +7,19 @@ import type { Step } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { decide } from '../plan/decisions.ts'
 import { keysOf } from '../resources/secret.ts'
-import { act } from './act.ts'
+import { executeStep } from './act.ts'
 import { putCluster, putPods, type TestContext, testContext } from './context.case.ts'
 import { observe } from './observe.ts'
 
-const step = async (
+const runStep = async (
   w: TestContext,
   chosen: (seen: Awaited<ReturnType<typeof observe>>) => Step,
 ): Promise<void> => {
   const seen = await observe(w, w.server.get('TrackerCluster', 'ns', 'demo') as unknown as TrackerCluster)
-  await act(w, seen, chosen(seen))
+  await executeStep(w, seen, chosen(seen))
 }
 const applyAll = (w: TestContext): Promise<void> =>
-  step(w, (seen) => ({
+  runStep(w, (seen) => ({
     kind: 'apply',
     objects: seen.drift.map(({ kind, name }) => ({ kind, name })),
     decisions: decide(seen),
@@ -68,7 +68,7 @@ test('key rotation adds, swaps and drops a key, and conflicts if the keys differ
   await applyAll(w)
   const [old] = lines(w)
   const rotate = (phase: 'add' | 'swap' | 'drop', from?: readonly string[]): Promise<void> =>
-    step(w, (seen) => ({
+    runStep(w, (seen) => ({
       kind: 'rotate-key',
       phase,
       secretName: 'demo-network-key',
@@ -91,7 +91,7 @@ test('resizing conflicts on a stale size, and updates the ConfigMap before it ad
   await applyAll(w)
   w.done.length = 0
   const size = (from: number, to: number): Promise<void> =>
-    step(w, (seen) => ({
+    runStep(w, (seen) => ({
       kind: 'set-size',
       from,
       to,
@@ -117,7 +117,7 @@ test('a rollout evicts ready pods subject to the disruption budget, and deletes 
   w.server.update(pod, { status: { ...pod.status, conditions: [{ type: 'Ready', status: 'True' }] } })
   w.done.length = 0
   const remove = (name: string): Promise<void> =>
-    step(w, (seen) => ({
+    runStep(w, (seen) => ({
       kind: 'delete-pod',
       pod: name,
       uid: seen.pods.find((p) => p.name === name)!.uid,
@@ -136,11 +136,11 @@ test('deleting a claim first deletes the finished Jobs whose pods would block it
   const w = testContext()
   putCluster(w, { restoreFrom: { claimName: 'backups' } })
   await applyAll(w)
-  await step(w, () => ({ kind: 'run-job', purpose: 'restore', ordinal: 0 }))
+  await runStep(w, () => ({ kind: 'run-job', purpose: 'restore', ordinal: 0 }))
   const job = w.server.get('Job', 'ns', 'demo-restore-0')!
   w.server.update(job, { status: { conditions: [{ type: 'Complete', status: 'True' }] } })
   w.done.length = 0
-  await step(w, (seen) => ({ kind: 'delete-claim', claim: 'data-demo-0', uid: seen.claims[0]!.uid }))
+  await runStep(w, (seen) => ({ kind: 'delete-claim', claim: 'data-demo-0', uid: seen.claims[0]!.uid }))
   assert.deepEqual(w.done, ['delete Job demo-restore-0', 'delete PersistentVolumeClaim data-demo-0'])
 })
 

@@ -4,20 +4,27 @@
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
-import { ApiError, CONFLICT, type KubeObject, type MemberAddress, type MemberResponse, type WatchedKind } from '../api/clients.ts'
+import {
+  ApiError,
+  CONFLICT,
+  type KubeObject,
+  type MemberAddress,
+  type MemberResponse,
+  type WatchedKind,
+} from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
-import { FINALIZER, labels } from '../api/labels.ts'
-import { claimName, configName, jobName } from '../api/names.ts'
+import { FINALIZER, standardLabels } from '../api/labels.ts'
+import { claimName, configMapName, jobName } from '../api/names.ts'
 import type { Observed } from '../api/observed.ts'
 import type { Decisions, Step } from '../api/steps.ts'
 import type { TrackerBackup, TrackerCluster } from '../api/types.ts'
-import { backupClaim } from '../resources/backup.ts'
-import { job, type RestoreSource } from '../resources/jobs.ts'
-import { desiredObjects, hashed } from '../resources/objects.ts'
+import { backupClaimName } from '../resources/backup.ts'
+import { buildJob, type RestoreSource } from '../resources/jobs.ts'
+import { desiredObjects, withHashAnnotation } from '../resources/objects.ts'
 import { keySecret, keysOf } from '../resources/secret.ts'
 import { claimSpec } from '../resources/statefulset.ts'
-import { addressOf, existingState } from './observe.ts'
 import { clusterStateOf, type ReconcileContext } from './context.ts'
+import { addressOf, existingState } from './observe.ts'
 
 /** A step could not be executed. The message is shown to users. */
 export class StepFailed extends Error {
@@ -27,7 +34,7 @@ export class StepFailed extends Error {
 type StepOf<K extends Step['kind']> = Extract<Step, { kind: K }>
 
 /** Executes `step` and returns the resulting TrackerCluster. Rejects with `ApiError` or `StepFailed`. */
-export const act = async (
+export const executeStep = async (
   context: ReconcileContext,
   observed: Observed,
   step: Step,
@@ -40,11 +47,11 @@ export const act = async (
       return observed.resource
     case 'add-finalizer':
     case 'remove-finalizer':
-      return await finalizer(writer, step.kind === 'add-finalizer')
+      return await setFinalizer(writer, step.kind === 'add-finalizer')
     case 'clear-recover':
-      return await clearRecover(writer, step)
+      return await clearRecoverAnnotation(writer, step)
     case 'apply':
-      await apply(writer, step)
+      await applyObjects(writer, step)
       return observed.resource
     case 'set-size':
       await setSize(writer, step)
@@ -87,7 +94,7 @@ export const act = async (
  * Write operations for one cluster. Writes are recorded so that the next reconcile can wait for the caches to
  * catch up.
  */
-type Writer = {
+type ClusterWriter = {
   readonly context: ReconcileContext
   readonly resource: TrackerCluster
   apply(object: KubeObject): Promise<KubeObject>
@@ -95,7 +102,7 @@ type Writer = {
   remove(kind: WatchedKind, name: string, uid?: string, force?: boolean): Promise<void>
 }
 
-const createWriter = (context: ReconcileContext, resource: TrackerCluster): Writer => {
+const createWriter = (context: ReconcileContext, resource: TrackerCluster): ClusterWriter => {
   const { api } = context
   const { name, namespace } = resource.metadata
   const { written } = clusterStateOf(context, resource)
@@ -123,20 +130,23 @@ const createWriter = (context: ReconcileContext, resource: TrackerCluster): Writ
   }
 }
 
-const finalizer = ({ resource, patch }: Writer, desired: boolean): Promise<TrackerCluster> => {
+const setFinalizer = ({ resource, patch }: ClusterWriter, desired: boolean): Promise<TrackerCluster> => {
   const others = (resource.metadata.finalizers ?? []).filter((f) => f !== FINALIZER)
   return patch({ finalizers: desired ? [...others, FINALIZER] : others })
 }
 
-const clearRecover = async (
-  { resource, patch }: Writer,
+const clearRecoverAnnotation = async (
+  { resource, patch }: ClusterWriter,
   { value }: StepOf<'clear-recover'>,
 ): Promise<TrackerCluster> => {
   const found = Object.entries(resource.metadata.annotations ?? {}).find(([, v]) => v === value)
   return found === undefined ? resource : await patch({ annotations: { [found[0]]: null } })
 }
 
-const desiredOf = ({ context, resource }: Writer, decisions: Decisions): readonly KubeObject[] => {
+const desiredObjectsOf = (
+  { context, resource }: ClusterWriter,
+  decisions: Decisions,
+): readonly KubeObject[] => {
   const s = withDefaults(resource.spec, context.version)
   return desiredObjects(resource, s, decisions, existingState(context.api, resource), {
     key: context.generateKey,
@@ -145,10 +155,13 @@ const desiredOf = ({ context, resource }: Writer, decisions: Decisions): readonl
   })
 }
 
-const apply = async (writer: Writer, { objects, decisions }: StepOf<'apply'>): Promise<void> => {
+const applyObjects = async (
+  writer: ClusterWriter,
+  { objects, decisions }: StepOf<'apply'>,
+): Promise<void> => {
   const { api } = writer.context
   const { certificates } = existingState(api, writer.resource)
-  for (const object of desiredOf(writer, decisions)) {
+  for (const object of desiredObjectsOf(writer, decisions)) {
     const { kind, metadata } = object
     if (!objects.some((o) => o.kind === kind && o.name === metadata.name)) continue
     // Check the API server before generating a Secret. A stale cache must not cause the network key, or a CA
@@ -160,14 +173,14 @@ const apply = async (writer: Writer, { objects, decisions }: StepOf<'apply'>): P
   }
 }
 
-const setSize = async (writer: Writer, step: StepOf<'set-size'>): Promise<void> => {
+const setSize = async (writer: ClusterWriter, step: StepOf<'set-size'>): Promise<void> => {
   const { name, namespace } = writer.resource.metadata
   const existing = await writer.context.api.get('StatefulSet', namespace, name)
   const now = (existing?.spec as { replicas?: number } | undefined)?.replicas
   if (existing === null || now !== step.from)
     throw new ApiError(CONFLICT, `StatefulSet ${name} has ${now ?? 'no'} replicas, expected ${step.from}`)
-  const desired = desiredOf(writer, step.decisions)
-  const config = desired.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configName(name))!
+  const desired = desiredObjectsOf(writer, step.decisions)
+  const config = desired.find((o) => o.kind === 'ConfigMap' && o.metadata.name === configMapName(name))!
   const set = desired.find((o) => o.kind === 'StatefulSet')!
   const { resourceVersion } = existing.metadata
   const sized = {
@@ -179,7 +192,11 @@ const setSize = async (writer: Writer, step: StepOf<'set-size'>): Promise<void> 
   for (const object of step.to > step.from ? [config, sized] : [sized, config]) await writer.apply(object)
 }
 
-const deletePod = async (writer: Writer, observed: Observed, step: StepOf<'delete-pod'>): Promise<void> => {
+const deletePod = async (
+  writer: ClusterWriter,
+  observed: Observed,
+  step: StepOf<'delete-pod'>,
+): Promise<void> => {
   const { namespace } = writer.resource.metadata
   const ready = observed.pods.find((p) => p.uid === step.uid)?.ready === true
   // Evict a ready pod so that the disruption budget applies, since a node drain may be in progress. Delete an
@@ -199,7 +216,7 @@ const deletePod = async (writer: Writer, observed: Observed, step: StepOf<'delet
 /**
  * Expands a claim. Only the requested size changes; the storage class is reapplied with its current value.
  */
-const growClaim = async (writer: Writer, step: StepOf<'grow-claim'>): Promise<void> => {
+const growClaim = async (writer: ClusterWriter, step: StepOf<'grow-claim'>): Promise<void> => {
   const { name, namespace } = writer.resource.metadata
   const existing = await writer.context.api.get('PersistentVolumeClaim', namespace, step.claim)
   if (existing === null || existing.metadata.uid !== step.uid)
@@ -211,7 +228,7 @@ const growClaim = async (writer: Writer, step: StepOf<'grow-claim'>): Promise<vo
   await writer.apply({
     apiVersion: 'v1',
     kind: 'PersistentVolumeClaim',
-    metadata: { name: step.claim, namespace, uid: step.uid, labels: labels(name, 'replica') },
+    metadata: { name: step.claim, namespace, uid: step.uid, labels: standardLabels(name, 'replica') },
     spec: claimSpec({ size: step.size, ...(className === undefined ? {} : { className }) }) as Record<
       string,
       unknown
@@ -223,7 +240,12 @@ const growClaim = async (writer: Writer, step: StepOf<'grow-claim'>): Promise<vo
  * Deletes a claim and the finished Jobs that used it. PVC protection would otherwise wait forever for the
  * pods of those Jobs.
  */
-const deleteClaim = async (writer: Writer, observed: Observed, claim: string, uid: string): Promise<void> => {
+const deleteClaim = async (
+  writer: ClusterWriter,
+  observed: Observed,
+  claim: string,
+  uid: string,
+): Promise<void> => {
   const ordinal = observed.claims.find((c) => c.name === claim)?.ordinal
   for (const ended of observed.jobs.filter((j) => j.ordinal === ordinal && j.state !== 'running'))
     await writer.remove('Job', ended.name)
@@ -231,7 +253,7 @@ const deleteClaim = async (writer: Writer, observed: Observed, claim: string, ui
 }
 
 const replaceMember = async (
-  writer: Writer,
+  writer: ClusterWriter,
   observed: Observed,
   step: StepOf<'replace-member'>,
 ): Promise<void> => {
@@ -242,7 +264,7 @@ const replaceMember = async (
 }
 
 const callMember = async (
-  writer: Writer,
+  writer: ClusterWriter,
   step: StepOf<'promote' | 'demote' | 'remove-member' | 'transfer' | 'drain'>,
 ): Promise<void> => {
   const { members } = writer.context
@@ -267,14 +289,14 @@ const assertDone = (pod: string, response: MemberResponse): void => {
   throw new StepFailed(`${pod}: ${how}: ${response.message}`)
 }
 
-const memberAddress = ({ context, resource }: Writer, pod: string): MemberAddress => {
+const memberAddress = ({ context, resource }: ClusterWriter, pod: string): MemberAddress => {
   const object = context.api.cached('Pod', resource.metadata.namespace, pod)
   const address = object === null ? null : addressOf(resource, object)
   if (address === null) throw new StepFailed(`pod ${pod} no longer has an IP address`)
   return address
 }
 
-const rotateKey = async (writer: Writer, step: StepOf<'rotate-key'>): Promise<void> => {
+const rotateKey = async (writer: ClusterWriter, step: StepOf<'rotate-key'>): Promise<void> => {
   const { context, resource } = writer
   const { namespace } = resource.metadata
   const secret = await context.api.get('Secret', namespace, step.secretName)
@@ -288,14 +310,14 @@ const rotateKey = async (writer: Writer, step: StepOf<'rotate-key'>): Promise<vo
     swap: { lines: [...lines.slice(-1), ...lines.slice(0, -1)], phase: 'Swapping' },
     drop: { lines: lines.slice(0, 1), phase: 'Done' },
   } as const
-  const desired = hashed(keySecret(resource, { ...next[step.phase], rotation: step.rotation }))
+  const desired = withHashAnnotation(keySecret(resource, { ...next[step.phase], rotation: step.rotation }))
   const { resourceVersion } = secret.metadata
   const pinned = { ...desired.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) }
   await writer.apply({ ...desired, metadata: pinned })
   clusterStateOf(context, resource).keys = next[step.phase].lines
 }
 
-const runJob = async (writer: Writer, { purpose, ordinal }: StepOf<'run-job'>): Promise<void> => {
+const runJob = async (writer: ClusterWriter, { purpose, ordinal }: StepOf<'run-job'>): Promise<void> => {
   const { context, resource } = writer
   const { name, namespace } = resource.metadata
   const s = withDefaults(resource.spec, context.version)
@@ -308,14 +330,14 @@ const runJob = async (writer: Writer, { purpose, ordinal }: StepOf<'run-job'>): 
       await writer.apply({
         apiVersion: 'v1',
         kind: 'PersistentVolumeClaim',
-        metadata: { name: claim, namespace, labels: labels(name, 'replica') },
+        metadata: { name: claim, namespace, labels: standardLabels(name, 'replica') },
         spec: claimSpec(s.storage) as Record<string, unknown>,
       })
   }
-  await writer.apply(job(resource, s, purpose, ordinal, source))
+  await writer.apply(buildJob(resource, s, purpose, ordinal, source))
 }
 
-const restoreSource = ({ context, resource }: Writer): RestoreSource => {
+const restoreSource = ({ context, resource }: ClusterWriter): RestoreSource => {
   const { backup, claimName: claim, file } = resource.spec.restoreFrom ?? {}
   if (claim !== undefined) return { claimName: claim, ...(file === undefined ? {} : { file }) }
   if (backup === undefined) throw new StepFailed('spec.restoreFrom sets neither backup nor claimName')
@@ -323,5 +345,5 @@ const restoreSource = ({ context, resource }: Writer): RestoreSource => {
   if (found === null) throw new StepFailed(`spec.restoreFrom.backup: TrackerBackup ${backup} not found`)
   const taken = found as unknown as TrackerBackup
   const last = file ?? taken.status?.lastFile
-  return { claimName: backupClaim(taken), ...(last === undefined ? {} : { file: last }) }
+  return { claimName: backupClaimName(taken), ...(last === undefined ? {} : { file: last }) }
 }

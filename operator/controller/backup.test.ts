@@ -6,12 +6,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import type { TrackerBackup } from '../api/types.ts'
-import { fileName, newestFirst } from '../jobs/backup.ts'
-import { purgeRun } from '../jobs/purge.ts'
+import { backupsNewestFirst, fileName } from '../jobs/backup.ts'
+import { runPurgeJob } from '../jobs/purge.ts'
 import { reconcileBackup } from './backup.ts'
 import { putCluster, type TestContext, testContext } from './context.case.ts'
 
-const put = ({ server }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void => {
+const putBackup = ({ server }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void => {
   server.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TrackerBackup',
@@ -19,10 +19,10 @@ const put = ({ server }: TestContext, spec: Partial<TrackerBackup['spec']> = {})
     spec: { clusterName: 'demo', storage: {}, ...spec },
   })
 }
-const status = ({ server }: TestContext): NonNullable<TrackerBackup['status']> =>
+const backupStatus = ({ server }: TestContext): NonNullable<TrackerBackup['status']> =>
   (server.get('TrackerBackup', 'ns', 'b') as unknown as TrackerBackup).status!
 const readyCondition = (w: TestContext): string => {
-  const [c] = status(w).conditions ?? []
+  const [c] = backupStatus(w).conditions ?? []
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }
 
@@ -56,7 +56,7 @@ const finishJob = (
 
 test('a one-time backup creates a claim and a Job once the cluster exists, and reports the file in status', async () => {
   const w = testContext()
-  put(w)
+  putBackup(w)
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(readyCondition(w), 'Unknown NoCluster: TrackerCluster demo not found')
   putCluster(w, {}, { clusterID: 'c', replicas: 3 })
@@ -75,20 +75,20 @@ test('a one-time backup creates a claim and a Job once the cluster exists, and r
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(readyCondition(w), 'True Saved: demo-20260103T120001Z.skep was saved at 2026-01-03T12:00:09Z')
   assert.deepEqual(
-    [status(w).lastFile, status(w).lastBytes, status(w).lastSuccess],
+    [backupStatus(w).lastFile, backupStatus(w).lastBytes, backupStatus(w).lastSuccess],
     ['demo-20260103T120001Z.skep', 42, '2026-01-03T12:00:09Z'],
   )
   // The status keeps the last backup after its Job and pod are deleted.
   w.server.delete('Job', 'ns', 'b-backup', {})
   w.server.delete('Pod', 'ns', 'b-backup-pod', { force: true })
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(status(w).lastFile, 'demo-20260103T120001Z.skep')
+  assert.equal(backupStatus(w).lastFile, 'demo-20260103T120001Z.skep')
 })
 
 test('a scheduled backup creates a CronJob that tracks the cluster size, and reports why a run failed', async () => {
   const w = testContext()
   putCluster(w, {}, { clusterID: 'c', replicas: 3 })
-  put(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })
+  putBackup(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })
   await reconcileBackup(w, 'ns', 'b')
   const cron = (): string => JSON.stringify(w.server.get('CronJob', 'ns', 'b-backup')!.spec)
   assert.match(cron(), /demo-2\.demo-replicas\.ns\.svc/)
@@ -114,7 +114,7 @@ test('a scheduled backup creates a CronJob that tracks the cluster size, and rep
   )
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(readyCondition(w), 'False Failed: backup failed on every replica: connection refused')
-  assert.match(status(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: backup failed/)
+  assert.match(backupStatus(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: backup failed/)
 })
 
 test('backup files are named by time, and listing skips partial files and other clusters', () => {
@@ -126,15 +126,18 @@ test('backup files are named by time, and listing skips partial files and other 
     'demo-2-20260102T000000Z.skep',
     'notes.txt',
   ]
-  assert.deepEqual(newestFirst(names, 'demo'), ['demo-20260101T000000Z.skep', 'demo-20251231T235959Z.skep'])
-  assert.equal(newestFirst(names, null)[0], 'demo-2-20260102T000000Z.skep')
+  assert.deepEqual(backupsNewestFirst(names, 'demo'), [
+    'demo-20260101T000000Z.skep',
+    'demo-20251231T235959Z.skep',
+  ])
+  assert.equal(backupsNewestFirst(names, null)[0], 'demo-2-20260102T000000Z.skep')
 })
 
 test('purge empties a volume except for lost+found', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-purge-'))
   for (const name of ['network.key', 'lost+found']) writeFileSync(join(folder, name), '')
-  assert.equal(await purgeRun(['--data-dir', folder]), 0)
+  assert.equal(await runPurgeJob(['--data-dir', folder]), 0)
   assert.deepEqual(readdirSync(folder), ['lost+found'])
-  assert.equal(await purgeRun(['--data-dir', folder]), 0, 'again is fine')
+  assert.equal(await runPurgeJob(['--data-dir', folder]), 0, 'again is fine')
   rmSync(folder, { recursive: true })
 })

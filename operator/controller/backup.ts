@@ -6,9 +6,9 @@ import { withDefaults, withRepository } from '../api/defaults.ts'
 import { BACKUP_LABEL } from '../api/labels.ts'
 import type { Condition, TrackerBackup, TrackerCluster } from '../api/types.ts'
 import { rfc3339 } from '../api/units.ts'
-import { backupRun, backupVolume } from '../resources/backup.ts'
-import { difference } from '../resources/drift.ts'
-import { hashed } from '../resources/objects.ts'
+import { backupJobOrCronJob, backupVolume } from '../resources/backup.ts'
+import { describeDrift } from '../resources/drift.ts'
+import { withHashAnnotation } from '../resources/objects.ts'
 import type { ReconcileContext } from './context.ts'
 import { observeStatefulSet } from './observe-objects.ts'
 import { writeStatusIfChanged } from './status.ts'
@@ -32,7 +32,7 @@ export const reconcileBackup = async (
       backup,
       withRepository(cluster as unknown as TrackerCluster, context.repository),
     )
-  const runs = runsOf(context, backup)
+  const runs = backupRunsOf(context, backup)
   const status = statusOf(context, backup, cluster === null, runs)
   const [condition] = status.conditions
   const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
@@ -65,18 +65,18 @@ const applyObjects = async (
   // for a missing certificate.
   const plain = set === null || observeStatefulSet(set).tls === 'off'
   const effective = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
-  const run = hashed(backupRun(backup, cluster, effective, size))
+  const run = withHashAnnotation(backupJobOrCronJob(backup, cluster, effective, size))
   const kind = run.kind as 'Job' | 'CronJob'
   const existing = api.cached(kind, namespace, run.metadata.name)
   // Jobs are immutable, so only a CronJob is updated.
-  if (existing === null || (kind === 'CronJob' && difference(run, existing) !== null)) await api.apply(run)
+  if (existing === null || (kind === 'CronJob' && describeDrift(run, existing) !== null)) await api.apply(run)
   const other = kind === 'Job' ? 'CronJob' : 'Job'
   // Delete the other kind of object in case a schedule was added or removed.
   if (api.cached(other, namespace, run.metadata.name) !== null)
     await api.delete(other, namespace, run.metadata.name, {})
 }
 
-type Run = {
+type BackupRun = {
   readonly state: 'running' | 'succeeded' | 'failed'
   /** RFC 3339. */
   readonly at: string
@@ -96,10 +96,10 @@ type JobStatus = {
 }
 
 /** Returns the backup's runs, newest first. */
-const runsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): Run[] => {
+const backupRunsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): BackupRun[] => {
   const selector = { [BACKUP_LABEL]: metadata.name }
   const pods = api.list('Pod', metadata.namespace, selector)
-  const runs = api.list('Job', metadata.namespace, selector).map((job): Run => {
+  const runs = api.list('Job', metadata.namespace, selector).map((job): BackupRun => {
     const status = (job.status ?? {}) as JobStatus
     const ended = status.conditions?.find((c) => c.status === 'True' && /^(Complete|Failed)$/.test(c.type))
     const message = terminationMessage(
@@ -122,19 +122,19 @@ const runsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): Run[] =
         file: null,
         bytes: null,
       }
-    return { state: 'succeeded', at, message: '', ...fileOf(message) }
+    return { state: 'succeeded', at, message: '', ...parseBackupResult(message) }
   })
   return runs.sort((a, b) => (a.at < b.at ? 1 : -1))
 }
 
-type Terminated = {
+type ContainerTermination = {
   readonly state?: { readonly terminated?: { readonly message?: string; readonly finishedAt?: string } }
 }
 
 /** Returns the last line of the termination message of a Job's most recently finished pod. */
 const terminationMessage = (pods: readonly KubeObject[]): string => {
   const messages = pods.flatMap((pod) => {
-    const statuses = (pod.status as { containerStatuses?: readonly Terminated[] } | undefined)
+    const statuses = (pod.status as { containerStatuses?: readonly ContainerTermination[] } | undefined)
       ?.containerStatuses
     const ended = statuses?.[0]?.state?.terminated
     return ended === undefined ? [] : [{ at: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]
@@ -147,7 +147,7 @@ const terminationMessage = (pods: readonly KubeObject[]): string => {
   )
 }
 
-const fileOf = (message: string): { file: string | null; bytes: number | null } => {
+const parseBackupResult = (message: string): { file: string | null; bytes: number | null } => {
   try {
     const { file, bytes } = JSON.parse(message) as { file?: unknown; bytes?: unknown }
     return {
@@ -165,7 +165,7 @@ const statusOf = (
   context: ReconcileContext,
   backup: TrackerBackup,
   orphan: boolean,
-  runs: readonly Run[],
+  runs: readonly BackupRun[],
 ): Status => {
   const good = runs.find((r) => r.state === 'succeeded')
   const bad = runs.find((r) => r.state === 'failed')

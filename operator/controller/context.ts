@@ -2,7 +2,7 @@
 // only a cache, so losing it in a restart is harmless.
 
 import type { Api, KubeObject, Members } from '../api/clients.ts'
-import { identity } from '../api/labels.ts'
+import { selectorLabels } from '../api/labels.ts'
 import type { MemberReport } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { newWriteTracker, type WriteTracker } from '../kube/recent-writes.ts'
@@ -56,7 +56,7 @@ export type ClusterState = {
 export const replicasOf = (
   api: Pick<Api, 'list'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
-): readonly KubeObject[] => api.list('Pod', metadata.namespace, identity(metadata.name, 'replica'))
+): readonly KubeObject[] => api.list('Pod', metadata.namespace, selectorLabels(metadata.name, 'replica'))
 
 export const clusterKey = (namespace: string, name: string): string => `${namespace}/${name}`
 

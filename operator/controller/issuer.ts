@@ -5,18 +5,19 @@
 import { CertificateAuthority, createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import type { IssueCertificate } from '../resources/certificates.ts'
 
-const CA_DAYS = 3650
+const CA_VALIDITY_DAYS = 3650
 /** Certificate lifetime. A certificate is renewed when a third of its lifetime remains. */
-const DAYS = 90
-const RENEW_DAYS = 60
+const CERTIFICATE_VALIDITY_DAYS = 90
+const RENEW_AFTER_DAYS = 60
 const DAY_MS = 86_400_000
 
 export const issueCertificate: IssueCertificate = (purpose, names, existing) => {
   const authority =
-    loadCa(existing) ?? createCertificateAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_DAYS)
-  const { cert, key } = authority.issue({ names, days: DAYS })
+    loadCa(existing) ??
+    createCertificateAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_VALIDITY_DAYS)
+  const { cert, key } = authority.issue({ names, days: CERTIFICATE_VALIDITY_DAYS })
   const { cert: ca, key: caKey } = authority.pair
-  return { ca, caKey, cert, key, renewMs: Date.now() + RENEW_DAYS * DAY_MS }
+  return { ca, caKey, cert, key, renewMs: Date.now() + RENEW_AFTER_DAYS * DAY_MS }
 }
 
 /**

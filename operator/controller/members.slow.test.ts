@@ -14,28 +14,28 @@ import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { MemberAddress } from '../api/clients.ts'
 import { liveAccessLists } from './access-lists.ts'
-import { controlClients, liveMembers, rateOf } from './members.ts'
+import { controlClients, liveMembers, updateRate } from './members.ts'
 
-const SKEP = resolve(import.meta.dirname, '../../skep.ts')
-const OLD = 'o'.repeat(40)
-const NEW = 'n'.repeat(40)
+const SKEP_SCRIPT = resolve(import.meta.dirname, '../../skep.ts')
+const OLD_KEY = 'o'.repeat(40)
+const NEW_KEY = 'n'.repeat(40)
 /** The control port is fixed, so use a loopback address that no other test uses. */
-const IP = '127.83.75.69'
+const POD_IP = '127.83.75.69'
 
 test('a rate is measured over at least 5 s and restarts when the counter resets', () => {
-  const first = rateOf(undefined, 1000, 0)
+  const first = updateRate(undefined, 1000, 0)
   assert.equal(first.perSecond, 0)
-  assert.equal(rateOf(first, 9000, 4999), first)
-  const second = rateOf(first, 51_000, 10_000)
+  assert.equal(updateRate(first, 9000, 4999), first)
+  const second = updateRate(first, 51_000, 10_000)
   assert.equal(second.perSecond, 5000)
-  assert.equal(rateOf(second, 51_000, 20_000).perSecond, 0)
-  assert.deepEqual(rateOf(second, 7, 20_000), { count: 7, atMs: 20_000, perSecond: 0 })
+  assert.equal(updateRate(second, 51_000, 20_000).perSecond, 0)
+  assert.deepEqual(updateRate(second, 7, 20_000), { count: 7, atMs: 20_000, perSecond: 0 })
 })
 
 test('reads status and changes lists and settings through a replica control API', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-members-'))
   const keyFile = join(folder, 'key')
-  writeFileSync(keyFile, `${OLD}\n`)
+  writeFileSync(keyFile, `${OLD_KEY}\n`)
   // Like a user-supplied certificate, it does not list the replica's name.
   const { cert, key } = createCertificateAuthority('test', 2).issue({ names: ['tracker.example'], days: 1 })
   writeFileSync(join(folder, 'tls.crt'), cert)
@@ -48,7 +48,7 @@ test('reads status and changes lists and settings through a replica control API'
     '--replica-port',
     '0',
     '--host',
-    IP,
+    POD_IP,
     '--memory',
     '16MiB',
     '--tls=required',
@@ -57,7 +57,17 @@ test('reads status and changes lists and settings through a replica control API'
   ]
   const replica = spawn(
     process.execPath,
-    [SKEP, 'tracker', '--control-host', IP, '--data-dir', folder, '--network-key-file', keyFile, ...ports],
+    [
+      SKEP_SCRIPT,
+      'tracker',
+      '--control-host',
+      POD_IP,
+      '--data-dir',
+      folder,
+      '--network-key-file',
+      keyFile,
+      ...ports,
+    ],
     { stdio: ['ignore', 'pipe', 'inherit'] },
   )
   t.after(async () => {
@@ -65,18 +75,19 @@ test('reads status and changes lists and settings through a replica control API'
     await once(replica, 'close')
     rmSync(folder, { recursive: true })
   })
-  for await (const line of createInterface({ input: replica.stdout })) if (line.includes('"msg":"serving"')) break
-  let keys: readonly string[] = [OLD]
+  for await (const line of createInterface({ input: replica.stdout }))
+    if (line.includes('"msg":"serving"')) break
+  let keys: readonly string[] = [OLD_KEY]
   let certificates: readonly string[] = [cert]
   const clients = controlClients(() => ({ keys, certificates }))
   const members = liveMembers(clients)
-  const at: MemberAddress = { pod: 'r0', podUid: 'u', ip: IP, namespace: 'ns', cluster: 'c', tls: true }
+  const at: MemberAddress = { pod: 'r0', podUid: 'u', ip: POD_IP, namespace: 'ns', cluster: 'c', tls: true }
 
   const report = await members.status(at)
   assert.match(report.clusterID, /^[0-9a-f]{32}$/)
   assert.equal(report.bootstrapPendingReason, '')
   assert.equal(report.isLeader, true)
-  assert.deepEqual(report.networkKeys, [networkKeyId(OLD, hkdfSync)])
+  assert.deepEqual(report.networkKeys, [networkKeyId(OLD_KEY, hkdfSync)])
   assert.deepEqual(
     report.members.map((m) => [m.id, m.name, m.voter, m.lastContactMsAgo, m.replaces]),
     [[report.memberID, 'r0', true, 0, '0']],
@@ -91,14 +102,14 @@ test('reads status and changes lists and settings through a replica control API'
   certificates = [cert]
 
   // If the replica rejects the new key, the client falls back to the old one.
-  keys = [NEW, OLD]
+  keys = [NEW_KEY, OLD_KEY]
   assert.equal((await members.status(at)).clusterID, report.clusterID)
-  keys = [NEW]
+  keys = [NEW_KEY]
   await assert.rejects(members.status(at), /invalid token/)
   assert.equal((await members.promote(at, ['1'])).kind, 'rejected')
   keys = []
   await assert.rejects(members.status(at), /network key is not available/)
-  keys = [OLD]
+  keys = [OLD_KEY]
 
   const response = await members.remove(at, '12345')
   assert.equal(response.kind, 'rejected')

@@ -21,7 +21,7 @@ const CHANGE_TIMEOUT_MS = 10_000
 /** Maximum number of cached per-pod clients. The oldest is evicted first. */
 const MAX_CLIENTS = 1000
 
-const AGENT = { keepAlive: true, maxSockets: 8, timeout: 60_000 } as const
+const HTTP_AGENT_OPTIONS = { keepAlive: true, maxSockets: 8, timeout: 60_000 } as const
 
 export type ControlClient = Client<typeof Cluster>
 
@@ -32,13 +32,13 @@ export type Secrets = { readonly keys: readonly string[]; readonly certificates:
 
 export const controlClients = (secretsOf: (at: MemberAddress) => Secrets): ControlClients => {
   const clients = new Map<string, ControlClient>()
-  const plain = new Agent(AGENT)
+  const plain = new Agent(HTTP_AGENT_OPTIONS)
   return (at) => {
     const id = `${at.podUid}@${at.ip}`
     const cached = clients.get(id)
     if (cached !== undefined) return cached
     const host = isIPv6(at.ip) ? `[${at.ip}]` : at.ip
-    const agent = at.tls ? createPinnedAgent(() => secretsOf(at).certificates, AGENT) : plain
+    const agent = at.tls ? createPinnedAgent(() => secretsOf(at).certificates, HTTP_AGENT_OPTIONS) : plain
     const transport = createConnectTransport({
       baseUrl: `${at.tls ? 'https' : 'http'}://${host}:${CONTROL_PORT}`,
       httpVersion: '1.1',
@@ -87,11 +87,11 @@ export const liveMembers = (clients: ControlClients): Members => {
     }
   }
   const timeoutMs = CHANGE_TIMEOUT_MS
-  const rates = new Map<string, Rate>()
+  const rates = new Map<string, RateSample>()
   return {
     async status(at) {
       const report = reportOf(await clients(at).status({}, { timeoutMs: STATUS_TIMEOUT_MS }))
-      const rate = rateOf(rates.get(at.podUid), report.announces, performance.now())
+      const rate = updateRate(rates.get(at.podUid), report.announces, performance.now())
       rates.delete(at.podUid)
       rates.set(at.podUid, rate)
       if (rates.size > MAX_CLIENTS) rates.delete(rates.keys().next().value!)
@@ -121,16 +121,16 @@ const sidecarError = async ({ ip }: MemberAddress): Promise<string> => {
 }
 
 /** Announces per second, derived from periodic samples of a counter. */
-export type Rate = { readonly count: number; readonly atMs: number; readonly perSecond: number }
+export type RateSample = { readonly count: number; readonly atMs: number; readonly perSecond: number }
 
 /** Minimum time window for a rate. */
-const RATE_MS = 5000
+const RATE_WINDOW_MS = 5000
 
 /** Updates the rate with a new sample. A counter that decreased means that the replica restarted. */
-export const rateOf = (before: Rate | undefined, count: number, nowMs: number): Rate => {
+export const updateRate = (before: RateSample | undefined, count: number, nowMs: number): RateSample => {
   if (before === undefined || count < before.count) return { count, atMs: nowMs, perSecond: 0 }
   const ms = nowMs - before.atMs
-  if (ms < RATE_MS) return before
+  if (ms < RATE_WINDOW_MS) return before
   return { count, atMs: nowMs, perSecond: ((count - before.count) * 1000) / ms }
 }
 
@@ -155,7 +155,7 @@ const classifyError = (error: unknown): MemberResponse => {
 }
 
 /** Converts a counter to a number. The counters never reach 2^53 in practice. */
-const number = (n: bigint | undefined): number => Number(n ?? 0n)
+const bigintToNumber = (n: bigint | undefined): number => Number(n ?? 0n)
 
 const reportOf = (s: StatusResponse): MemberReport => {
   const { raft, table, load, disk } = s
@@ -172,9 +172,9 @@ const reportOf = (s: StatusResponse): MemberReport => {
     memberID: String(raft?.memberId ?? 0n),
     isLeader: raft?.role === Role.LEADER,
     leaderID: String(raft?.leaderId ?? 0n),
-    term: number(raft?.term),
-    commitIndex: number(raft?.commitIndex),
-    lastIndex: number(raft?.lastIndex),
+    term: bigintToNumber(raft?.term),
+    commitIndex: bigintToNumber(raft?.commitIndex),
+    lastIndex: bigintToNumber(raft?.lastIndex),
     membershipChanging: (raft?.changing ?? false) || (raft?.joint ?? false),
     pendingReason: raft?.pendingReason ?? '',
     removed: raft?.removed ?? '',
@@ -194,10 +194,10 @@ const reportOf = (s: StatusResponse): MemberReport => {
     ),
     // Needs two samples, so `liveMembers` fills it in.
     announcesPerSecond: 0,
-    announces: number(load?.announces),
-    privateAnnounces: number(load?.announcesPrivate),
-    torrents: number(table?.torrents),
-    peers: number(table?.peers),
+    announces: bigintToNumber(load?.announces),
+    privateAnnounces: bigintToNumber(load?.announcesPrivate),
+    torrents: bigintToNumber(table?.torrents),
+    peers: bigintToNumber(table?.peers),
     tableUsage: utilizationOf(table),
     diskFull: disk?.full ?? false,
     xdpError: xdpErrorOf(s.warnings),

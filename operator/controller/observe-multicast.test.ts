@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
 import type { ObservedMulticast, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
-import { SIDECAR } from '../resources/sidecar.ts'
+import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 import { type TestContext, testContext } from './context.case.ts'
 import { observeMulticast } from './observe-multicast.ts'
 import { observePod } from './observe-objects.ts'
@@ -18,7 +18,7 @@ const node = (name: string, spec: object = {}, labels: Record<string, string> = 
 })
 const taint = (key: string, effect = 'NoSchedule') => ({ taints: [{ key, effect }] })
 
-const replica = (
+const replicaPod = (
   name: string,
   cluster: string,
   nodeName: string,
@@ -31,9 +31,9 @@ const replica = (
   status: { podIP: '10.0.0.1' },
 })
 
-const SET = { uid: 's', replicas: 3, size: 3, revision: 'r', deleting: false } as const
+const STATEFUL_SET = { uid: 's', replicas: 3, size: 3, revision: 'r', deleting: false } as const
 
-const seenBy = async (
+const observeMulticastFor = async (
   w: TestContext,
   spec: TrackerClusterSpec,
   set: ObservedStatefulSet | null = null,
@@ -56,11 +56,11 @@ const seenBy = async (
   const pods = own.map((object) => ({ observed: observePod('demo', object)!, object, at }))
   return observeMulticast(w, resource, set, pods)
 }
-const ON = { multicast: { enabled: true } } as const
+const MULTICAST_ENABLED_SPEC = { multicast: { enabled: true } } as const
 
 test('node eligibility considers cordons, taints, the node selector and ports used by other clusters', async () => {
   const w = testContext()
-  w.server.create(replica('other-0', 'other', 'held', []))
+  w.server.create(replicaPod('other-0', 'other', 'held', []))
   w.clusterScoped.Node = [
     node('free'),
     node('cordoned', { unschedulable: true }),
@@ -70,14 +70,27 @@ test('node eligibility considers cordons, taints, the node selector and ports us
     node('away', taint('node.kubernetes.io/unreachable', 'NoExecute')),
     node('held'),
   ]
-  const own = [replica('demo-0', 'demo', 'ours', ['tracker', SIDECAR])]
-  const seen = await seenBy(w, ON, null, own)
+  const own = [replicaPod('demo-0', 'demo', 'ours', ['tracker', SIDECAR_CONTAINER_NAME])]
+  const seen = await observeMulticastFor(w, MULTICAST_ENABLED_SPEC, null, own)
   assert.equal(seen?.nodes, 4, 'free, ours, hinted, away')
   assert.deepEqual(seen.portUsers, ['ns/other'])
   assert.deepEqual(seen.sidecars, [{ ordinal: 0, error: '' }])
   const tolerations = [{ key: 'node-role.kubernetes.io/control-plane', operator: 'Exists' }]
-  assert.equal((await seenBy(w, { ...ON, pod: { tolerations } }, null, own))?.nodes, 5)
-  assert.equal((await seenBy(w, { ...ON, pod: { nodeSelector: { disk: 'ssd' } } }, null, own))?.nodes, 1)
+  assert.equal(
+    (await observeMulticastFor(w, { ...MULTICAST_ENABLED_SPEC, pod: { tolerations } }, null, own))?.nodes,
+    5,
+  )
+  assert.equal(
+    (
+      await observeMulticastFor(
+        w,
+        { ...MULTICAST_ENABLED_SPEC, pod: { nodeSelector: { disk: 'ssd' } } },
+        null,
+        own,
+      )
+    )?.nodes,
+    1,
+  )
 })
 
 test('nodes are read only when needed, and are unknown if access is forbidden', async () => {
@@ -94,11 +107,11 @@ test('nodes are read only when needed, and are unknown if access is forbidden', 
       },
     },
   }
-  assert.equal(await seenBy(counting, {}), null)
+  assert.equal(await observeMulticastFor(counting, {}), null)
   assert.equal(
     (
-      await seenBy(counting, ON, {
-        ...SET,
+      await observeMulticastFor(counting, MULTICAST_ENABLED_SPEC, {
+        ...STATEFUL_SET,
         multicast: true,
         tls: 'off',
         replicaTls: 'off',
@@ -108,8 +121,8 @@ test('nodes are read only when needed, and are unknown if access is forbidden', 
     null,
   )
   assert.deepEqual(requestedKinds, [])
-  const unknown = await seenBy(counting, ON, {
-    ...SET,
+  const unknown = await observeMulticastFor(counting, MULTICAST_ENABLED_SPEC, {
+    ...STATEFUL_SET,
     multicast: false,
     tls: 'off',
     replicaTls: 'off',
@@ -134,8 +147,8 @@ test('reports the Pod Security level of the namespace and an older cluster with 
   }
   other('younger', '2030-01-01T00:00:00Z')
   other('elsewhere', '2020-01-01T00:00:00Z', '239.1.1.1:5556')
-  const before = await seenBy(w, ON)
+  const before = await observeMulticastFor(w, MULTICAST_ENABLED_SPEC)
   assert.deepEqual([before?.podSecurity, before?.conflictingCluster], ['baseline', ''])
   other('older', '2020-01-01T00:00:00Z')
-  assert.equal((await seenBy(w, ON))?.conflictingCluster, 'far/older')
+  assert.equal((await observeMulticastFor(w, MULTICAST_ENABLED_SPEC))?.conflictingCluster, 'far/older')
 })

@@ -7,7 +7,7 @@ import { type ResolvedSpec, withDefaults } from '../api/defaults.ts'
 import { CLUSTER_LABEL, PART_LABEL } from '../api/labels.ts'
 import type { ObservedMulticast, ObservedPod, ObservedStatefulSet } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { SIDECAR } from '../resources/sidecar.ts'
+import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 import { clusterStateOf, type ReconcileContext } from './context.ts'
 
 const POD_SECURITY_LABEL = 'pod-security.kubernetes.io/enforce'
@@ -33,10 +33,12 @@ export const observeMulticast = async (
   const maxReplicas = spec.autoscaling?.max ?? spec.replicas
   const needsNodes = set?.multicast !== true || maxReplicas > set.size
   const environment = needsNodes ? await environmentOf(context, resource) : { nodes: null, podSecurity: '' }
-  const others = holdersOf(context, resource)
+  const others = hostPortHoldersOf(context, resource)
   const sidecars = pods.flatMap(({ observed, object, at }) => {
     const { containers = [] } = (object.spec ?? {}) as { containers?: readonly { name: string }[] }
-    return containers.some((c) => c.name === SIDECAR) ? [{ ordinal: observed.ordinal, at }] : []
+    return containers.some((c) => c.name === SIDECAR_CONTAINER_NAME)
+      ? [{ ordinal: observed.ordinal, at }]
+      : []
   })
   return {
     nodes: environment.nodes === null ? null : eligibleNodes(environment.nodes, spec, pods, others).length,
@@ -68,13 +70,13 @@ const environmentOf = async (context: ReconcileContext, resource: TrackerCluster
   return state.environment
 }
 
-type Holder = { readonly cluster: string; readonly node: string }
+type HostPortHolder = { readonly cluster: string; readonly node: string }
 
 /**
  * Returns the replicas of other clusters that use host networking. They need the same ports as this cluster's
  * replicas.
  */
-const holdersOf = ({ api }: ReconcileContext, { metadata }: TrackerCluster): Holder[] =>
+const hostPortHoldersOf = ({ api }: ReconcileContext, { metadata }: TrackerCluster): HostPortHolder[] =>
   api.list('Pod', null, { [PART_LABEL]: 'replica' }).flatMap((pod) => {
     const { hostNetwork, nodeName = '' } = (pod.spec ?? {}) as { hostNetwork?: boolean; nodeName?: string }
     const cluster = pod.metadata.labels?.[CLUSTER_LABEL] ?? ''
@@ -116,7 +118,7 @@ const eligibleNodes = (
   nodes: readonly KubeObject[],
   { pod }: Pick<ResolvedSpec, 'pod'>,
   own: readonly { readonly observed: Pick<ObservedPod, 'node'> }[],
-  others: readonly Holder[],
+  others: readonly HostPortHolder[],
 ): KubeObject[] =>
   nodes.filter(({ metadata, spec = {} }) => {
     if (others.some((o) => o.node === metadata.name)) return false

@@ -13,9 +13,9 @@ import type {
   ObservedService,
   ObservedStatefulSet,
 } from '../api/observed.ts'
-import { bytesOf, epochMs } from '../api/units.ts'
-import { modesOf } from '../resources/certificates.ts'
-import { SIDECAR } from '../resources/sidecar.ts'
+import { epochMs, parseByteQuantity } from '../api/units.ts'
+import { tlsModesOf } from '../resources/certificates.ts'
+import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 
 type KubeCondition = {
   readonly type: string
@@ -43,22 +43,22 @@ export const observeStatefulSet = (object: KubeObject): ObservedStatefulSet => {
     uid: object.metadata.uid ?? '',
     replicas,
     size: Number.isSafeInteger(size) && size > 0 ? size : Math.max(1, replicas),
-    multicast: containers.some((c) => c.name === SIDECAR),
-    ...modesOf(containers.find((c) => c.name === 'tracker')?.args ?? []),
+    multicast: containers.some((c) => c.name === SIDECAR_CONTAINER_NAME),
+    ...tlsModesOf(containers.find((c) => c.name === 'tracker')?.args ?? []),
     replicaSecret: volumes.find((v) => v.name === 'replica-tls')?.secret?.secretName ?? '',
     revision: status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
     deleting: object.metadata.deletionTimestamp !== undefined,
   }
 }
 
-type Terminated = { readonly exitCode: number }
+type TerminatedState = { readonly exitCode: number }
 type ContainerStatus = {
   readonly name: string
   readonly state?: {
     readonly waiting?: { readonly reason?: string; readonly message?: string }
-    readonly terminated?: Terminated
+    readonly terminated?: TerminatedState
   }
-  readonly lastState?: { readonly terminated?: Terminated }
+  readonly lastState?: { readonly terminated?: TerminatedState }
 }
 type PodStatus = {
   readonly phase?: ObservedPod['phase']
@@ -89,11 +89,11 @@ export const observePod = (cluster: string, object: KubeObject): ObservedPod | n
     createdMs: epochMs(object.metadata.creationTimestamp),
     node: (object.spec as { nodeName?: string } | undefined)?.nodeName ?? '',
     ...(status.hostIP === undefined ? {} : { hostIP: status.hostIP }),
-    ...waitingOf(status),
+    ...waitingStateOf(status),
   }
 }
 
-const waitingOf = (status: PodStatus): Pick<ObservedPod, 'waiting' | 'waitingMessage' | 'exitCode'> => {
+const waitingStateOf = (status: PodStatus): Pick<ObservedPod, 'waiting' | 'waitingMessage' | 'exitCode'> => {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
@@ -117,7 +117,7 @@ export const observeClaim = (cluster: string, object: KubeObject): ObservedClaim
     phase: ((object.status as { phase?: ObservedClaim['phase'] } | undefined)?.phase ??
       'Pending') as ObservedClaim['phase'],
     deleting: object.metadata.deletionTimestamp !== undefined,
-    bytes: bytesOf(spec?.resources?.requests?.storage ?? '') ?? 0,
+    bytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
   }
 }
 
@@ -153,13 +153,13 @@ export const observeReplicaService = (cluster: string, object: KubeObject): Obse
   }
 }
 
-const PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
+const JOB_PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
 
 /** Returns null if the Job is not a restore, recover or purge Job. */
 export const observeJob = (object: KubeObject): ObservedJob | null => {
   const purpose = object.metadata.labels?.[PURPOSE_LABEL] ?? ''
   const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL])
-  if (!PURPOSES.includes(purpose) || !Number.isSafeInteger(ordinal)) return null
+  if (!JOB_PURPOSES.includes(purpose) || !Number.isSafeInteger(ordinal)) return null
   const conditions =
     (object.status as { conditions?: readonly KubeCondition[] } | undefined)?.conditions ?? []
   const holds = (type: string): KubeCondition | undefined =>
@@ -174,10 +174,12 @@ export const observeJob = (object: KubeObject): ObservedJob | null => {
   }
 }
 
-type Slice = { readonly endpoints?: readonly { readonly conditions?: { readonly ready?: boolean } }[] }
+type EndpointSlice = {
+  readonly endpoints?: readonly { readonly conditions?: { readonly ready?: boolean } }[]
+}
 
 /** Counts the ready endpoints. An EndpointSlice has them at the top level, not in spec or status. */
-export const readyEndpoints = (slices: readonly KubeObject[]): number =>
+export const countReadyEndpoints = (slices: readonly KubeObject[]): number =>
   slices
-    .flatMap((slice) => (slice as unknown as Slice).endpoints ?? [])
+    .flatMap((slice) => (slice as unknown as EndpointSlice).endpoints ?? [])
     .filter((e) => e.conditions?.ready !== false).length

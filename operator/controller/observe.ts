@@ -5,32 +5,48 @@ import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import type { Api, KubeObject, MemberAddress } from '../api/clients.ts'
 import { withDefaults, withRepository } from '../api/defaults.ts'
-import { CLUSTER_LABEL, identity } from '../api/labels.ts'
-import { configName, keyName, udpName } from '../api/names.ts'
-import type { Drift, ObjectKind, Observed, ObservedCertificate, ObservedKey, ObservedMember, ObservedPod } from '../api/observed.ts'
+import { CLUSTER_LABEL, selectorLabels } from '../api/labels.ts'
+import { configMapName, keySecretName, udpServiceName } from '../api/names.ts'
+import type {
+  Drift,
+  ObjectKind,
+  Observed,
+  ObservedCertificate,
+  ObservedKey,
+  ObservedMember,
+  ObservedPod,
+} from '../api/observed.ts'
 import type { Decisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { decide } from '../plan/decisions.ts'
-import { entriesOf, requiredCertificates, storedCertificate } from '../resources/certificates.ts'
+import { requiredCertificates, secretEntriesOf, storedCertificate } from '../resources/certificates.ts'
 import { readConfig } from '../resources/config.ts'
-import { difference } from '../resources/drift.ts'
+import { describeDrift } from '../resources/drift.ts'
 import { desiredObjects, type ExistingState, type Generators } from '../resources/objects.ts'
 import { keysOf } from '../resources/secret.ts'
 import { volumeTemplateOf } from '../resources/statefulset.ts'
-import { observeMulticast } from './observe-multicast.ts'
-import { observeClaim, observeJob, observePod, observeReplicaService, observeService, observeStatefulSet, readyEndpoints } from './observe-objects.ts'
 import { type ClusterState, clusterStateOf, type ReconcileContext } from './context.ts'
+import { observeMulticast } from './observe-multicast.ts'
+import {
+  countReadyEndpoints,
+  observeClaim,
+  observeJob,
+  observePod,
+  observeReplicaService,
+  observeService,
+  observeStatefulSet,
+} from './observe-objects.ts'
 
-const SERVICE_OF_SLICE = 'kubernetes.io/service-name'
+const SERVICE_NAME_LABEL = 'kubernetes.io/service-name'
 
 export const observe = async (context: ReconcileContext, cluster: TrackerCluster): Promise<Observed> => {
   const { api, version, repository } = context
   const resource = withRepository(cluster, repository)
   const { name, namespace } = resource.metadata
   const state = clusterStateOf(context, resource)
-  const replicas = identity(name, 'replica')
-  const set = ownObject(api, resource, 'StatefulSet', name)
-  const config = ownObject(api, resource, 'ConfigMap', configName(name))
+  const replicas = selectorLabels(name, 'replica')
+  const set = getOwnedObject(api, resource, 'StatefulSet', name)
+  const config = getOwnedObject(api, resource, 'ConfigMap', configMapName(name))
   const pods = api
     .list('Pod', namespace, replicas)
     .filter((p) => isControlledBy(p, set?.metadata.uid ?? null))
@@ -46,7 +62,7 @@ export const observe = async (context: ReconcileContext, cluster: TrackerCluster
     resource,
     // Check staleness before querying the replicas. The caches may catch up in the meantime, but the objects
     // read above would still be stale.
-    stale: staleness(context, state),
+    stale: staleCacheReason(context, state),
     failure: state.failure,
     config: config === null ? null : readConfig(config),
     key,
@@ -57,15 +73,15 @@ export const observe = async (context: ReconcileContext, cluster: TrackerCluster
       .list('PersistentVolumeClaim', namespace, replicas)
       .flatMap((c) => observeClaim(name, c) ?? []),
     services: (['udp', 'http'] as const).flatMap((part) =>
-      api.list('Service', namespace, identity(name, part)).map((s) => observeService(s, part)),
+      api.list('Service', namespace, selectorLabels(name, part)).map((s) => observeService(s, part)),
     ),
     replicaServices: (['own-udp', 'own-http'] as const).flatMap((part) =>
       api
-        .list('Service', namespace, identity(name, part))
+        .list('Service', namespace, selectorLabels(name, part))
         .filter((s) => isControlledBy(s, resource.metadata.uid))
         .flatMap((s) => observeReplicaService(name, s) ?? []),
     ),
-    jobs: api.list('Job', namespace, identity(name, 'job')).flatMap((j) => observeJob(j) ?? []),
+    jobs: api.list('Job', namespace, selectorLabels(name, 'job')).flatMap((j) => observeJob(j) ?? []),
   }
   const [members, multicast] = await Promise.all([
     queryMembers(context, resource, pods, observedPods, state),
@@ -75,15 +91,18 @@ export const observe = async (context: ReconcileContext, cluster: TrackerCluster
     ...read,
     members,
     multicast,
-    endpointsReady: readyEndpoints(
-      api.list('EndpointSlice', namespace, { [CLUSTER_LABEL]: name, [SERVICE_OF_SLICE]: udpName(name) }),
+    endpointsReady: countReadyEndpoints(
+      api.list('EndpointSlice', namespace, {
+        [CLUSTER_LABEL]: name,
+        [SERVICE_NAME_LABEL]: udpServiceName(name),
+      }),
     ),
     version,
   }
-  return { ...seen, drift: drift(context, resource, decide(seen)) }
+  return { ...seen, drift: findDrift(context, resource, decide(seen)) }
 }
 
-const staleness = (context: ReconcileContext, state: ClusterState): string | null => {
+const staleCacheReason = (context: ReconcileContext, state: ClusterState): string | null => {
   const stalled = context.api.stalledKind()
   if (stalled !== null) return `${stalled} (its watch is stalled)`
   return state.written.pendingWrite(context.api, context.nowMs())
@@ -93,7 +112,7 @@ const staleness = (context: ReconcileContext, state: ClusterState): string | nul
  * Returns an owned object from the cache. An object that is terminating, or that belongs to an earlier
  * resource of the same name, is treated as absent.
  */
-const ownObject = (
+const getOwnedObject = (
   api: Api,
   { metadata }: TrackerCluster,
   kind: ObjectKind,
@@ -105,9 +124,13 @@ const ownObject = (
 }
 
 /** Reads an owned Secret by name, which also caches it. The operator has no permission to list Secrets. */
-const ownSecret = async (api: Api, resource: TrackerCluster, name: string): Promise<KubeObject | null> => {
+const getOwnedSecret = async (
+  api: Api,
+  resource: TrackerCluster,
+  name: string,
+): Promise<KubeObject | null> => {
   await api.get('Secret', resource.metadata.namespace, name)
-  return ownObject(api, resource, 'Secret', name)
+  return getOwnedObject(api, resource, 'Secret', name)
 }
 
 /**
@@ -121,14 +144,14 @@ const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
 /** Returns the existing state that resources/ must carry over. */
 export const existingState = (api: Api, resource: TrackerCluster): ExistingState => {
   const { name } = resource.metadata
-  const set = ownObject(api, resource, 'StatefulSet', name)
-  const secret = ownObject(api, resource, 'Secret', keyName(name))
+  const set = getOwnedObject(api, resource, 'StatefulSet', name)
+  const secret = getOwnedObject(api, resource, 'Secret', keySecretName(name))
   return {
     volumeTemplate: set === null ? null : volumeTemplateOf(set),
     keys: secret === null ? null : keysOf(secret, withDefaults(resource.spec, '').networkKey.key),
     certificates: new Map(
       requiredCertificates(name, withDefaults(resource.spec, '')).flatMap(({ generated, secretName }) => {
-        const existing = generated ? ownObject(api, resource, 'Secret', secretName) : null
+        const existing = generated ? getOwnedObject(api, resource, 'Secret', secretName) : null
         const kept = existing === null ? null : storedCertificate(existing)
         return kept === null ? [] : [[secretName, kept] as const]
       }),
@@ -142,7 +165,7 @@ const PLACEHOLDER_GENERATORS: Pick<Generators, 'key' | 'certificate'> = {
   certificate: () => ({ ca: '', caKey: '', cert: '', key: '', renewMs: 0 }),
 }
 
-const drift = (
+const findDrift = (
   { api, version, nowMs }: ReconcileContext,
   resource: TrackerCluster,
   decisions: Decisions,
@@ -160,10 +183,10 @@ const drift = (
   return desired.flatMap((object): Drift[] => {
     const kind = object.kind as ObjectKind
     const { name } = object.metadata
-    const existing = ownObject(api, resource, kind, name)
+    const existing = getOwnedObject(api, resource, kind, name)
     if (existing === null) return [{ kind, name, absent: true }]
     // Only key rotation may change the network key Secret.
-    return name === keyName(resource.metadata.name) || difference(object, existing) === null
+    return name === keySecretName(resource.metadata.name) || describeDrift(object, existing) === null
       ? []
       : [{ kind, name, absent: false }]
   })
@@ -178,7 +201,7 @@ const readKey = async (
   const { secretName, key } = withDefaults(resource.spec, '').networkKey
   const generated = secretName === undefined
   const secret = generated
-    ? await ownSecret(api, resource, keyName(name))
+    ? await getOwnedSecret(api, resource, keySecretName(name))
     : await api.get('Secret', namespace, secretName)
   if (secret === null) return null
   const { lines, rotation, phase } = keysOf(secret, key)
@@ -202,10 +225,10 @@ const readCertificates = async (
   return await Promise.all(
     desired.map(async ({ purpose, secretName, generated }) => {
       const secret = generated
-        ? await ownSecret(api, resource, secretName)
+        ? await getOwnedSecret(api, resource, secretName)
         : await api.get('Secret', namespace, secretName)
       if (purpose === 'tls') pinCertificate(state, secret?.data?.['tls.crt'])
-      const missing = entriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
+      const missing = secretEntriesOf(purpose).filter((entry) => (secret?.data?.[entry] ?? '') === '')
       const error =
         secret === null ? 'does not exist' : missing.length === 0 ? '' : `has no ${missing.join(', ')}`
       return { purpose, secretName, generated, error }

@@ -9,11 +9,11 @@ import { putCluster, putPods, type TestContext, testContext } from './context.ca
 import { reconcilePolicy } from './policy.ts'
 import { desiredList } from './policy-list.ts'
 
-const A = 'a'.repeat(40)
-const B = 'b'.repeat(40)
+const HASH_A = 'a'.repeat(40)
+const HASH_B = 'b'.repeat(40)
 
 /** Fakes the replicas' lists. A write to the leader is replicated to the pods that `linked` returns. */
-const replicas = (linked: () => readonly string[]) => {
+const fakeReplicas = (linked: () => readonly string[]) => {
   const off: ObservedAccessList = { active: false, revision: 0, hashes: [] }
   const at = new Map<string, ObservedAccessList>()
   const requests: string[] = []
@@ -42,7 +42,7 @@ const replicas = (linked: () => readonly string[]) => {
   return { lists, asked: requests, at }
 }
 
-const put = ({ server }: TestContext, name: string, spec: Partial<TorrentPolicy['spec']>): void => {
+const putPolicy = ({ server }: TestContext, name: string, spec: Partial<TorrentPolicy['spec']>): void => {
   server.create({
     apiVersion: 'skep.dev/v1alpha1',
     kind: 'TorrentPolicy',
@@ -60,10 +60,10 @@ const readyCondition = (w: TestContext, name: string): string => {
 test('writes the list to the leader, counts the replicas that have it, and disables it on deletion', async () => {
   const w = testContext()
   let linked: string[] = ['demo-0']
-  const { lists, asked: requests } = replicas(() => linked)
+  const { lists, asked: requests } = fakeReplicas(() => linked)
   putCluster(w, {}, { leader: 'demo-1' })
   putPods(w, 3)
-  put(w, 'p', { infoHashes: [A], infoHashesFrom: { configMapName: 'more' } })
+  putPolicy(w, 'p', { infoHashes: [HASH_A], infoHashesFrom: { configMapName: 'more' } })
   await reconcilePolicy(w, lists, 'ns', 'p')
   assert.equal(
     readyCondition(w, 'p'),
@@ -73,14 +73,14 @@ test('writes the list to the leader, counts the replicas that have it, and disab
     apiVersion: 'v1',
     kind: 'ConfigMap',
     metadata: { name: 'more', namespace: 'ns' },
-    data: { list: `# comment\n${B} # why\n` },
+    data: { list: `# comment\n${HASH_B} # why\n` },
   })
   await reconcilePolicy(w, lists, 'ns', 'p')
   assert.equal(readyCondition(w, 'p'), 'False Propagating: 2 torrents, applied on 2 of 3 replicas')
   linked = ['demo-0', 'demo-2']
   const { revision, entries } = statusOf(w, 'p')
   assert.deepEqual([revision, entries], [1, 2])
-  lists.replace({ pod: 'demo-1' } as never, 'Deny', [A, B], 1)
+  lists.replace({ pod: 'demo-1' } as never, 'Deny', [HASH_A, HASH_B], 1)
   await reconcilePolicy(w, lists, 'ns', 'p')
   assert.equal(readyCondition(w, 'p'), 'True Applied: 2 torrents, applied on 3 of 3 replicas')
   requests.length = 0
@@ -96,12 +96,12 @@ test('writes the list to the leader, counts the replicas that have it, and disab
 
 test('the older of two policies for a list wins, and the newer takes over when it is deleted', async () => {
   const w = testContext()
-  const { lists, asked: requests } = replicas(() => [])
+  const { lists, asked: requests } = fakeReplicas(() => [])
   putCluster(w, {}, { leader: 'demo-0' })
   putPods(w, 1)
-  put(w, 'old', { infoHashes: [A] })
+  putPolicy(w, 'old', { infoHashes: [HASH_A] })
   w.now += 5000
-  put(w, 'young', { infoHashes: [B] })
+  putPolicy(w, 'young', { infoHashes: [HASH_B] })
   for (const name of ['old', 'young']) await reconcilePolicy(w, lists, 'ns', name)
   assert.match(readyCondition(w, 'old'), /^True Applied/)
   assert.equal(
@@ -116,8 +116,8 @@ test('the older of two policies for a list wins, and the newer takes over when i
 
 test('a policy reports a missing cluster or leader, and can be deleted after its cluster is gone', async () => {
   const w = testContext()
-  const { lists, asked: requests } = replicas(() => [])
-  put(w, 'p', { infoHashes: [A] })
+  const { lists, asked: requests } = fakeReplicas(() => [])
+  putPolicy(w, 'p', { infoHashes: [HASH_A] })
   await reconcilePolicy(w, lists, 'ns', 'p')
   assert.equal(readyCondition(w, 'p'), 'False NoCluster: TrackerCluster demo not found')
   putCluster(w, {}, {})
@@ -136,14 +136,14 @@ test('an invalid entry rejects the whole list, and the error names its location'
     const desired = desiredList({ ...spec, ...more }, texts)
     return desired.kind === 'error' ? desired.message : 'none'
   }
-  assert.match(errorOf({ infoHashes: [A, 'nonsense'] }), /spec\.infoHashes\[1\]: nonsense/)
-  assert.match(errorOf({}, { list: `${A}\nzz` }), /list line 2: zz/)
+  assert.match(errorOf({ infoHashes: [HASH_A, 'nonsense'] }), /spec\.infoHashes\[1\]: nonsense/)
+  assert.match(errorOf({}, { list: `${HASH_A}\nzz` }), /list line 2: zz/)
   assert.match(errorOf({ infoHashes: Array.from({ length: 9 }, () => 'x') }), /and 4 more$/)
   assert.match(errorOf({ list: 'Allow' }), /would reject every torrent/)
   assert.equal(errorOf({}), 'none')
-  const magnet = `magnet:?xt=urn:btih:${A}&dn=x`
-  assert.deepEqual(desiredList({ ...spec, infoHashes: [B, magnet, A.toUpperCase()] }, {}), {
+  const magnet = `magnet:?xt=urn:btih:${HASH_A}&dn=x`
+  assert.deepEqual(desiredList({ ...spec, infoHashes: [HASH_B, magnet, HASH_A.toUpperCase()] }, {}), {
     kind: 'list',
-    hashes: [A, B],
+    hashes: [HASH_A, HASH_B],
   })
 })

@@ -18,7 +18,7 @@ const RETRY_MS = 5000
 const RESYNC_MS = 60_000
 
 type ReadyState = { readonly ok: boolean; readonly reason: string; readonly message: string }
-type Outcome = {
+type PolicyOutcome = {
   readonly ready: ReadyState
   readonly extraStatus: Partial<NonNullable<TorrentPolicy['status']>>
   readonly requeueMs: number
@@ -39,14 +39,14 @@ export const reconcilePolicy = async (
   const cluster = context.api.cached('TrackerCluster', namespace, policy.spec.clusterName)
   const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
   if (policy.metadata.deletionTimestamp !== undefined) return await finalize(context, lists, policy, resource)
-  const { ready, extraStatus, requeueMs, written } = await enforce(context, lists, policy, resource)
+  const { ready, extraStatus, requeueMs, written } = await enforcePolicy(context, lists, policy, resource)
   const condition: Condition = {
     type: 'Ready',
     status: ready.ok ? 'True' : 'False',
     reason: ready.reason,
     message: ready.message,
     observedGeneration: policy.metadata.generation,
-    lastTransitionTime: sinceOf(policy, ready.ok) ?? rfc3339(context.nowMs()),
+    lastTransitionTime: readyTransitionTime(policy, ready.ok) ?? rfc3339(context.nowMs()),
   }
   const status = { ...extraStatus, observedGeneration: policy.metadata.generation, conditions: [condition] }
   const before = policy.status?.conditions?.find((c) => c.type === 'Ready')
@@ -61,19 +61,19 @@ export const reconcilePolicy = async (
   return requeueMs
 }
 
-const sinceOf = ({ status }: TorrentPolicy, ok: boolean): string | undefined => {
+const readyTransitionTime = ({ status }: TorrentPolicy, ok: boolean): string | undefined => {
   const before = status?.conditions?.find((c) => c.type === 'Ready')
   return (before?.status === 'True') === ok ? before?.lastTransitionTime : undefined
 }
 
-const enforce = async (
+const enforcePolicy = async (
   context: ReconcileContext,
   lists: AccessLists,
   policy: TorrentPolicy,
   cluster: TrackerCluster | null,
-): Promise<Outcome> => {
+): Promise<PolicyOutcome> => {
   const { namespace, finalizers = [] } = policy.metadata
-  const notReady = (reason: string, message: string, requeueMs = RETRY_MS): Outcome => ({
+  const notReady = (reason: string, message: string, requeueMs = RETRY_MS): PolicyOutcome => ({
     ready: { ok: false, reason, message },
     extraStatus: {},
     requeueMs,
@@ -88,7 +88,7 @@ const enforce = async (
       `the older TorrentPolicy ${preceding.metadata.name} already manages this list`,
       RESYNC_MS,
     )
-  const texts = await textsOf(context, policy)
+  const texts = await readSourceTexts(context, policy)
   if (texts === null)
     return notReady(
       'NoConfigMap',
@@ -96,7 +96,7 @@ const enforce = async (
     )
   const desired = desiredList(policy.spec, texts)
   if (desired.kind === 'error') return notReady('InvalidSpec', desired.message)
-  const replicas = addressesOf(context, cluster)
+  const replicas = memberAddressesOf(context, cluster)
   const leader = replicas.find((at) => at.pod === cluster.status?.leader)
   if (leader === undefined) return notReady('NoLeader', 'cannot update the list: the cluster has no leader')
   if (cluster.spec.paused === true) return notReady('Paused', 'the cluster is paused')
@@ -106,11 +106,13 @@ const enforce = async (
     : await setFinalizers(context, policy, [...finalizers, POLICY_FINALIZER])
   const { list } = policy.spec
   const current = await lists.read(leader, list)
-  const revision = isSame(current, desired.hashes)
+  const revision = matchesDesiredList(current, desired.hashes)
     ? current.revision
     : await lists.replace(leader, list, desired.hashes, current.revision)
   const seen = await Promise.allSettled(replicas.map((at) => lists.read(at, list)))
-  const applied = seen.filter((s) => s.status === 'fulfilled' && isSame(s.value, desired.hashes)).length
+  const applied = seen.filter(
+    (s) => s.status === 'fulfilled' && matchesDesiredList(s.value, desired.hashes),
+  ).length
   const appliedText = `${applied} of ${replicas.length}`
   const complete = applied === replicas.length
   return {
@@ -130,12 +132,12 @@ const enforce = async (
   }
 }
 
-const isSame = (current: ObservedAccessList, desired: readonly string[]): boolean =>
+const matchesDesiredList = (current: ObservedAccessList, desired: readonly string[]): boolean =>
   current.active &&
   current.hashes.length === desired.length &&
   current.hashes.every((h, i) => h === desired[i])
 
-const textsOf = async (
+const readSourceTexts = async (
   { api }: ReconcileContext,
   { metadata, spec }: TorrentPolicy,
 ): Promise<Readonly<Record<string, string>> | null> => {
@@ -149,7 +151,7 @@ const textsOf = async (
   return data[from.key] === undefined ? null : { [from.key]: data[from.key]! }
 }
 
-const addressesOf = ({ api }: ReconcileContext, cluster: TrackerCluster): MemberAddress[] =>
+const memberAddressesOf = ({ api }: ReconcileContext, cluster: TrackerCluster): MemberAddress[] =>
   replicasOf(api, cluster).flatMap((pod) => addressOf(cluster, pod) ?? [])
 
 const setFinalizers = (
@@ -183,7 +185,7 @@ const finalize = async (
         p.spec.clusterName === policy.spec.clusterName &&
         p.spec.list === policy.spec.list,
     )
-    const leader = addressesOf(context, cluster).find((at) => at.pod === cluster.status?.leader)
+    const leader = memberAddressesOf(context, cluster).find((at) => at.pod === cluster.status?.leader)
     if (leader === undefined) return RETRY_MS
     // If another policy exists for the list, leave the list enabled for it to take over.
     if (others.length === 0) await lists.disable(leader, policy.spec.list)

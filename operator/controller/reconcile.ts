@@ -5,7 +5,7 @@ import { ApiError, CONFLICT, type KubeObject } from '../api/clients.ts'
 import type { Plan } from '../api/steps.ts'
 import type { TrackerCluster, TrackerClusterStatus } from '../api/types.ts'
 import { plan } from '../plan/plan.ts'
-import { act, StepFailed } from './act.ts'
+import { executeStep, StepFailed } from './act.ts'
 import { clusterKey, clusterStateOf, type ReconcileContext } from './context.ts'
 import { observe } from './observe.ts'
 import { writeStatusIfChanged } from './status.ts'
@@ -29,7 +29,7 @@ export const reconcile = async (
   let resource = seen.resource
   let failure: unknown = null
   try {
-    resource = await act(context, seen, planned.step)
+    resource = await executeStep(context, seen, planned.step)
     if (planned.step.kind !== 'none') clusterStateOf(context, resource).failure = ''
     for (const event of planned.events) await context.api.event({ regarding: found, ...event })
   } catch (error) {

@@ -7,7 +7,7 @@ import type { AccessLists, ManagedSettings, ObservedAccessList } from './access-
 import { putCluster, putPods, testContext } from './context.case.ts'
 import { syncSettings } from './settings.ts'
 
-const leader = () => {
+const fakeLeader = () => {
   const settings: ManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
   const requests: string[] = []
   let networks: ObservedAccessList = { active: true, revision: 7, hashes: ['00'.repeat(20)] }
@@ -30,7 +30,7 @@ const leader = () => {
 
 test('the passkey mode and denied networks are set from the spec once', async () => {
   const w = testContext()
-  const { lists, asked: requests } = leader()
+  const { lists, asked: requests } = fakeLeader()
   putCluster(
     w,
     { passkeys: 'required', denyNetworks: ['2001:db8::/32', '192.0.2.0/24', '192.0.2.0/24'] },
@@ -48,7 +48,7 @@ test('the passkey mode and denied networks are set from the spec once', async ()
 
 test('settings that the spec omits keep their manually set values', async () => {
   const w = testContext()
-  const { lists, asked: requests } = leader()
+  const { lists, asked: requests } = fakeLeader()
   putCluster(w, {}, { leader: 'demo-0', term: 3 })
   putPods(w, 1)
   await syncSettings(w, lists, 'ns', 'demo')

@@ -11,7 +11,7 @@ const cluster = (more: object = {}): KubeObject => ({
   kind: 'TrackerCluster',
   metadata: { name: 'demo', namespace: 'ns', uid: 'u', generation: 1, ...more },
 })
-const owned = (labels: Record<string, string>): KubeObject => ({
+const ownedObject = (labels: Record<string, string>): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Pod',
   metadata: { name: 'x', namespace: 'ns', labels },
@@ -36,7 +36,7 @@ test('a change to the spec or metadata triggers a reconcile, and a status change
 
 test('a change to an owned object triggers a reconcile of its owner', () => {
   const woken = (labels: Record<string, string>): string[] =>
-    keysToReconcile('Pod', { type: 'put', object: owned(labels) }, new Map())
+    keysToReconcile('Pod', { type: 'put', object: ownedObject(labels) }, new Map())
   assert.deepEqual(woken({ 'skep.dev/cluster': 'demo' }), ['TrackerCluster/ns/demo'])
   assert.deepEqual(woken({ 'skep.dev/cluster': 'demo', 'skep.dev/backup': 'b' }), ['TrackerBackup/ns/b'])
   assert.deepEqual(woken({ app: 'other' }), [])

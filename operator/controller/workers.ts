@@ -8,12 +8,12 @@ import type { Queue } from '../kube/queue.ts'
 import type { Change } from '../kube/watch.ts'
 
 /** Queue key of a custom resource: `Kind/namespace/name`. */
-export type Key = `${'TrackerCluster' | 'TorrentPolicy' | 'TrackerBackup'}/${string}/${string}`
+export type QueueKey = `${'TrackerCluster' | 'TorrentPolicy' | 'TrackerBackup'}/${string}/${string}`
 
-export const keyOf = (kind: string, namespace: string, name: string): Key =>
-  `${kind}/${namespace}/${name}` as Key
+export const keyOf = (kind: string, namespace: string, name: string): QueueKey =>
+  `${kind}/${namespace}/${name}` as QueueKey
 
-export const partsOf = (key: string): { kind: string; namespace: string; name: string } => {
+export const parseQueueKey = (key: string): { kind: string; namespace: string; name: string } => {
   const [kind = '', namespace = '', name = ''] = key.split('/')
   return { kind, namespace, name }
 }
@@ -29,7 +29,7 @@ export const keysToReconcile = (
   kind: WatchedKind,
   { type, object }: Change,
   fingerprints: Map<string, string>,
-): Key[] => {
+): QueueKey[] => {
   const { namespace = '', name, labels = {} } = object.metadata
   if (CUSTOM_KINDS.includes(kind)) {
     const key = keyOf(kind, namespace, name)
@@ -39,7 +39,7 @@ export const keysToReconcile = (
     else fingerprints.set(key, fingerprint)
     return [key]
   }
-  const keys: Key[] = []
+  const keys: QueueKey[] = []
   const cluster = labels[CLUSTER_LABEL]
   const backup = labels[BACKUP_LABEL]
   if (backup !== undefined) keys.push(keyOf('TrackerBackup', namespace, backup))

@@ -10,7 +10,7 @@ import { parseArgs } from 'node:util'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 
-const SKEP = fileURLToPath(new URL('../../skep.ts', import.meta.url))
+const SKEP_SCRIPT = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** The kubelet reads the container's termination message from this file. */
 const TERMINATION_LOG = '/dev/termination-log'
 const EXTENSION = '.skep'
@@ -23,15 +23,15 @@ export const fileName = (cluster: string, nowMs: number): string =>
  * Returns the names of a cluster's complete backup files, newest first. If `cluster` is null, files of all
  * clusters match.
  */
-export const newestFirst = (names: readonly string[], cluster: string | null): string[] =>
+export const backupsNewestFirst = (names: readonly string[], cluster: string | null): string[] =>
   names
     .filter((name) => name.endsWith(EXTENSION) && /-\d{8}T\d{6}Z\.skep$/.test(name))
     .filter((name) => cluster === null || name.slice(0, -'-20261121T140501Z.skep'.length) === cluster)
-    .sort((a, b) => (timeOf(a) < timeOf(b) ? 1 : -1))
+    .sort((a, b) => (timestampSuffixOf(a) < timestampSuffixOf(b) ? 1 : -1))
 
-const timeOf = (name: string): string => name.slice(-'20261121T140501Z.skep'.length)
+const timestampSuffixOf = (name: string): string => name.slice(-'20261121T140501Z.skep'.length)
 
-export async function backupRun(args: string[]): Promise<number> {
+export async function runBackupJob(args: string[]): Promise<number> {
   const { values } = parseArgs({
     args,
     options: {
@@ -46,7 +46,10 @@ export async function backupRun(args: string[]): Promise<number> {
   })
   const { folder, cluster, replica = [], keep, 'control-port': port, 'network-key-file': key } = values
   if (folder === undefined || cluster === undefined || key === undefined || replica.length === 0)
-    return usage('backup-run', '--folder, --cluster, --network-key-file and --replica are required')
+    return reportUsageError(
+      'backup-run',
+      '--folder, --cluster, --network-key-file and --replica are required',
+    )
   const trust = values.ca === undefined ? [] : ['--ca', values.ca]
   mkdirSync(folder, { recursive: true })
   const name = fileName(cluster, Date.now())
@@ -62,12 +65,12 @@ export async function backupRun(args: string[]): Promise<number> {
       key,
       ...trust,
     ]
-    const { code, text } = await skep(['ctl', 'snapshot', 'save', part, ...connectionArgs])
+    const { code, text } = await runSkep(['ctl', 'snapshot', 'save', part, ...connectionArgs])
     if (code === OK) {
       const bytes = statSync(part).size
       // Rename only when complete, so that a partial file is never mistaken for a backup.
       renameSync(part, join(folder, name))
-      prune(folder, cluster, Math.max(1, Number(keep) || 1))
+      pruneBackups(folder, cluster, Math.max(1, Number(keep) || 1))
       writeTerminationMessage(JSON.stringify({ file: name, bytes }))
       return OK
     }
@@ -78,14 +81,14 @@ export async function backupRun(args: string[]): Promise<number> {
   return FAILURE
 }
 
-const prune = (folder: string, cluster: string, keep: number): void => {
-  for (const name of newestFirst(readdirSync(folder), cluster).slice(keep)) {
+const pruneBackups = (folder: string, cluster: string, keep: number): void => {
+  for (const name of backupsNewestFirst(readdirSync(folder), cluster).slice(keep)) {
     rmSync(join(folder, name), { force: true })
     process.stdout.write(`deleted ${name}: keeping the newest ${keep}`)
   }
 }
 
-export async function restoreRun(args: string[]): Promise<number> {
+export async function runRestoreJob(args: string[]): Promise<number> {
   const { values } = parseArgs({
     args,
     options: {
@@ -98,14 +101,14 @@ export async function restoreRun(args: string[]): Promise<number> {
   })
   const { folder, 'data-dir': dataDir, name, 'replica-address': address } = values
   if (folder === undefined || dataDir === undefined || name === undefined || address === undefined)
-    return usage('restore-run', '--folder, --data-dir, --name and --replica-address are required')
-  const file = values.file ?? newestFirst(readdirSync(folder), null)[0]
+    return reportUsageError('restore-run', '--folder, --data-dir, --name and --replica-address are required')
+  const file = values.file ?? backupsNewestFirst(readdirSync(folder), null)[0]
   if (file === undefined) {
     writeTerminationMessage(`no *${EXTENSION} file found on the backup volume`)
     return FAILURE
   }
   const memberArgs = ['--data-dir', dataDir, '--name', name, '--replica-address', address]
-  const { code, text } = await skep(['ctl', 'snapshot', 'restore', join(folder, file), ...memberArgs])
+  const { code, text } = await runSkep(['ctl', 'snapshot', 'restore', join(folder, file), ...memberArgs])
   writeTerminationMessage(code === OK ? JSON.stringify({ file }) : (text.trim().split('\n').at(-1) ?? ''))
   return code
 }
@@ -114,9 +117,9 @@ export async function restoreRun(args: string[]): Promise<number> {
  * Runs a skep subcommand, echoes its output, and returns its exit code and the last 4,096 characters of
  * output.
  */
-const skep = (args: readonly string[]): Promise<{ code: number; text: string }> =>
+const runSkep = (args: readonly string[]): Promise<{ code: number; text: string }> =>
   new Promise((resolve, reject) => {
-    const child = spawn(process.execPath, [SKEP, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
+    const child = spawn(process.execPath, [SKEP_SCRIPT, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
     let text = ''
     for (const stream of [child.stdout, child.stderr])
       stream.on('data', (chunk: Buffer) => {
@@ -136,7 +139,7 @@ const writeTerminationMessage = (text: string): void => {
   }
 }
 
-const usage = (command: string, text: string): number => {
+const reportUsageError = (command: string, text: string): number => {
   printErrorLines(`operator ${command}: ${text}`)
   return USAGE
 }

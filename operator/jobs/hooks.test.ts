@@ -4,10 +4,10 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ApiError } from '../api/clients.ts'
 import type { KubeRequest } from '../kube/client.ts'
-import { applyDefinitions, type Definition, deleteCluster, type HookDependencies } from './hooks.ts'
+import { applyDefinitions, type CrdManifest, deleteCluster, type HookDependencies } from './hooks.ts'
 
-const definition = (name: string): Definition => ({ kind: 'CustomResourceDefinition', metadata: { name } })
-const served = { status: { conditions: [{ type: 'Established', status: 'True' }] } }
+const crdNamed = (name: string): CrdManifest => ({ kind: 'CustomResourceDefinition', metadata: { name } })
+const establishedCrd = { status: { conditions: [{ type: 'Established', status: 'True' }] } }
 
 /**
  * Returns hook dependencies whose API client returns the given responses in order and then repeats the last
@@ -35,9 +35,9 @@ function fakeHook(responses: readonly unknown[]): {
 }
 
 test('CRDs are applied in order, and each is established before the next', async () => {
-  const { hook, requests, printed } = fakeHook([{}, {}, served, {}, served])
+  const { hook, requests, printed } = fakeHook([{}, {}, establishedCrd, {}, establishedCrd])
   const names = ['trackerclusters.skep.dev', 'torrentpolicies.skep.dev']
-  assert.equal(await applyDefinitions(names.map(definition), hook), 0)
+  assert.equal(await applyDefinitions(names.map(crdNamed), hook), 0)
   assert.deepEqual(
     requests.map(({ method, path }) => `${method} ${path.split('/').at(-1)?.split('?')[0]}`),
     [
@@ -55,31 +55,31 @@ test('CRDs are applied in order, and each is established before the next', async
 })
 
 test('nothing is applied if any CRD belongs to another API group', async () => {
-  const { hook, requests } = fakeHook([served])
-  const others = [definition('trackerclusters.skep.dev'), definition('certificates.other.example')]
+  const { hook, requests } = fakeHook([establishedCrd])
+  const others = [crdNamed('trackerclusters.skep.dev'), crdNamed('certificates.other.example')]
   assert.equal(await applyDefinitions(others, hook), 1)
   assert.deepEqual(requests, [])
 })
 
 test('a CRD that never becomes established fails the upgrade', async () => {
   const { hook, printed } = fakeHook([{}])
-  assert.equal(await applyDefinitions([definition('trackerclusters.skep.dev')], hook), 1)
+  assert.equal(await applyDefinitions([crdNamed('trackerclusters.skep.dev')], hook), 1)
   assert.match(printed.at(-1)!, /not established/)
 })
 
-const gone = new ApiError(404, 'not found')
-const busy = { status: { lastStep: { message: 'volume data-t-0 is deleted' } } }
+const notFoundError = new ApiError(404, 'not found')
+const deletingCluster = { status: { lastStep: { message: 'volume data-t-0 is deleted' } } }
 
 test("deleting a cluster waits until it is gone and prints the operator's progress", async () => {
-  const { hook, requests, printed } = fakeHook([{}, {}, busy, busy, gone])
+  const { hook, requests, printed } = fakeHook([{}, {}, deletingCluster, deletingCluster, notFoundError])
   assert.equal(await deleteCluster('n', 't', hook), 0)
   assert.equal(requests[0]?.method, 'DELETE')
   assert.deepEqual(printed, ['waiting for the operator', 'volume data-t-0 is deleted', 'n/t deleted'])
 })
 
 test('deleting a missing cluster succeeds, and a stuck deletion fails with a hint about finalizers', async () => {
-  assert.equal(await deleteCluster('n', 't', fakeHook([gone]).hook), 0)
-  const { hook, printed } = fakeHook([busy])
+  assert.equal(await deleteCluster('n', 't', fakeHook([notFoundError]).hook), 0)
+  const { hook, printed } = fakeHook([deletingCluster])
   assert.equal(await deleteCluster('n', 't', hook), 1)
   assert.match(printed.at(-1)!, /finalizers/)
   await assert.rejects(deleteCluster('n', 't', fakeHook([new ApiError(403, 'forbidden')]).hook), /forbidden/)

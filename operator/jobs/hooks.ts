@@ -40,12 +40,12 @@ export async function crdsCommand(args: string[]): Promise<number> {
   const { folder } = values
   const files = readdirSync(folder).filter((name) => name.endsWith('.json'))
   return await applyDefinitions(
-    files.map((name) => JSON.parse(readFileSync(join(folder, name), 'utf8')) as Definition),
+    files.map((name) => JSON.parse(readFileSync(join(folder, name), 'utf8')) as CrdManifest),
     defaultDependencies(),
   )
 }
 
-export type Definition = {
+export type CrdManifest = {
   readonly kind: string
   readonly metadata: { readonly name: string }
   readonly status?: { readonly conditions?: readonly { readonly type: string; readonly status: string }[] }
@@ -53,7 +53,7 @@ export type Definition = {
 
 /** Applies each CRD with server-side apply and waits until it is established. Returns an exit code. */
 export async function applyDefinitions(
-  definitions: readonly Definition[],
+  definitions: readonly CrdManifest[],
   { kube, print, wait }: HookDependencies,
 ): Promise<number> {
   for (const definition of definitions) {
@@ -75,8 +75,8 @@ export async function applyDefinitions(
       body: definition,
     })
     if (
-      !(await until(ESTABLISH_TIMEOUT_MS, wait, async () =>
-        established(await kube.request({ method: 'GET', path })),
+      !(await pollUntil(ESTABLISH_TIMEOUT_MS, wait, async () =>
+        isEstablished(await kube.request({ method: 'GET', path })),
       ))
     ) {
       print(`${name}: applied, but not established after ${ESTABLISH_TIMEOUT_MS / 1000} s`)
@@ -87,8 +87,8 @@ export async function applyDefinitions(
   return OK
 }
 
-const established = (definition: unknown): boolean =>
-  (definition as Definition).status?.conditions?.some(
+const isEstablished = (definition: unknown): boolean =>
+  (definition as CrdManifest).status?.conditions?.some(
     (c) => c.type === 'Established' && c.status === 'True',
   ) === true
 
@@ -125,7 +125,7 @@ export async function deleteCluster(
     return OK
   }
   let lastPrinted = ''
-  const gone = await until(DELETE_TIMEOUT_MS, wait, async () => {
+  const gone = await pollUntil(DELETE_TIMEOUT_MS, wait, async () => {
     const left = await read('GET')
     const doing = left?.status?.lastStep?.message ?? 'waiting for the operator'
     if (left !== null && doing !== lastPrinted) print((lastPrinted = doing))
@@ -142,7 +142,7 @@ export async function deleteCluster(
   return FAILURE
 }
 
-async function until(
+async function pollUntil(
   ms: number,
   wait: (ms: number) => Promise<void>,
   check: () => Promise<boolean>,

@@ -7,9 +7,9 @@ import { parseArgs } from 'node:util'
 import { printErrorLines } from '@skep/cli/errors.ts'
 
 /** Entries that belong to the file system. */
-const PRESERVED = ['lost+found']
+const PRESERVED_ENTRIES = ['lost+found']
 
-export async function purgeRun(args: string[]): Promise<number> {
+export async function runPurgeJob(args: string[]): Promise<number> {
   const { values } = parseArgs({ args, options: { 'data-dir': { type: 'string' } } })
   const folder = values['data-dir']
   if (folder === undefined) {
@@ -17,7 +17,7 @@ export async function purgeRun(args: string[]): Promise<number> {
     return 64
   }
   for (const name of readdirSync(folder))
-    if (!PRESERVED.includes(name)) {
+    if (!PRESERVED_ENTRIES.includes(name)) {
       rmSync(join(folder, name), { recursive: true, force: true })
       process.stdout.write(`deleted ${join(folder, name)}\n`)
     }

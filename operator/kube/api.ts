@@ -16,12 +16,12 @@ import {
 import { CLUSTER_LABEL } from '../api/labels.ts'
 import type { Kube, KubeRequest } from './client.ts'
 import type { Clock } from './clock.ts'
-import { newEvents } from './events.ts'
+import { createEventRecorder } from './events.ts'
 import { pathOf } from './kinds.ts'
 import { Cache, type Change, STALE_AFTER_MS } from './watch.ts'
 
 /** HTTP status of a validation failure. */
-const INVALID = 422
+const UNPROCESSABLE_ENTITY = 422
 
 const FIELD_MANAGER = 'skep-operator'
 
@@ -79,7 +79,7 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
     caches.find(
       (c) => c.target.kind === kind && (c.target.namespace === null || c.target.namespace === namespace),
     )
-  const events = newEvents(kube, options.instance, clock)
+  const events = createEventRecorder(kube, options.instance, clock)
   return withSecrets({
     caches,
     hasSynced: () => caches.every((c) => c.hasSynced()),
@@ -91,10 +91,13 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
       await Promise.all(caches.map((c) => c.run(signal)))
     },
     list: (kind, namespace, labels = {}) =>
-      listed(namespace === null ? caches.filter((c) => c.target.kind === kind) : [cacheOf(kind, namespace)], {
-        namespace,
-        labels,
-      }),
+      listCachedObjects(
+        namespace === null ? caches.filter((c) => c.target.kind === kind) : [cacheOf(kind, namespace)],
+        {
+          namespace,
+          labels,
+        },
+      ),
     cached: (kind, namespace, name) => cacheOf(kind, namespace)?.get(namespace, name) ?? null,
     stalledKind: () =>
       (caches.find((c) => c.sinceContactMs() > STALE_AFTER_MS)?.target.kind as WatchedKind | undefined) ??
@@ -125,7 +128,9 @@ const writeMethods = (
       } catch (error) {
         // In an apply, the server rejects a UID mismatch as an invalid change. Report it as a conflict.
         const uidMismatch =
-          error instanceof ApiError && error.code === INVALID && error.message.includes('metadata.uid')
+          error instanceof ApiError &&
+          error.code === UNPROCESSABLE_ENTITY &&
+          error.message.includes('metadata.uid')
         throw uidMismatch ? new ApiError(CONFLICT, error.message, { cause: error }) : error
       }
     },
@@ -191,7 +196,10 @@ type ListFilter = {
   readonly labels: Readonly<Record<string, string>>
 }
 
-const listed = (caches: readonly (Cache | undefined)[], { namespace, labels }: ListFilter): KubeObject[] => {
+const listCachedObjects = (
+  caches: readonly (Cache | undefined)[],
+  { namespace, labels }: ListFilter,
+): KubeObject[] => {
   const selector = Object.entries(labels)
   const found: KubeObject[] = []
   for (const cache of caches)

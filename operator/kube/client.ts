@@ -17,7 +17,7 @@ import { ApiError } from '../api/clients.ts'
 /** Default request timeout. For a stream, it covers only the response headers. */
 const REQUEST_TIMEOUT_MS = 15_000
 /** Maximum length of a response, such as one page of a list, or of one line of a stream. */
-const MAX_CHARACTERS = 64 * 1024 * 1024
+const MAX_RESPONSE_CHARACTERS = 64 * 1024 * 1024
 /** File with the service account's namespace. */
 const NAMESPACE_FILE = '/var/run/secrets/kubernetes.io/serviceaccount/namespace'
 
@@ -92,14 +92,19 @@ export const openKube = (): Kube => {
     const response = await httpApi.send(context).toPromise()
     const code = response.httpStatusCode
     if (code >= 200 && code < 300) return response
-    throw new ApiError(code, `${nameOf(request)}: ${code} ${messageOf(await textOf(response))}`)
+    throw new ApiError(
+      code,
+      `${describeRequest(request)}: ${code} ${errorMessageOf(await readResponseText(response))}`,
+    )
   }
 
   return {
     server,
     namespace: ownNamespace(config),
     async request(request) {
-      const text = await withTimeout(request, async (timeout) => textOf(await send(request, timeout)))
+      const text = await withTimeout(request, async (timeout) =>
+        readResponseText(await send(request, timeout)),
+      )
       return text === '' ? {} : JSON.parse(text)
     },
     async lines(path, signal, onOpen, onLine) {
@@ -140,11 +145,12 @@ async function withTimeout<T>(request: KubeRequest, run: (timeout: AbortSignal) 
 const chunksOf = (response: ResponseContext): AsyncIterable<string> | [] =>
   (response.body.stream() as ReadableStream | null)?.pipeThrough(new TextDecoderStream()) ?? []
 
-async function textOf(response: ResponseContext): Promise<string> {
+async function readResponseText(response: ResponseContext): Promise<string> {
   let text = ''
   for await (const chunk of chunksOf(response)) {
     text += chunk
-    if (text.length > MAX_CHARACTERS) throw new Error(`the response exceeds ${MAX_CHARACTERS} characters`)
+    if (text.length > MAX_RESPONSE_CHARACTERS)
+      throw new Error(`the response exceeds ${MAX_RESPONSE_CHARACTERS} characters`)
   }
   return text
 }
@@ -154,22 +160,23 @@ async function readLines(response: ResponseContext, onLine: (line: string) => vo
   for await (const chunk of chunksOf(response)) {
     const lines = (rest + chunk).split('\n')
     rest = lines.pop()!
-    if (rest.length > MAX_CHARACTERS) throw new Error(`a line exceeds ${MAX_CHARACTERS} characters`)
+    if (rest.length > MAX_RESPONSE_CHARACTERS)
+      throw new Error(`a line exceeds ${MAX_RESPONSE_CHARACTERS} characters`)
     for (const line of lines) if (line !== '') onLine(line)
   }
 }
 
-const nameOf = ({ method, path }: KubeRequest): string => `${method} ${path.split('?')[0]}`
+const describeRequest = ({ method, path }: KubeRequest): string => `${method} ${path.split('?')[0]}`
 
 const asApiError = (request: KubeRequest, error: unknown): ApiError => {
   if (error instanceof ApiError) return error
   // The message of a network error is "fetch failed". Its cause has the details.
   const { message, cause } = error as Error & { cause?: Error }
-  return new ApiError(0, `${nameOf(request)}: ${cause?.message || message}`, { cause: error })
+  return new ApiError(0, `${describeRequest(request)}: ${cause?.message || message}`, { cause: error })
 }
 
 /** Returns the message of a Status object, or the start of any other error body. */
-const messageOf = (text: string): string => {
+const errorMessageOf = (text: string): string => {
   try {
     const { message } = JSON.parse(text) as { message?: unknown }
     if (typeof message === 'string') return message

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { ApiError, CONFLICT, NOT_FOUND } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
 import { LEASE_SECONDS } from './election.ts'
-import { elect } from './leader-elector.ts'
+import { runLeaderElection } from './leader-elector.ts'
 
 type FakeRequest = {
   method: string
@@ -14,7 +14,7 @@ type FakeRequest = {
   body?: { metadata: { resourceVersion?: string }; spec: object }
 }
 
-const server = () => {
+const fakeLeaseServer = () => {
   let lease: { metadata: { resourceVersion: string }; spec: Record<string, unknown> } | null = null
   let version = 0
   const cut = new Set<string>()
@@ -45,7 +45,7 @@ const server = () => {
   }
 }
 
-const clock = () => {
+const fakeClock = () => {
   let now = 0
   const waits: { at: number; done: () => void }[] = []
   const clock: Clock = {
@@ -70,15 +70,17 @@ const clock = () => {
   return { clock, run, now: () => now }
 }
 
-const pair = () => {
-  const api = server()
-  const time = clock()
+const twoCandidates = () => {
+  const api = fakeLeaseServer()
+  const time = fakeClock()
   const isLeader = new Map<string, boolean>()
   const ended = new Map<string, string>()
   const start = (who: string) => {
     const stop = new AbortController()
     const election = { namespace: 'ns', lease: 'skep-operator', identity: who }
-    elect(api.kube(who), election, time.clock, stop.signal, (mine) => isLeader.set(who, mine)).then((how) => {
+    runLeaderElection(api.kube(who), election, time.clock, stop.signal, (mine) =>
+      isLeader.set(who, mine),
+    ).then((how) => {
       isLeader.set(who, false)
       ended.set(who, how)
     })
@@ -90,7 +92,7 @@ const pair = () => {
 }
 
 test('one operator leads, and the other takes over immediately after a graceful stop', async () => {
-  const { api, time, start, ended, working, neverBoth } = pair()
+  const { api, time, start, ended, working, neverBoth } = twoCandidates()
   const a = start('a')
   await time.run(1000, neverBoth)
   start('b')
@@ -104,7 +106,7 @@ test('one operator leads, and the other takes over immediately after a graceful 
 })
 
 test('a partitioned leader stops before the other takes over, within about one lease duration', async () => {
-  const { api, time, start, ended, working, neverBoth } = pair()
+  const { api, time, start, ended, working, neverBoth } = twoCandidates()
   start('a')
   await time.run(1000, neverBoth)
   start('b')
@@ -124,7 +126,7 @@ test('a partitioned leader stops before the other takes over, within about one l
 })
 
 test('the leader keeps the Lease through errors shorter than the renew deadline', async () => {
-  const { api, time, start, ended, working, neverBoth } = pair()
+  const { api, time, start, ended, working, neverBoth } = twoCandidates()
   start('a')
   await time.run(1000, neverBoth)
   start('b')

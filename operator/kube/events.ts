@@ -9,28 +9,28 @@ import { pathOf } from './kinds.ts'
 /**
  * Window in which a repeated event extends the existing series. The API server expires Events after an hour.
  */
-const SERIES_MS = 30 * 60_000
+const EVENT_SERIES_WINDOW_MS = 30 * 60_000
 /** Minimum interval between writes of a series count. */
-const COUNT_EVERY_MS = 60_000
+const COUNT_UPDATE_INTERVAL_MS = 60_000
 /** Maximum number of events remembered for deduplication. */
-const MAX_REMEMBERED = 1000
+const MAX_REMEMBERED_EVENTS = 1000
 /** Maximum note length in bytes, within the API server's limit. */
 const MAX_NOTE_BYTES = 1000
 const SUFFIX_LENGTH = 8
 
 type RecordedEvent = { readonly name: string; readonly firstMs: number; count: number; writtenMs: number }
 
-export type Events = {
+export type EventRecorder = {
   record(note: EventRecord): Promise<void>
   /** Number of Event writes that failed. */
   readonly counts: { failed: number }
 }
 
-export const newEvents = (
+export const createEventRecorder = (
   kube: Pick<Kube, 'request'>,
   instance: string,
   clock: Pick<Clock, 'nowMs' | 'random'>,
-): Events => {
+): EventRecorder => {
   const recorded = new Map<string, RecordedEvent>()
   const counts = { failed: 0 }
   const time = (): string => `${new Date().toISOString().slice(0, 23)}000Z`
@@ -54,7 +54,7 @@ export const newEvents = (
         type,
         reason,
         action: reason,
-        note: truncate(message),
+        note: truncateNote(message),
         reportingController: 'skep.dev/operator',
         reportingInstance: instance,
         regarding: {
@@ -72,7 +72,7 @@ export const newEvents = (
 
   const count = async (note: EventRecord, before: RecordedEvent): Promise<void> => {
     before.count++
-    if (clock.nowMs() - before.writtenMs < COUNT_EVERY_MS) return
+    if (clock.nowMs() - before.writtenMs < COUNT_UPDATE_INTERVAL_MS) return
     before.writtenMs = clock.nowMs()
     await kube.request({
       method: 'PATCH',
@@ -88,11 +88,12 @@ export const newEvents = (
       const key = [note.regarding.metadata.uid, note.type, note.reason, note.message].join('\n')
       const before = recorded.get(key)
       try {
-        if (before !== undefined && clock.nowMs() - before.firstMs < SERIES_MS) await count(note, before)
+        if (before !== undefined && clock.nowMs() - before.firstMs < EVENT_SERIES_WINDOW_MS)
+          await count(note, before)
         else {
           recorded.delete(key)
           recorded.set(key, await make(note))
-          if (recorded.size > MAX_REMEMBERED) recorded.delete(recorded.keys().next().value!)
+          if (recorded.size > MAX_REMEMBERED_EVENTS) recorded.delete(recorded.keys().next().value!)
         }
       } catch {
         counts.failed++
@@ -102,5 +103,5 @@ export const newEvents = (
   }
 }
 
-const truncate = (text: string): string =>
+const truncateNote = (text: string): string =>
   Buffer.byteLength(text) <= MAX_NOTE_BYTES ? text : `${text.slice(0, MAX_NOTE_BYTES / 4 - 3)}...`

@@ -5,31 +5,34 @@ import { GROUP, VERSION } from '../api/types.ts'
 
 export type Kind = WatchedKind | ClusterScopedKind | 'Lease' | 'Event'
 
-const at = (base: string, plural: string): { readonly base: string; readonly plural: string } => ({
+const resourceLocation = (
+  base: string,
+  plural: string,
+): { readonly base: string; readonly plural: string } => ({
   base,
   plural,
 })
 const SKEP_API = `/apis/${GROUP}/${VERSION}`
 
 const KINDS: Readonly<Record<Kind, { readonly base: string; readonly plural: string }>> = {
-  TrackerCluster: at(SKEP_API, 'trackerclusters'),
-  TorrentPolicy: at(SKEP_API, 'torrentpolicies'),
-  TrackerBackup: at(SKEP_API, 'trackerbackups'),
-  ConfigMap: at('/api/v1', 'configmaps'),
-  Secret: at('/api/v1', 'secrets'),
-  ServiceAccount: at('/api/v1', 'serviceaccounts'),
-  Service: at('/api/v1', 'services'),
-  Pod: at('/api/v1', 'pods'),
-  PersistentVolumeClaim: at('/api/v1', 'persistentvolumeclaims'),
-  EndpointSlice: at('/apis/discovery.k8s.io/v1', 'endpointslices'),
-  PodDisruptionBudget: at('/apis/policy/v1', 'poddisruptionbudgets'),
-  StatefulSet: at('/apis/apps/v1', 'statefulsets'),
-  Job: at('/apis/batch/v1', 'jobs'),
-  CronJob: at('/apis/batch/v1', 'cronjobs'),
-  Node: at('/api/v1', 'nodes'),
-  Namespace: at('/api/v1', 'namespaces'),
-  Lease: at('/apis/coordination.k8s.io/v1', 'leases'),
-  Event: at('/apis/events.k8s.io/v1', 'events'),
+  TrackerCluster: resourceLocation(SKEP_API, 'trackerclusters'),
+  TorrentPolicy: resourceLocation(SKEP_API, 'torrentpolicies'),
+  TrackerBackup: resourceLocation(SKEP_API, 'trackerbackups'),
+  ConfigMap: resourceLocation('/api/v1', 'configmaps'),
+  Secret: resourceLocation('/api/v1', 'secrets'),
+  ServiceAccount: resourceLocation('/api/v1', 'serviceaccounts'),
+  Service: resourceLocation('/api/v1', 'services'),
+  Pod: resourceLocation('/api/v1', 'pods'),
+  PersistentVolumeClaim: resourceLocation('/api/v1', 'persistentvolumeclaims'),
+  EndpointSlice: resourceLocation('/apis/discovery.k8s.io/v1', 'endpointslices'),
+  PodDisruptionBudget: resourceLocation('/apis/policy/v1', 'poddisruptionbudgets'),
+  StatefulSet: resourceLocation('/apis/apps/v1', 'statefulsets'),
+  Job: resourceLocation('/apis/batch/v1', 'jobs'),
+  CronJob: resourceLocation('/apis/batch/v1', 'cronjobs'),
+  Node: resourceLocation('/api/v1', 'nodes'),
+  Namespace: resourceLocation('/api/v1', 'namespaces'),
+  Lease: resourceLocation('/apis/coordination.k8s.io/v1', 'leases'),
+  Event: resourceLocation('/apis/events.k8s.io/v1', 'events'),
 }
 
 /**

@@ -39,7 +39,7 @@ type LeaseObject = {
  * over immediately. Calls `onChange` whenever the holder changes. Resolves with `lost` if a held Lease could
  * not be renewed; the process must then exit.
  */
-export const elect = async (
+export const runLeaderElection = async (
   kube: Pick<Kube, 'request'>,
   election: Election,
   clock: Clock,
@@ -51,12 +51,12 @@ export const elect = async (
   let lastHolder = ''
   while (!signal.aborted) {
     try {
-      watching = observeLease(watching, await read(kube, election), clock.nowMs())
+      watching = observeLease(watching, await readLease(kube, election), clock.nowMs())
       const action = nextAction(watching, election.identity, clock.nowMs())
       if (renewedMs !== null && action.kind !== 'renew') return 'lost'
       if (action.kind !== 'wait') {
         const requestedMs = clock.nowMs()
-        const lease: Lease = await write(kube, election, watching.lease, action.kind !== 'renew')
+        const lease: Lease = await writeLease(kube, election, watching.lease, action.kind !== 'renew')
         watching = observeLease(watching, lease, clock.nowMs())
         // Count from when the request was sent, since the response may have been delayed.
         renewedMs = requestedMs
@@ -70,16 +70,19 @@ export const elect = async (
     if (renewedMs !== null && clock.nowMs() - renewedMs > RENEW_DEADLINE_MS) return 'lost'
     await clock.wait(RETRY_MS * (0.8 + 0.4 * clock.random()), signal)
   }
-  if (renewedMs !== null) await release(kube, election).catch(() => {})
+  if (renewedMs !== null) await releaseLease(kube, election).catch(() => {})
   return 'stopped'
 }
 
 /** Shorter than the renew deadline, so that there is time to retry a request that hangs. */
-const TIMEOUT_MS = 4000
+const LEASE_REQUEST_TIMEOUT_MS = 4000
 
-const read = async (kube: Pick<Kube, 'request'>, { namespace, lease }: Election): Promise<Lease | null> => {
+const readLease = async (
+  kube: Pick<Kube, 'request'>,
+  { namespace, lease }: Election,
+): Promise<Lease | null> => {
   const object = await getOrNull(
-    { request: (request) => kube.request({ ...request, timeoutMs: TIMEOUT_MS }) },
+    { request: (request) => kube.request({ ...request, timeoutMs: LEASE_REQUEST_TIMEOUT_MS }) },
     pathOf('Lease', namespace, lease),
   )
   return object === null ? null : leaseOf(object as unknown as LeaseObject)
@@ -93,7 +96,7 @@ const leaseOf = ({ metadata, spec = {} }: LeaseObject): Lease => ({
   resourceVersion: metadata.resourceVersion,
 })
 
-const write = async (
+const writeLease = async (
   kube: Pick<Kube, 'request'>,
   { namespace, lease, identity }: Election,
   before: Lease | null,
@@ -109,7 +112,7 @@ const write = async (
     leaseTransitions: Math.max(0, transitions),
   }
   const head = { apiVersion: 'coordination.k8s.io/v1', kind: 'Lease' }
-  const timeoutMs = TIMEOUT_MS
+  const timeoutMs = LEASE_REQUEST_TIMEOUT_MS
   const done =
     before === null
       ? await kube.request({
@@ -129,8 +132,8 @@ const write = async (
   return leaseOf(done as LeaseObject)
 }
 
-const release = async (kube: Pick<Kube, 'request'>, election: Election): Promise<void> => {
-  const lease = await read(kube, election)
+const releaseLease = async (kube: Pick<Kube, 'request'>, election: Election): Promise<void> => {
+  const lease = await readLease(kube, election)
   if (lease?.holder !== election.identity) return
   try {
     await kube.request({
@@ -138,7 +141,7 @@ const release = async (kube: Pick<Kube, 'request'>, election: Election): Promise
       path: pathOf('Lease', election.namespace, election.lease),
       contentType: 'application/merge-patch+json',
       body: { metadata: { resourceVersion: lease.resourceVersion }, spec: { holderIdentity: '' } },
-      timeoutMs: TIMEOUT_MS,
+      timeoutMs: LEASE_REQUEST_TIMEOUT_MS,
     })
   } catch (error) {
     if (!(error instanceof ApiError) || error.code !== CONFLICT) throw error

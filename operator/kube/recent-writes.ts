@@ -35,7 +35,7 @@ export const newWriteTracker = (): WriteTracker => {
   return {
     recordWrite(object, nowMs) {
       const { name, namespace = '', resourceVersion, uid = '' } = object.metadata
-      const version = versionOf(resourceVersion)
+      const version = parseResourceVersion(resourceVersion)
       const kind = object.kind as WatchedKind
       if (version !== null) put({ kind, namespace, name, version, uid, atMs: nowMs })
     },
@@ -62,7 +62,7 @@ const isObserved = (note: PendingWrite, cached: KubeObject | null): boolean => {
       cached === null || cached.metadata.uid !== note.uid || cached.metadata.deletionTimestamp !== undefined
     )
   if (cached === null) return false
-  const version = versionOf(cached.metadata.resourceVersion)
+  const version = parseResourceVersion(cached.metadata.resourceVersion)
   return version === null || version >= note.version
 }
 
@@ -70,5 +70,5 @@ const isObserved = (note: PendingWrite, cached: KubeObject | null): boolean => {
  * Parses a resource version as a number. Kubernetes guarantees that they are comparable as of 1.35, and etcd
  * revisions always were.
  */
-const versionOf = (text: string | undefined): bigint | null =>
+const parseResourceVersion = (text: string | undefined): bigint | null =>
   text !== undefined && /^\d+$/.test(text) ? BigInt(text) : null

@@ -14,7 +14,7 @@ const pod = (name: string, version: number): KubeObject => ({
 })
 
 /** Returns a virtual clock that moves only when `advance` is called. */
-const virtual = (): Clock & { advance(ms: number): void } => {
+const virtualClock = (): Clock & { advance(ms: number): void } => {
   let now = 0
   const waits = new Set<{ at: number; done: () => void }>()
   return {
@@ -46,7 +46,7 @@ const flush = async (): Promise<void> => {
 }
 
 const setUp = () => {
-  const clock = virtual()
+  const clock = virtualClock()
   const requests: string[] = []
   const changes: string[] = []
   const errors: string[] = []

@@ -54,7 +54,7 @@ export class Cache {
   #lastContactMs: number
   #lastAttemptMs: number
   /** Resource version to watch from. Null if a list is needed first. */
-  #version: string | null = null
+  #resourceVersion: string | null = null
 
   constructor(
     kube: Pick<Kube, 'request' | 'lines'>,
@@ -100,14 +100,14 @@ export class Cache {
     while (!signal.aborted)
       try {
         this.#lastAttemptMs = this.#clock.nowMs()
-        if (this.#version === null) await this.#list()
+        if (this.#resourceVersion === null) await this.#list()
         await this.#watch(signal)
         failures = 0
       } catch (error) {
         this.counts.errors++
         // After a connection error, resume from the same resource version. After any other error, such as
         // 410 Gone, relist to find the missed changes.
-        if (!(error instanceof ApiError) || error.code !== 0) this.#version = null
+        if (!(error instanceof ApiError) || error.code !== 0) this.#resourceVersion = null
         if (!signal.aborted)
           this.#onError(`${this.target.kind}: ${error instanceof Error ? error.message : String(error)}`)
         const backoffMs = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(failures++, 10))
@@ -131,7 +131,7 @@ export class Cache {
     for (const [key, object] of current)
       if (this.#objects.get(key)?.metadata.resourceVersion !== object.metadata.resourceVersion)
         this.#put(object)
-    this.#version = page.metadata.resourceVersion
+    this.#resourceVersion = page.metadata.resourceVersion
     this.#synced = true
     this.#firstSync.resolve()
     this.#lastContactMs = this.#clock.nowMs()
@@ -155,7 +155,7 @@ export class Cache {
     const path = this.#path({
       watch: 'true',
       allowWatchBookmarks: 'true',
-      resourceVersion: this.#version!,
+      resourceVersion: this.#resourceVersion!,
       timeoutSeconds: String(Math.round(240 + 120 * clock.random())),
     })
     let eventError: unknown = null
@@ -180,7 +180,7 @@ export class Cache {
 
   #handleEvent({ type, object }: WatchEvent): void {
     if (type === 'ERROR') throw new ApiError(object.code ?? 0, object.message ?? 'the watch failed')
-    this.#version = object.metadata.resourceVersion ?? this.#version
+    this.#resourceVersion = object.metadata.resourceVersion ?? this.#resourceVersion
     if (type === 'DELETED') this.#drop(object)
     else if (type !== 'BOOKMARK') this.#put(object)
   }

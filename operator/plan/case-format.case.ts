@@ -47,7 +47,7 @@ export const START_MS = Date.parse('2026-01-03T12:00:00Z')
 
 type Token = { readonly key: string; readonly value: string }
 /** Parses tokens such as `a`, `a=b`, `a(b)` and `a=(b c)` into keys and values. */
-const tokens = (line: string): Token[] =>
+const parseTokens = (line: string): Token[] =>
   (line.match(/[^\s(]*\([^)]*\)|\S+/g) ?? []).map((text) => {
     const m = /^([^=(]+)(?:=?\((.*)\)|=(.*))?$/.exec(text)
     if (m === null) throw new Error(`invalid token "${text}"`)
@@ -55,26 +55,26 @@ const tokens = (line: string): Token[] =>
   })
 
 /** Parses a line such as `0:ready,old 1:lost(12m)` into tokens by ordinal. */
-const byOrdinal = (line: string): Map<number, Token[]> =>
+const tokensByOrdinal = (line: string): Map<number, Token[]> =>
   new Map(
     (line.match(/\d+(?::(?:[^\s(]|\([^)]*\))+)?/g) ?? []).map((text) => {
       const [, ordinal, rest] = /^(\d+):?(.*)$/.exec(text)!
-      return [Number(ordinal), tokens((rest ?? '').replace(/,(?![^(]*\))/g, ' '))]
+      return [Number(ordinal), parseTokens((rest ?? '').replace(/,(?![^(]*\))/g, ' '))]
     }),
   )
 
-const ms = (text: string): number => {
+const parseDurationMs = (text: string): number => {
   const n = durationMs(text)
   if (n === null) throw new Error(`invalid duration "${text}"`)
   return n
 }
 
-const value = (text: string): unknown => {
+const parseValue = (text: string): unknown => {
   if (/^-?\d+(\.\d+)?$/.test(text)) return Number(text)
   return text === 'true' ? true : text === 'false' ? false : text
 }
 
-export type Lines = ReadonlyMap<string, string>
+export type CaseLines = ReadonlyMap<string, string>
 
 export const linesOf = (input: string): Map<string, string> => {
   const known =
@@ -89,11 +89,15 @@ export const linesOf = (input: string): Map<string, string> => {
 }
 
 /** Builds the observed state. `before` is the status from the case's previous plan, if any. */
-export const observedOf = (lines: Lines, nowMs: number, before: TrackerClusterStatus | null): Observed => {
+export const observedOf = (
+  lines: CaseLines,
+  nowMs: number,
+  before: TrackerClusterStatus | null,
+): Observed => {
   const pods = podsOf(lines, nowMs)
-  const raft = raftOf(lines)
-  const status = before ?? statusLine(lines, pods, raft, nowMs)
-  const meta = tokens(lines.get('meta') ?? '')
+  const raft = raftMembersOf(lines)
+  const status = before ?? parseStatusLine(lines, pods, raft, nowMs)
+  const meta = parseTokens(lines.get('meta') ?? '')
   const has = (key: string): boolean => meta.some((w) => w.key === key)
   const annotations = Object.fromEntries(
     meta
@@ -119,7 +123,7 @@ export const observedOf = (lines: Lines, nowMs: number, before: TrackerClusterSt
     },
     stale: lines.get('stale') ?? null,
     failure: lines.get('failure') ?? '',
-    drift: tokens(lines.get('drift') ?? '').map((w) => {
+    drift: parseTokens(lines.get('drift') ?? '').map((w) => {
       const [kind, rest] = w.key.split('/')
       const [name, absent] = rest!.split(':')
       return { kind: kind as Observed['drift'][number]['kind'], name: name!, absent: absent === 'absent' }
@@ -127,11 +131,11 @@ export const observedOf = (lines: Lines, nowMs: number, before: TrackerClusterSt
     config: configOf(lines, status),
     key: keyOf(lines),
     certificates: certificatesOf(lines),
-    statefulSet: setOf(lines, pods),
+    statefulSet: statefulSetOf(lines, pods),
     pods,
     claims: claimsOf(lines, pods),
     multicast: multicastOf(lines),
-    services: tokens(lines.get('services') ?? '').map((w) => ({
+    services: parseTokens(lines.get('services') ?? '').map((w) => ({
       name: `${NAME}-${w.key}`,
       protocol: w.key as 'udp' | 'http',
       type: 'LoadBalancer',
@@ -151,17 +155,17 @@ const specOf = (line: string): TrackerClusterSpec => {
   const spec: Record<string, unknown> = {
     image: { repository: 'registry.example/skep', tag: '1.2.0' },
   }
-  for (const { key, value: text } of tokens(line)) {
+  for (const { key, value: text } of parseTokens(line)) {
     const path = key.split('.')
     let at = spec
     for (const part of path.slice(0, -1)) at = (at[part] ??= {}) as Record<string, unknown>
-    at[path.at(-1)!] = value(text)
+    at[path.at(-1)!] = parseValue(text)
   }
   return spec
 }
 
-const podsOf = (lines: Lines, nowMs: number): ObservedPod[] =>
-  [...byOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
+const podsOf = (lines: CaseLines, nowMs: number): ObservedPod[] =>
+  [...tokensByOrdinal(lines.get('pods') ?? '')].map(([ordinal, flags]) => {
     const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
     for (const { key } of flags)
       if (!/^(ready|unready|pending|deleting|old|waiting|exit|young|created|lost|uid)$/.test(key))
@@ -174,20 +178,20 @@ const podsOf = (lines: Lines, nowMs: number): ObservedPod[] =>
       revision: of('old') === undefined ? 'new' : 'old',
       phase: of('pending') === undefined ? 'Running' : 'Pending',
       ready,
-      readySinceMs: nowMs - (of('young') === undefined ? 3_600_000 : ms(of('young')!)),
+      readySinceMs: nowMs - (of('young') === undefined ? 3_600_000 : parseDurationMs(of('young')!)),
       deleting: of('deleting') !== undefined,
-      createdMs: nowMs - (of('created') === undefined ? 3_600_000 : ms(of('created')!)),
+      createdMs: nowMs - (of('created') === undefined ? 3_600_000 : parseDurationMs(of('created')!)),
       node: of('pending') === undefined ? `node${ordinal}` : '',
       waiting: of('waiting') ?? '',
       exitCode: of('exit') === undefined ? null : Number(of('exit')),
     }
   })
 
-type Raft = RaftMember & { readonly isLeader: boolean; readonly ordinal: number }
+type CaseRaftMember = RaftMember & { readonly isLeader: boolean; readonly ordinal: number }
 
-const raftOf = (lines: Lines): Raft[] =>
+const raftMembersOf = (lines: CaseLines): CaseRaftMember[] =>
   (lines.get('raft') ?? '').split(/\s+(?![^(]*\))/).flatMap((text) =>
-    [...byOrdinal(text)].map(([ordinal, flags]) => {
+    [...tokensByOrdinal(text)].map(([ordinal, flags]) => {
       const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
       for (const { key } of flags)
         if (!/^(voter|learner|leader|lag|unreachable|id|replaces|diskfailing|draining|name)$/.test(key))
@@ -204,7 +208,7 @@ const raftOf = (lines: Lines): Raft[] =>
           ? 0
           : of('unreachable') === undefined
             ? 200
-            : ms(of('unreachable') || '1h'),
+            : parseDurationMs(of('unreachable') || '1h'),
         replaces: of('replaces') ?? '0',
         diskFailing: of('diskfailing') !== undefined,
         draining: of('draining') !== undefined,
@@ -212,8 +216,12 @@ const raftOf = (lines: Lines): Raft[] =>
     }),
   )
 
-const membersOf = (lines: Lines, pods: readonly ObservedPod[], raft: readonly Raft[]): ObservedMember[] => {
-  const overrides = byOrdinal(lines.get('reports') ?? '')
+const membersOf = (
+  lines: CaseLines,
+  pods: readonly ObservedPod[],
+  raft: readonly CaseRaftMember[],
+): ObservedMember[] => {
+  const overrides = tokensByOrdinal(lines.get('reports') ?? '')
   return pods.map((pod) => {
     const { ordinal } = pod
     const flags = overrides.get(ordinal) ?? []
@@ -225,21 +233,21 @@ const membersOf = (lines: Lines, pods: readonly ObservedPod[], raft: readonly Ra
     const age = flags.find((w) => w.key === 'age')
     return {
       ...base,
-      ageMs: age === undefined ? 500 : ms(age.value),
+      ageMs: age === undefined ? 500 : parseDurationMs(age.value),
       error: '',
       report: reportOf(lines, ordinal, flags, raft),
     }
   })
 }
 
-const podFlagsOf = (lines: Lines, ordinal: number): string =>
+const podFlagsOf = (lines: CaseLines, ordinal: number): string =>
   new RegExp(`(?:^|\\s)${ordinal}:(\\S*)`).exec(lines.get('pods') ?? '')?.[1] ?? ''
 
 const reportOf = (
-  lines: Lines,
+  lines: CaseLines,
   ordinal: number,
   flags: readonly Token[],
-  raft: readonly Raft[],
+  raft: readonly CaseRaftMember[],
 ): MemberReport => {
   const of = (key: string): string | undefined => flags.find((w) => w.key === key)?.value
   for (const { key } of flags)
@@ -252,7 +260,7 @@ const reportOf = (
   const me = raft.find((m) => m.ordinal === ordinal)
   const leader = raft.find((m) => m.isLeader)
   const joining = of('joining') !== undefined
-  const versions = byOrdinal(lines.get('version') ?? '')
+  const versions = tokensByOrdinal(lines.get('version') ?? '')
   const version =
     versions.get(ordinal)?.[0]?.key ?? (versions.size > 0 ? '1.2.0' : (lines.get('version') ?? '1.2.0'))
   const share = Number(lines.get('private') ?? 0)
@@ -281,8 +289,8 @@ const reportOf = (
     pendingReason: '',
     removed: of('removed') === undefined ? '' : of('removed') || 'removed by entry 77',
     members: reportedVoters > 0 ? others : raft,
-    certificates: reportsOfCertificates(lines),
-    announcesPerSecond: Number(byOrdinal(lines.get('load') ?? '').get(ordinal)?.[0]?.key ?? 0),
+    certificates: certificateReportsOf(lines),
+    announcesPerSecond: Number(tokensByOrdinal(lines.get('load') ?? '').get(ordinal)?.[0]?.key ?? 0),
     announces: share > 0 ? 1000 : 0,
     privateAnnounces: share * 1000,
     torrents: 10,
@@ -304,15 +312,15 @@ const EMPTY_MEMBER: RaftMember = {
   draining: false,
 }
 
-const statusLine = (
-  lines: Lines,
+const parseStatusLine = (
+  lines: CaseLines,
   pods: readonly ObservedPod[],
-  raft: readonly Raft[],
+  raft: readonly CaseRaftMember[],
   nowMs: number,
 ): TrackerClusterStatus => {
   const members: MemberState[] = pods.flatMap((p) => {
     const lost = /lost\(([^)]*)\)/.exec(podFlagsOf(lines, p.ordinal))
-    const silentSince = lost === null ? undefined : rfc3339(nowMs - ms(lost[1]!))
+    const silentSince = lost === null ? undefined : rfc3339(nowMs - parseDurationMs(lost[1]!))
     return silentSince === undefined ? [] : [{ name: p.name, role: 'Unreachable', ready: false, silentSince }]
   })
   const voters = raft.filter((m) => m.voter).length
@@ -330,11 +338,11 @@ const statusLine = (
     conditions: [formed],
     ...(voters > 0 ? { voters } : {}),
   }
-  for (const { key, value: text } of tokens(lines.get('status') ?? '')) {
+  for (const { key, value: text } of parseTokens(lines.get('status') ?? '')) {
     if (key === 'new') delete status.conditions
     else if (key === 'recovery') status.recovery = { ...recoveryOf(text) }
     else if (text === 'none') delete status[key]
-    else status[key] = value(text)
+    else status[key] = parseValue(text)
   }
   return status
 }
@@ -346,17 +354,17 @@ const recoveryOf = (text: string): object => {
   return { phase, accepted: 'x', message: '', ...fields }
 }
 
-const configOf = (lines: Lines, status: TrackerClusterStatus): Observed['config'] => {
+const configOf = (lines: CaseLines, status: TrackerClusterStatus): Observed['config'] => {
   const [mode, id] = (lines.get('config') ?? '').split(' ')
   if (mode === 'none') return null
   if (mode === 'create') return { bootstrap: 'create', clusterID: null }
   return { bootstrap: 'join', clusterID: id ?? status.clusterID ?? null }
 }
 
-const keyOf = (lines: Lines): Observed['key'] => {
+const keyOf = (lines: CaseLines): Observed['key'] => {
   const line = lines.get('key')
   if (line === 'none') return null
-  const all = tokens(line ?? '')
+  const all = parseTokens(line ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   return {
     secretName: of('secret') ?? `${NAME}-network-key`,
@@ -367,10 +375,10 @@ const keyOf = (lines: Lines): Observed['key'] => {
   }
 }
 
-const setOf = (lines: Lines, pods: readonly ObservedPod[]): Observed['statefulSet'] => {
+const statefulSetOf = (lines: CaseLines, pods: readonly ObservedPod[]): Observed['statefulSet'] => {
   const line = lines.get('sts')
   if (line === 'none') return null
-  const all = tokens(line ?? '')
+  const all = parseTokens(line ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const replicas = Number(of('replicas') ?? pods.length)
   const revision = of('revision') ?? 'new'
@@ -387,9 +395,9 @@ const setOf = (lines: Lines, pods: readonly ObservedPod[]): Observed['statefulSe
   }
 }
 
-const claimsOf = (lines: Lines, pods: readonly ObservedPod[]): ObservedClaim[] => {
+const claimsOf = (lines: CaseLines, pods: readonly ObservedPod[]): ObservedClaim[] => {
   const line = lines.get('claims')
-  const all = line === undefined ? pods.map((p) => [p.ordinal, []] as const) : [...byOrdinal(line)]
+  const all = line === undefined ? pods.map((p) => [p.ordinal, []] as const) : [...tokensByOrdinal(line)]
   return all.map(([ordinal, flags]) => ({
     name: claimName(NAME, ordinal),
     ordinal,
@@ -401,9 +409,9 @@ const claimsOf = (lines: Lines, pods: readonly ObservedPod[]): ObservedClaim[] =
 }
 
 /** Returns null unless the spec enables multicast. */
-const multicastOf = (lines: Lines): Observed['multicast'] => {
+const multicastOf = (lines: CaseLines): Observed['multicast'] => {
   if (!/\bmulticast\.enabled=true/.test(lines.get('spec') ?? '')) return null
-  const all = tokens(lines.get('multicast') ?? '')
+  const all = parseTokens(lines.get('multicast') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const nodes = of('nodes')
   return {
@@ -417,9 +425,9 @@ const multicastOf = (lines: Lines): Observed['multicast'] => {
   }
 }
 
-const certificatesOf = (lines: Lines): Observed['certificates'] => {
+const certificatesOf = (lines: CaseLines): Observed['certificates'] => {
   const spec = withDefaults(specOf(lines.get('spec') ?? ''), '')
-  const all = tokens(lines.get('certificates') ?? '')
+  const all = parseTokens(lines.get('certificates') ?? '')
   return requiredCertificates(NAME, spec).map((required) => ({
     ...required,
     error: all.find((w) => w.key === required.purpose)?.value ?? '',
@@ -427,12 +435,12 @@ const certificatesOf = (lines: Lines): Observed['certificates'] => {
 }
 
 /** All replicas report the same certificate. */
-const reportsOfCertificates = (lines: Lines): MemberReport['certificates'] => {
-  const all = tokens(lines.get('certificates') ?? '')
+const certificateReportsOf = (lines: CaseLines): MemberReport['certificates'] => {
+  const all = parseTokens(lines.get('certificates') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const expires = of('expires')
   if (expires === undefined) return []
-  return [{ purpose: 'tls', expiresMs: START_MS + ms(expires), error: of('error') ?? '' }]
+  return [{ purpose: 'tls', expiresMs: START_MS + parseDurationMs(expires), error: of('error') ?? '' }]
 }
 
 /**
@@ -440,7 +448,7 @@ const reportsOfCertificates = (lines: Lines): MemberReport['certificates'] => {
  * select something else.
  */
 const replicaServicesOf = (line: string): ObservedReplicaService[] =>
-  [...byOrdinal(line)].flatMap(([ordinal, [target]]) =>
+  [...tokensByOrdinal(line)].flatMap(([ordinal, [target]]) =>
     (['udp', 'http'] as const).map((part) => ({
       name: perReplicaServiceName(NAME, part, ordinal),
       uid: `${part}${ordinal}`,
@@ -449,7 +457,7 @@ const replicaServicesOf = (line: string): ObservedReplicaService[] =>
     })),
   )
 
-const jobsOf = (lines: Lines): ObservedJob[] =>
+const jobsOf = (lines: CaseLines): ObservedJob[] =>
   (lines.get('jobs') ?? '').match(/\w+:\d+=\w+(\([^)]*\))?/g)?.map((text) => {
     const [, purpose, ordinal, state, message] = /^(\w+):(\d+)=(\w+)(?:\((.*)\))?$/.exec(text)!
     return {
@@ -462,7 +470,7 @@ const jobsOf = (lines: Lines): ObservedJob[] =>
   }) ?? []
 
 /** Formats a plan as text. Conditions in their normal state are mostly omitted. */
-export const planText = (p: Plan, withEvents: boolean): string => {
+export const formatPlan = (p: Plan, withEvents: boolean): string => {
   const normalStatus: Readonly<Record<string, string>> = {
     Degraded: 'False',
     QuorumAtRisk: 'False',
@@ -471,7 +479,7 @@ export const planText = (p: Plan, withEvents: boolean): string => {
     ClientIPPreserved: 'Unknown',
   }
   return [
-    `step     ${stepText(p.step)}`,
+    `step     ${formatStep(p.step)}`,
     `reason   ${p.reason}: ${p.message}`,
     ...p.conditions
       .filter((c) => c.status !== normalStatus[c.type] && c.type !== 'Progressing')
@@ -482,7 +490,7 @@ export const planText = (p: Plan, withEvents: boolean): string => {
   ].join('\n')
 }
 
-const stepText = (step: Step): string => {
+const formatStep = (step: Step): string => {
   const { kind, ...rest } = step as Step & Record<string, unknown>
   const parts = Object.entries(rest).map(([key, v]) => {
     if (key === 'decisions') {

@@ -13,7 +13,7 @@ import type { Decision, View } from './view.ts'
 
 /** Warn if a certificate expires within 14 days. */
 const EXPIRES_SOON_MS = 14 * 86_400_000
-const FIELDS = { tls: 'spec.tls', 'replica-tls': 'spec.replicaTls' } as const
+const SPEC_FIELD_PATHS = { tls: 'spec.tls', 'replica-tls': 'spec.replicaTls' } as const
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'pods' | 'certificates' | 'version'>
@@ -28,11 +28,11 @@ export const decideTls = (
   const { tls, replicaTls } = withDefaults(observed.resource.spec, observed.version)
   const had = observed.statefulSet
   return {
-    tls: mayHave(observed, 'tls', had?.tls) ? tls.mode : 'off',
+    tls: mayUseCertificate(observed, 'tls', had?.tls) ? tls.mode : 'off',
     replicaSecret:
       observed.certificates.find((c) => c.purpose === 'replica-tls')?.secretName ?? had?.replicaSecret ?? '',
-    replicaTls: stepTowards(
-      mayHave(observed, 'replica-tls', had?.replicaTls) ? replicaTls.mode : 'off',
+    replicaTls: nextTlsMode(
+      mayUseCertificate(observed, 'replica-tls', had?.replicaTls) ? replicaTls.mode : 'off',
       observed,
     ),
   }
@@ -42,7 +42,7 @@ export const decideTls = (
  * Returns the next replica TLS mode. Replicas in `off` and `required` mode cannot communicate, so all
  * replicas must first be rolled out with `optional`.
  */
-const stepTowards = (desired: TlsMode, { statefulSet, pods }: DecisionInput): TlsMode => {
+const nextTlsMode = (desired: TlsMode, { statefulSet, pods }: DecisionInput): TlsMode => {
   const now = statefulSet?.replicaTls ?? desired
   if (now === desired) return desired
   if (now !== 'optional') return 'optional'
@@ -50,41 +50,45 @@ const stepTowards = (desired: TlsMode, { statefulSet, pods }: DecisionInput): Tl
   return all.length === pods.length && pods.length === statefulSet!.replicas ? desired : 'optional'
 }
 
-const mayHave = (observed: DecisionInput, purpose: CertificatePurpose, had: TlsMode | undefined): boolean =>
-  !tooOld(observed) &&
+const mayUseCertificate = (
+  observed: DecisionInput,
+  purpose: CertificatePurpose,
+  had: TlsMode | undefined,
+): boolean =>
+  !isImageTooOld(observed) &&
   observed.certificates.some((c) => c.purpose === purpose && (isAvailable(c) || (had ?? 'off') !== 'off'))
 
 /** True if the Secret is usable. Operator-generated Secrets are always created before the pods. */
 const isAvailable = ({ generated, error }: ObservedCertificate): boolean => generated || error === ''
 
-const tooOld = ({ resource, version }: DecisionInput): boolean =>
+const isImageTooOld = ({ resource, version }: DecisionInput): boolean =>
   lacksFeature('tls', withDefaults(resource.spec, version).image.tag, version)
 
 /** Returns the condition for a required certificate that the pods cannot get, or null if they get all. */
-const missing = (observed: DecisionInput): ConditionState | null => {
+const missingCertificateCondition = (observed: DecisionInput): ConditionState | null => {
   const { tls, replicaTls } = decideTls(observed)
   const lost = observed.certificates.find((c) => (c.purpose === 'tls' ? tls : replicaTls) === 'off')
   if (lost === undefined) return null
   const { purpose, secretName, error } = lost
-  if (tooOld(observed))
+  if (isImageTooOld(observed))
     return {
       status: 'False',
       reason: 'UnsupportedVersion',
-      message: `image tag ${withDefaults(observed.resource.spec, observed.version).image.tag} does not support TLS certificates: ${FIELDS[purpose]} requires a newer image`,
+      message: `image tag ${withDefaults(observed.resource.spec, observed.version).image.tag} does not support TLS certificates: ${SPEC_FIELD_PATHS[purpose]} requires a newer image`,
     }
   return {
     status: 'False',
     reason: 'SecretMissing',
-    message: `${FIELDS[purpose]}.secretName: Secret ${secretName} ${error}`,
+    message: `${SPEC_FIELD_PATHS[purpose]}.secretName: Secret ${secretName} ${error}`,
   }
 }
 
 /** True unless a missing certificate blocks the creation of the StatefulSet. */
 export const certificatesAllowStart = (observed: DecisionInput): boolean =>
-  observed.statefulSet !== null || missing(observed) === null
+  observed.statefulSet !== null || missingCertificateCondition(observed) === null
 
 export const waitForCertificate = (v: View): Decision | null => {
-  const condition = v.observed.statefulSet === null ? missing(v.observed) : null
+  const condition = v.observed.statefulSet === null ? missingCertificateCondition(v.observed) : null
   if (condition === null) return null
   const message = `waiting for a certificate before starting the cluster: ${condition.message}`
   return { step: { kind: 'none' }, reason: 'WaitingForCertificate', message }
@@ -94,9 +98,9 @@ export const waitForCertificate = (v: View): Decision | null => {
  * Returns the CertificatesReady condition, based on the Secrets and the replicas' reports. Returns null if
  * TLS is not used.
  */
-export const certificatesReady = (v: View): ConditionState | null => {
+export const certificatesReadyCondition = (v: View): ConditionState | null => {
   if (v.observed.certificates.length === 0) return null
-  const lost = missing(v.observed)
+  const lost = missingCertificateCondition(v.observed)
   if (lost !== null) return lost
   const gone = v.observed.certificates.find((c) => !c.generated && c.error !== '')
   if (gone !== undefined)

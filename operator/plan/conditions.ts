@@ -5,23 +5,23 @@ import { replicaSelector } from '../api/labels.ts'
 import type { MemberReport } from '../api/observed.ts'
 import type { Condition, ConditionType, MemberState, TrackerClusterStatus } from '../api/types.ts'
 import { epochMs, majority, rfc3339 } from '../api/units.ts'
-import { certificatesReady } from './certificates.ts'
+import { certificatesReadyCondition } from './certificates.ts'
 import { podStartProblem } from './lifecycle.ts'
-import { knownVoters, reachedVoters } from './membership.ts'
-import { maxSchedulableReplicas, multicastReady } from './multicast.ts'
+import { countKnownVoters, countReachableVoters } from './membership.ts'
+import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
 import {
+  countReadyPods,
   type Decision,
   faultTolerance,
+  joinNames,
   memberAt,
-  names,
+  needsSurgePod,
   plural,
-  podOf,
-  readyPods,
-  surging,
+  podNameAt,
   type View,
   voters,
 } from './view.ts'
-import { xdpReady } from './xdp.ts'
+import { xdpReadyCondition } from './xdp.ts'
 
 /**
  * Stalled is set after waiting this long for the same reason, or after repeating the same step this many
@@ -34,7 +34,8 @@ const STALLED_AFTER_FAILURES = 3
 /** Minimum number of announces needed to judge whether client IPs are preserved. */
 const MIN_ANNOUNCES_FOR_IP_CHECK = 200
 /** Reasons of the Ready condition that imply the cluster was once fully formed. */
-const FORMED_REASONS = /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated)$/
+const BOOTSTRAPPED_REASONS =
+  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated)$/
 /** Decision reasons that indicate a problem rather than normal progress. */
 const PROBLEM_REASONS =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
@@ -53,7 +54,7 @@ export const conditionsOf = (
   repeated: number,
 ): Condition[] => {
   const all: Record<ConditionType, ConditionState | null> = {
-    Ready: ready(v),
+    Ready: readyCondition(v),
     Progressing: settled
       ? condition('False', 'Reconciled', 'the cluster matches its spec')
       : condition(
@@ -61,18 +62,18 @@ export const conditionsOf = (
           decision.reason,
           decision.message,
         ),
-    Degraded: degraded(v, decision),
-    QuorumAtRisk: quorumAtRisk(v),
-    Stalled: stalled(v, decision, settled, repeated),
-    ClientIPPreserved: clientIPPreserved(v),
-    MulticastReady: multicastReady(v),
-    CertificatesReady: certificatesReady(v),
-    XdpReady: xdpReady(v),
+    Degraded: degradedCondition(v, decision),
+    QuorumAtRisk: quorumAtRiskCondition(v),
+    Stalled: stalledCondition(v, decision, settled, repeated),
+    ClientIPPreserved: clientIPPreservedCondition(v),
+    MulticastReady: multicastReadyCondition(v),
+    CertificatesReady: certificatesReadyCondition(v),
+    XdpReady: xdpReadyCondition(v),
   }
-  return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : merged(v, type, s)))
+  return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : mergeCondition(v, type, s)))
 }
 
-const merged = (v: View, type: string, s: ConditionState): Condition => {
+const mergeCondition = (v: View, type: string, s: ConditionState): Condition => {
   const before = v.status.conditions?.find((c) => c.type === type)
   const kept = before !== undefined && before.status === s.status
   return {
@@ -87,10 +88,10 @@ const merged = (v: View, type: string, s: ConditionState): Condition => {
  * Computes the Ready condition: clients are being served. A new cluster becomes ready once all replicas are
  * up. After that, losing a replica does not make it unready.
  */
-const ready = (v: View): ConditionState => {
+const readyCondition = (v: View): ConditionState => {
   const before = v.status.conditions?.find((c) => c.type === 'Ready')
-  const formed = before !== undefined && FORMED_REASONS.test(before.reason)
-  const readyCount = readyPods(v)
+  const formed = before !== undefined && BOOTSTRAPPED_REASONS.test(before.reason)
+  const readyCount = countReadyPods(v)
   if (v.clusterID === null) return condition('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
   if (v.spec.hibernated && v.pods.size === 0)
     return condition('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
@@ -106,7 +107,7 @@ const ready = (v: View): ConditionState => {
   if (v.leader === null)
     return condition(
       'False',
-      quorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
+      isQuorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
       'the cluster has no leader, so new peers cannot be stored',
     )
   if (!formed && (readyCount < v.scale.replicas || voters(v).length < v.desiredVoters))
@@ -128,15 +129,19 @@ const ready = (v: View): ConditionState => {
   )
 }
 
-const quorumLost = (v: View): boolean => {
-  const known = knownVoters(v)
+const isQuorumLost = (v: View): boolean => {
+  const known = countKnownVoters(v)
   const hibernated = (v.observed.statefulSet?.replicas ?? 0) === 0
   return (
-    !hibernated && v.leader === null && known > 0 && reachedVoters(v) < majority(known) && readyPods(v) === 0
+    !hibernated &&
+    v.leader === null &&
+    known > 0 &&
+    countReachableVoters(v) < majority(known) &&
+    countReadyPods(v) === 0
   )
 }
 
-const degraded = (v: View, decision: Decision): ConditionState => {
+const degradedCondition = (v: View, decision: Decision): ConditionState => {
   if (PROBLEM_REASONS.test(decision.reason)) return condition('True', decision.reason, decision.message)
   const silent = [...v.silentSince].filter(([i]) => v.pods.has(i) || memberAt(v, i) !== null)
   // Allow more time for a pod that has not joined yet, since it may still be pulling its image.
@@ -148,7 +153,7 @@ const degraded = (v: View, decision: Decision): ConditionState => {
     return condition(
       'True',
       why === null ? 'MemberLost' : 'PodCannotStart',
-      `${podOf(v, ordinal)} has been unreachable since ${rfc3339(since)}${why === null ? '' : `; ${why}`}`,
+      `${podNameAt(v, ordinal)} has been unreachable since ${rfc3339(since)}${why === null ? '' : `; ${why}`}`,
     )
   }
   const partitioned = v.members.find((m) => !m.alive && m.ordinal !== null && v.reports.has(m.ordinal))
@@ -171,7 +176,7 @@ const degraded = (v: View, decision: Decision): ConditionState => {
     )
       return condition('True', 'PodCannotStart', why)
   }
-  const disk = v.members.find((m) => m.diskFailing)?.name ?? nameWith(v, (r) => r.diskFull)
+  const disk = v.members.find((m) => m.diskFailing)?.name ?? findReplicaName(v, (r) => r.diskFull)
   if (disk !== undefined)
     return condition(
       'True',
@@ -186,7 +191,7 @@ const degraded = (v: View, decision: Decision): ConditionState => {
       'TooFewNodes',
       `the spec requests ${plural(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
     )
-  const full = nameWith(v, (r) => r.tableUsage > 0.95)
+  const full = findReplicaName(v, (r) => r.tableUsage > 0.95)
   if (full !== undefined)
     return condition(
       'True',
@@ -196,13 +201,13 @@ const degraded = (v: View, decision: Decision): ConditionState => {
   return condition('False', 'AsExpected', 'no problems detected')
 }
 
-const nameWith = (v: View, fits: (r: MemberReport) => boolean): string | undefined =>
+const findReplicaName = (v: View, fits: (r: MemberReport) => boolean): string | undefined =>
   [...v.reports.values()].find(fits)?.name
 
-const quorumAtRisk = (v: View): ConditionState => {
+const quorumAtRiskCondition = (v: View): ConditionState => {
   if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replicas are running')
   if (v.leader === null)
-    return quorumLost(v)
+    return isQuorumLost(v)
       ? condition('True', 'QuorumLost', 'a majority of the voters is unreachable')
       : condition('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
   const all = voters(v)
@@ -224,12 +229,17 @@ const quorumAtRisk = (v: View): ConditionState => {
     return condition(
       'True',
       'NoFaultTolerance',
-      `${silent.length === 0 ? plural(all.length, 'voter') : `${names(silent)} unreachable`}: one more failure loses quorum`,
+      `${silent.length === 0 ? plural(all.length, 'voter') : `${joinNames(silent)} unreachable`}: one more failure loses quorum`,
     )
   return condition('False', 'FaultTolerant', `the cluster tolerates the loss of ${plural(more, 'voter')}`)
 }
 
-const stalled = (v: View, decision: Decision, settled: boolean, repeated: number): ConditionState => {
+const stalledCondition = (
+  v: View,
+  decision: Decision,
+  settled: boolean,
+  repeated: number,
+): ConditionState => {
   const { failure } = v.observed
   if (repeated >= STALLED_AFTER_FAILURES && failure !== '')
     return condition('True', 'RepeatedStepFailure', `step keeps failing (${decision.message}): ${failure}`)
@@ -255,7 +265,7 @@ const waitingSince = (v: View, decision: Decision, settled: boolean): number | n
  * Computes the ClientIPPreserved condition. The tracker returns the source addresses it sees as peers, so
  * with source NAT it would return the address of a node or gateway.
  */
-const clientIPPreserved = (v: View): ConditionState => {
+const clientIPPreservedCondition = (v: View): ConditionState => {
   const hidden = v.observed.services.find(
     (s) => s.externalTrafficPolicy === 'Cluster' && (s.type === 'NodePort' || s.type === 'LoadBalancer'),
   )
@@ -299,7 +309,7 @@ export const statusOf = (
   const recovery = decision.recovery ?? before.recovery
   const clusterId = decision.step.kind === 'record-bootstrap' ? decision.step.clusterID : v.clusterID
   const sum = (of: (r: MemberReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
-  const version = reports.map((r) => r.version).sort(byVersion)[0] ?? before.version
+  const version = reports.map((r) => r.version).sort(compareVersions)[0] ?? before.version
   const voting = leader === null ? before.voters : voters(v).length
   const term = leader?.term ?? before.term
   const rotating = observed.key?.generated === true && observed.key.rotation !== ''
@@ -310,41 +320,45 @@ export const statusOf = (
     ...(leader === null ? {} : { leader: leader.pod }),
     ...(term === undefined ? {} : { term }),
     replicas: observed.pods.length,
-    readyReplicas: readyPods(v),
+    readyReplicas: countReadyPods(v),
     ...(voting === undefined ? {} : { voters: voting }),
     desiredReplicas: v.scale.replicas,
     // Deprecated, but the autoscaler of 0.4.0 reads it after a rollback.
     wishedReplicas: v.scale.replicas,
     selector: replicaSelector(v.name),
-    announcesPerSecond: smoothed(
+    announcesPerSecond: smoothRate(
       before.announcesPerSecond,
       sum((r) => r.announcesPerSecond),
     ),
-    torrents: smoothed(before.torrents, leader?.report.torrents ?? before.torrents ?? 0),
-    peers: smoothed(before.peers, leader?.report.peers ?? before.peers ?? 0),
+    torrents: smoothRate(before.torrents, leader?.report.torrents ?? before.torrents ?? 0),
+    peers: smoothRate(before.peers, leader?.report.peers ?? before.peers ?? 0),
     ...(version === undefined ? {} : { version }),
     members: membersOf(v),
     ...(v.scale.autoscalingState === null ? {} : { autoscaling: v.scale.autoscalingState }),
     ...(rotating ? { networkKey: { rotation: observed.key!.rotation, phase: observed.key!.phase } } : {}),
     ...(recovery === undefined ? {} : { recovery }),
-    ...(surging(v) ? { surge: true } : {}),
-    ...waitingOf(v, decision, settled),
+    ...(needsSurgePod(v) ? { surge: true } : {}),
+    ...waitingStatusOf(v, decision, settled),
   }
 }
 
-const waitingOf = (v: View, decision: Decision, settled: boolean): Pick<TrackerClusterStatus, 'waiting'> => {
+const waitingStatusOf = (
+  v: View,
+  decision: Decision,
+  settled: boolean,
+): Pick<TrackerClusterStatus, 'waiting'> => {
   const since = waitingSince(v, decision, settled)
   return since === null ? {} : { waiting: { reason: decision.reason, since: rfc3339(since) } }
 }
 
 /** Rounds to two significant digits, and keeps the previous value if it is within 10%. */
-const smoothed = (before: number | undefined, now: number): number => {
+const smoothRate = (before: number | undefined, now: number): number => {
   if (before !== undefined && Math.abs(now - before) <= Math.max(before, now) * 0.1) return before
   return now === 0 ? 0 : Number(now.toPrecision(2))
 }
 
-const ORDER = new Intl.Collator('en', { numeric: true })
-const byVersion = (a: string, b: string): number => ORDER.compare(a, b)
+const VERSION_COLLATOR = new Intl.Collator('en', { numeric: true })
+const compareVersions = (a: string, b: string): number => VERSION_COLLATOR.compare(a, b)
 
 const membersOf = (v: View): MemberState[] => {
   const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
@@ -362,9 +376,11 @@ const memberState = (v: View, ordinal: number): MemberState => {
     podStartProblem(v, ordinal) ??
     (report?.bootstrapPendingReason || report?.removed || report?.notReadyReason || '')
   const lag =
-    member === null || !member.alive || member.lag === null ? undefined : coarse(member.lag, member.caughtUp)
+    member === null || !member.alive || member.lag === null
+      ? undefined
+      : roundLag(member.lag, member.caughtUp)
   return {
-    name: podOf(v, ordinal),
+    name: podNameAt(v, ordinal),
     ...(id === undefined ? {} : { id }),
     role: roleOf(v, ordinal),
     ready: pod?.ready === true && !pod.deleting,
@@ -377,7 +393,7 @@ const memberState = (v: View, ordinal: number): MemberState => {
 }
 
 /** Rounds the lag up to a power of two, or returns 0 if the member is caught up. */
-const coarse = (lag: number, caughtUp: boolean): number =>
+const roundLag = (lag: number, caughtUp: boolean): number =>
   caughtUp ? 0 : 2 ** Math.ceil(Math.log2(Math.max(1, lag)))
 
 const roleOf = (v: View, ordinal: number): MemberState['role'] => {

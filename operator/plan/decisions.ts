@@ -16,14 +16,14 @@ type DecisionInput = Omit<Observed, 'drift'>
 
 /** Returns the recorded cluster ID, or else one that a replica reports. Returns null if there is neither. */
 export const clusterIdOf = (observed: DecisionInput): string | null => {
-  const recorded = recordedId(observed)
+  const recorded = recordedClusterId(observed)
   if (recorded !== null) return recorded
   const reported = observed.members.map((m) => m.report?.clusterID ?? '').filter((id) => id !== '')
   return reported[0] ?? null
 }
 
 /** Returns the cluster ID from the status or, if the status was lost, from the ConfigMap. */
-export const recordedId = (observed: DecisionInput): string | null => {
+export const recordedClusterId = (observed: DecisionInput): string | null => {
   const inStatus = observed.resource.status?.clusterID ?? ''
   if (inStatus !== '') return inStatus
   return observed.config?.clusterID ?? null
@@ -35,14 +35,14 @@ export const decide = (observed: DecisionInput): Decisions => {
   const size = statefulSet?.size ?? Math.max(1, highest + 1)
   return {
     bootstrap: bootstrapMode(observed),
-    clusterID: recordedId(observed),
+    clusterID: recordedClusterId(observed),
     replicas: statefulSet?.replicas ?? size,
     size,
-    targets: targets(observed),
+    targets: serviceTargetOrdinals(observed),
     multicast: decideMulticast(observed),
     xdp: decideXdp(observed),
     ...decideTls(observed),
-    startPods: startPods(observed) && certificatesAllowStart(observed),
+    startPods: shouldStartPods(observed) && certificatesAllowStart(observed),
   }
 }
 
@@ -59,7 +59,7 @@ export const perReplicaServiceCount = (spec: TrackerClusterSpec): number => {
  * Returns the current target of each per-replica Service. A Service that does not exist yet targets its own
  * replica.
  */
-const targets = ({ resource, replicaServices }: DecisionInput): number[] =>
+const serviceTargetOrdinals = ({ resource, replicaServices }: DecisionInput): number[] =>
   Array.from({ length: perReplicaServiceCount(resource.spec) }, (_, i) => {
     const existing = replicaServices.find((s) => s.ordinal === i && s.target !== null)
     return existing?.target ?? i
@@ -70,15 +70,15 @@ const targets = ({ resource, replicaServices }: DecisionInput): number[] =>
  * prior state exists, because existing claims or a restored volume may already hold a cluster.
  */
 const bootstrapMode = (observed: DecisionInput): BootstrapMode => {
-  if (recordedId(observed) !== null) return 'join'
+  if (recordedClusterId(observed) !== null) return 'join'
   if (observed.config !== null) return observed.config.bootstrap
   if (observed.resource.spec.restoreFrom !== undefined) return 'join'
   return observed.claims.length > 0 || observed.statefulSet !== null ? 'join' : 'create'
 }
 
 /** False while pod 0's volume still has to be restored from a backup. */
-const startPods = (observed: DecisionInput): boolean => {
-  if (observed.statefulSet !== null || recordedId(observed) !== null) return true
+const shouldStartPods = (observed: DecisionInput): boolean => {
+  if (observed.statefulSet !== null || recordedClusterId(observed) !== null) return true
   if (observed.resource.spec.restoreFrom === undefined) return true
   return observed.jobs.some((j) => j.purpose === 'restore' && j.state === 'succeeded')
 }

@@ -4,14 +4,14 @@
 // same three phases.
 
 import { ANNOTATIONS } from '../api/labels.ts'
-import { keyName } from '../api/names.ts'
-import { type Decision, type View, wait } from './view.ts'
+import { keySecretName } from '../api/names.ts'
+import { type Decision, type View, waitDecision } from './view.ts'
 
-export const keyMissing = (v: View): Decision | null => {
+export const waitForMissingKey = (v: View): Decision | null => {
   const { secretName, key } = v.spec.networkKey
   const observed = v.observed.key
   if (secretName === undefined || (observed !== null && observed.names.length > 0)) return null
-  return wait(
+  return waitDecision(
     'NetworkKeyMissing',
     observed === null
       ? `spec.networkKey.secretName: Secret ${secretName} not found`
@@ -19,12 +19,12 @@ export const keyMissing = (v: View): Decision | null => {
   )
 }
 
-export const rotation = (v: View): Decision | null => {
+export const advanceKeyRotation = (v: View): Decision | null => {
   const key = v.observed.key
   if (key === null || !key.generated) return null
   const requested = v.observed.resource.metadata.annotations?.[ANNOTATIONS.rotateKey] ?? ''
   const step = (phase: 'add' | 'swap' | 'drop', value: string, message: string): Decision => ({
-    step: { kind: 'rotate-key', phase, secretName: keyName(v.name), rotation: value, from: key.names },
+    step: { kind: 'rotate-key', phase, secretName: keySecretName(v.name), rotation: value, from: key.names },
     reason: 'RotatingKey',
     message,
   })
@@ -37,10 +37,10 @@ export const rotation = (v: View): Decision | null => {
         'distributing a new network key to all replicas; the old key is still active',
       )
     case 'Adding':
-      if (!onAllReplicas(v, (known) => key.names.every((n) => known.includes(n)))) return null
+      if (!keysMatchOnAllReplicas(v, (known) => key.names.every((n) => known.includes(n)))) return null
       return step('swap', key.rotation, 'all replicas have the new network key: activating it')
     case 'Swapping':
-      if (!onAllReplicas(v, (known) => known[0] === key.names[0])) return null
+      if (!keysMatchOnAllReplicas(v, (known) => known[0] === key.names[0])) return null
       return step('drop', key.rotation, 'all replicas use the new network key: removing the old key')
   }
 }
@@ -49,12 +49,12 @@ export const rotation = (v: View): Decision | null => {
  * Returns what a rotation in progress is waiting for, or null if there is none. A rotation does not block
  * other steps.
  */
-export const rotating = (v: View): string | null =>
+export const keyRotationWaitReason = (v: View): string | null =>
   v.observed.key === null || v.observed.key.phase === 'Done'
     ? null
     : `rotating the network key (${v.observed.key.phase}): waiting for every replica to load the updated Secret, which takes a minute or two`
 
-const onAllReplicas = (v: View, fits: (known: readonly string[]) => boolean): boolean => {
+const keysMatchOnAllReplicas = (v: View, fits: (known: readonly string[]) => boolean): boolean => {
   const n = v.observed.statefulSet?.replicas ?? 0
   if (n === 0) return false
   for (let i = 0; i < n; i++) {

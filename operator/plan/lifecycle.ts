@@ -4,35 +4,35 @@
 
 import { FINALIZER } from '../api/labels.ts'
 import { ordinalOf } from '../api/names.ts'
-import { bytesOf } from '../api/units.ts'
+import { parseByteQuantity } from '../api/units.ts'
 import { formatFieldErrors, validate } from '../api/validate.ts'
 import { clusterIdOf } from './decisions.ts'
-import { type Decision, plural, podOf, resize, type View, wait } from './view.ts'
+import { type Decision, plural, podNameAt, resizeDecision, type View, waitDecision } from './view.ts'
 
 /** A finalizer is needed only if volumes must be purged or deleted with the cluster. */
 const needsFinalizer = (v: View): boolean => v.spec.purgeOnDelete || v.spec.storage.retention === 'Delete'
 
-export const beingDeleted = (v: View): Decision | null => {
+export const handleDeletion = (v: View): Decision | null => {
   const { metadata } = v.observed.resource
   if (metadata.deletionTimestamp === undefined) return null
   if (!(metadata.finalizers ?? []).includes(FINALIZER))
-    return wait(
+    return waitDecision(
       'Deleting',
       'the cluster is being deleted; Kubernetes removes its objects, and its volumes are retained',
     )
   const { statefulSet } = v.observed
   if (statefulSet !== null && statefulSet.replicas > 0)
     return {
-      step: resize(v, 0, 'delete'),
+      step: resizeDecision(v, 0, 'delete'),
       reason: 'Deleting',
       message: 'stopping all replicas before purging or deleting their volumes',
     }
   if (v.pods.size > 0)
-    return wait(
+    return waitDecision(
       'Deleting',
       `waiting for ${plural(v.pods.size, 'replica')} to stop before purging or deleting volumes`,
     )
-  return purgeVolumes(v) ?? deleteClaims(v) ?? finished()
+  return purgeVolumes(v) ?? deleteClaims(v) ?? deletionFinishedDecision()
 }
 
 /** Runs a purge Job for each volume. Returns null when all have succeeded. */
@@ -46,15 +46,15 @@ const purgeVolumes = (v: View): Decision | null => {
       return {
         step: { kind: 'run-job', purpose: 'purge', ordinal },
         reason: 'Purging',
-        message: `purging the volume of ${podOf(v, ordinal)}`,
+        message: `purging the volume of ${podNameAt(v, ordinal)}`,
       }
     if (job.state === 'failed')
-      return wait(
+      return waitDecision(
         'PurgeFailed',
-        `failed to purge the volume of ${podOf(v, ordinal)} (${job.message}): delete Job ${job.name} to retry, or set spec.purgeOnDelete to false`,
+        `failed to purge the volume of ${podNameAt(v, ordinal)} (${job.message}): delete Job ${job.name} to retry, or set spec.purgeOnDelete to false`,
       )
     if (job.state === 'running')
-      return wait('Purging', `waiting for the volume of ${podOf(v, ordinal)} to be purged`)
+      return waitDecision('Purging', `waiting for the volume of ${podNameAt(v, ordinal)} to be purged`)
   }
   return null
 }
@@ -66,35 +66,35 @@ const deleteClaims = (v: View): Decision | null => {
     return {
       step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
       reason: 'Deleting',
-      message: `deleting the volume of ${podOf(v, claim.ordinal)} because spec.storage.retention is Delete`,
+      message: `deleting the volume of ${podNameAt(v, claim.ordinal)} because spec.storage.retention is Delete`,
     }
-  return v.claims.size > 0 ? wait('Deleting', 'waiting for volumes to be deleted') : null
+  return v.claims.size > 0 ? waitDecision('Deleting', 'waiting for volumes to be deleted') : null
 }
 
-const finished = (): Decision => ({
+const deletionFinishedDecision = (): Decision => ({
   step: { kind: 'remove-finalizer' },
   reason: 'Deleted',
   message: 'cleanup is complete',
 })
 
-export const invalidSpec = (v: View): Decision | null => {
+export const rejectInvalidSpec = (v: View): Decision | null => {
   const errors = validate(v.observed.resource)
   if (errors.length === 0) return null
-  return wait(
+  return waitDecision(
     'InvalidSpec',
     `reconciliation is suspended until the spec is fixed: ${formatFieldErrors(errors)}`,
   )
 }
 
-export const paused = (v: View): Decision | null =>
-  v.spec.paused ? wait('Paused', 'spec.paused is set: the operator only updates the status') : null
+export const waitWhilePaused = (v: View): Decision | null =>
+  v.spec.paused ? waitDecision('Paused', 'spec.paused is set: the operator only updates the status') : null
 
-export const staleCache = (v: View): Decision | null =>
+export const waitForFreshCache = (v: View): Decision | null =>
   v.observed.stale === null
     ? null
-    : wait('StaleCache', `waiting for the cache to catch up: ${v.observed.stale}`, 200)
+    : waitDecision('StaleCache', `waiting for the cache to catch up: ${v.observed.stale}`, 200)
 
-export const finalizer = (v: View): Decision | null => {
+export const syncFinalizer = (v: View): Decision | null => {
   const has = (v.observed.resource.metadata.finalizers ?? []).includes(FINALIZER)
   if (needsFinalizer(v) === has) return null
   return has
@@ -110,7 +110,7 @@ export const finalizer = (v: View): Decision | null => {
       }
 }
 
-export const objectsDiffer = (v: View): Decision | null => {
+export const applyDriftedObjects = (v: View): Decision | null => {
   const { decisions, observed } = v
   const objects = observed.drift.filter((d) => d.kind !== 'StatefulSet' || decisions.startPods)
   if (objects.length === 0) return null
@@ -126,19 +126,19 @@ export const objectsDiffer = (v: View): Decision | null => {
  * Halts the planner if a replica reports a different cluster ID, because any step could destroy one of the
  * two clusters.
  */
-export const foreignCluster = (v: View): Decision | null => {
+export const detectForeignCluster = (v: View): Decision | null => {
   if (v.clusterID === null) return null
   for (const [ordinal, r] of v.reports)
     if (r.clusterID !== '' && r.clusterID !== v.clusterID)
-      return wait(
+      return waitDecision(
         'ForeignCluster',
-        `${podOf(v, ordinal)} belongs to cluster ${r.clusterID}, not ${v.clusterID}: reconciliation is suspended. If its data is not ` +
+        `${podNameAt(v, ordinal)} belongs to cluster ${r.clusterID}, not ${v.clusterID}: reconciliation is suspended. If its data is not ` +
           'needed, delete its PersistentVolumeClaim and the pod, and it rejoins with an empty volume',
       )
   return null
 }
 
-export const bootstrap = (v: View): Decision | null => {
+export const planBootstrap = (v: View): Decision | null => {
   if (v.clusterID !== null) return null
   const id = clusterIdOf(v.observed)
   if (id !== null)
@@ -147,18 +147,18 @@ export const bootstrap = (v: View): Decision | null => {
       reason: 'Bootstrapped',
       message: `cluster ${id} has bootstrapped; replicas can now only join it`,
     }
-  const restoring = restore(v)
+  const restoring = planRestore(v)
   if (restoring !== null) return restoring
   const pendingReason = [...v.reports.values()].find(
     (r) => r.bootstrapPendingReason !== '',
   )?.bootstrapPendingReason
   if (v.decisions.bootstrap === 'join' && v.spec.restoreFrom === undefined)
-    return wait(
+    return waitDecision(
       'WaitingForExistingCluster',
       `found existing volumes (${[...v.claims.values()].map((c) => c.name).join(', ')}), so no new cluster is bootstrapped: ` +
         `waiting for the cluster stored on them to start${pendingReason === undefined ? '' : ` (${pendingReason})`}. If they hold no cluster, delete them and this resource`,
     )
-  return wait('Starting', podStartProblem(v, 0) ?? 'the first replica is starting', 500)
+  return waitDecision('Starting', podStartProblem(v, 0) ?? 'the first replica is starting', 500)
 }
 
 /** Returns why a pod cannot start, or null if it is running or starting normally. */
@@ -170,7 +170,7 @@ export const podStartProblem = (v: View, ordinal: number): string | null => {
   return `${pod.name} is not running: ${pod.waiting}${code}${message}`
 }
 
-const restore = (v: View): Decision | null => {
+const planRestore = (v: View): Decision | null => {
   if (v.spec.restoreFrom === undefined || v.decisions.startPods) return null
   const job = v.observed.jobs.find((j) => j.purpose === 'restore')
   if (job === undefined)
@@ -180,25 +180,26 @@ const restore = (v: View): Decision | null => {
       message: "restoring the backup to the first replica's volume",
     }
   if (job.state === 'failed')
-    return wait(
+    return waitDecision(
       'RestoreFailed',
       `failed to restore the backup (${job.message}): fix spec.restoreFrom or the backup that it refers to, then delete Job ${job.name}`,
     )
-  return wait('Restoring', "waiting for the backup to be restored to the first replica's volume")
+  return waitDecision('Restoring', "waiting for the backup to be restored to the first replica's volume")
 }
 
-export const hibernation = (v: View): Decision | null => {
+export const planHibernation = (v: View): Decision | null => {
   const { statefulSet } = v.observed
   if (statefulSet === null) return null
-  if (!v.spec.hibernated) return resume(v, statefulSet.replicas, statefulSet.size)
+  if (!v.spec.hibernated) return resumeFromHibernation(v, statefulSet.replicas, statefulSet.size)
   if (statefulSet.replicas > 0)
     return {
-      step: resize(v, 0, 'hibernate'),
+      step: resizeDecision(v, 0, 'hibernate'),
       reason: 'Hibernating',
       message: `stopping ${plural(statefulSet.replicas, 'replica')}; volumes are retained`,
     }
-  if (v.pods.size > 0) return wait('Hibernating', `waiting for ${plural(v.pods.size, 'replica')} to stop`)
-  return wait(
+  if (v.pods.size > 0)
+    return waitDecision('Hibernating', `waiting for ${plural(v.pods.size, 'replica')} to stop`)
+  return waitDecision(
     'Hibernated',
     `the cluster is hibernated: spec.hibernated is set, ${plural(v.claims.size, 'volume')} retained`,
     60_000,
@@ -209,19 +210,19 @@ export const hibernation = (v: View): Decision | null => {
  * Restores the StatefulSet's size after hibernation. This also undoes an external scale-down, which would not
  * have removed the Raft members.
  */
-const resume = (v: View, replicas: number, size: number): Decision | null => {
+const resumeFromHibernation = (v: View, replicas: number, size: number): Decision | null => {
   if (replicas >= size) return null
   const before =
     replicas === 0 ? 'is resuming from hibernation' : `was scaled down to ${replicas} outside the operator`
   return {
-    step: resize(v, size, 'wake'),
+    step: resizeDecision(v, size, 'wake'),
     reason: 'Resuming',
     message: `the cluster ${before}: starting ${plural(size, 'replica')} at once to restore quorum`,
   }
 }
 
 /** Deletes the claims of ordinals that were scaled away, if the retention policy is Delete. */
-export const leftoverClaims = (v: View): Decision | null => {
+export const deleteLeftoverClaims = (v: View): Decision | null => {
   const { statefulSet } = v.observed
   if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return null
   const claim = [...v.claims.values()].find(
@@ -232,7 +233,7 @@ export const leftoverClaims = (v: View): Decision | null => {
   return {
     step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
     reason: 'ScalingDown',
-    message: `deleting the volume of ${podOf(v, claim.ordinal)}, which left the cluster, because spec.storage.retention is Delete`,
+    message: `deleting the volume of ${podNameAt(v, claim.ordinal)}, which left the cluster, because spec.storage.retention is Delete`,
   }
 }
 
@@ -243,7 +244,7 @@ export const leftoverClaims = (v: View): Decision | null => {
 export const expandClaims = (v: View): Decision | null => {
   const { statefulSet } = v.observed
   const { size } = v.spec.storage
-  const bytes = bytesOf(size) ?? 0
+  const bytes = parseByteQuantity(size) ?? 0
   if (statefulSet === null || v.leader === null) return null
   const claim = [...v.claims.values()].find(
     (c) =>

@@ -3,25 +3,25 @@
 // after the grace period, and the cluster shrinks only when its desired size does.
 
 import type { MemberReport } from '../api/observed.ts'
-import { majority, oddUpTo, rfc3339 } from '../api/units.ts'
+import { largestOddAtMost, majority, rfc3339 } from '../api/units.ts'
 import {
-  claimOf,
+  claimNameAt,
+  countReadyPods,
   type Decision,
   desiredPodCount,
   faultTolerance,
+  joinNames,
   type Leader,
   type Member,
   memberAt,
-  names,
+  needsSurgePod,
   plural,
-  podOf,
-  readyPods,
-  resize,
-  surging,
+  podNameAt,
+  resizeDecision,
   transferTarget,
   type View,
   voters,
-  wait,
+  waitDecision,
 } from './view.ts'
 
 /**
@@ -40,14 +40,14 @@ const BAD_VOLUME_EXIT_CODES: readonly (number | null)[] = [65, 74, 78]
 /**
  * Waits while there is no leader. Membership cannot change then, and any other step could make things worse.
  */
-export const noLeader = (v: View): Decision | null => {
+export const waitForLeader = (v: View): Decision | null => {
   if (v.leader !== null) return null
-  const reached = reachedVoters(v)
-  const known = knownVoters(v)
+  const reached = countReachableVoters(v)
+  const known = countKnownVoters(v)
   if (known === 0 || reached >= majority(known))
-    return wait('NoLeader', 'waiting for a leader to be elected', 1000)
-  if (readyPods(v) > v.reports.size)
-    return wait(
+    return waitDecision('NoLeader', 'waiting for a leader to be elected', 1000)
+  if (countReadyPods(v) > v.reports.size)
+    return waitDecision(
       'ControlAPIUnreachable',
       'replicas are ready, but the operator cannot reach their control API: check NetworkPolicies and the network key. Reconciliation is suspended',
     )
@@ -56,19 +56,19 @@ export const noLeader = (v: View): Decision | null => {
     recovery?.phase === 'Refused'
       ? recovery.message
       : 'Restart the stopped replicas or their nodes; if they are permanently lost, recover with the annotation skep.dev/recover'
-  return wait(
+  return waitDecision(
     'QuorumLost',
     `${reached} of ${plural(known, 'voter')} reachable, but quorum requires ${majority(known)}: reconciliation is suspended. ${how}`,
     2000,
   )
 }
 
-const newest = (v: View): MemberReport | null =>
+const mostUpToDateReport = (v: View): MemberReport | null =>
   [...v.reports.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
 
 /** Returns the number of voters in the most up-to-date report, or else in the last status. */
-export const knownVoters = (v: View): number => {
-  const reported = newest(v)?.members.filter((m) => m.voter).length ?? 0
+export const countKnownVoters = (v: View): number => {
+  const reported = mostUpToDateReport(v)?.members.filter((m) => m.voter).length ?? 0
   return reported > 0 ? reported : (v.status.voters ?? 0)
 }
 
@@ -76,16 +76,16 @@ export const knownVoters = (v: View): number => {
  * Returns the number of voters that respond to the operator. Learners and empty replicas do not count toward
  * a quorum.
  */
-export const reachedVoters = (v: View): number => {
-  const reported = newest(v)?.members.filter((m) => m.voter) ?? []
+export const countReachableVoters = (v: View): number => {
+  const reported = mostUpToDateReport(v)?.members.filter((m) => m.voter) ?? []
   const ours = [...v.reports.values()].filter((r) => r.clusterID === v.clusterID && r.removed === '')
   if (reported.length === 0) return ours.length
   return ours.filter((r) => reported.some((m) => m.id === r.memberID)).length
 }
 
-export const changeInProgress = (v: View): Decision | null =>
+export const waitForMembershipChange = (v: View): Decision | null =>
   v.leader?.report.membershipChanging === true
-    ? wait('MembershipChanging', 'waiting for a Raft membership change to commit', 500)
+    ? waitDecision('MembershipChanging', 'waiting for a Raft membership change to commit', 500)
     : null
 
 /**
@@ -105,7 +105,7 @@ export const replaceRemovedMember = (v: View): Decision | null => {
       v,
       ordinal,
       'RemovedMemberRunning',
-      `${podOf(v, ordinal)} was removed from the cluster (${why})`,
+      `${podNameAt(v, ordinal)} was removed from the cluster (${why})`,
     )
   }
   return null
@@ -133,7 +133,7 @@ export const replaceLostMember = (v: View): Decision | null => {
       v,
       ordinal,
       'MemberLost',
-      `${podOf(v, ordinal)} has been unreachable since ${rfc3339(since)}`,
+      `${podNameAt(v, ordinal)} has been unreachable since ${rfc3339(since)}`,
     )
   }
   return null
@@ -143,9 +143,9 @@ const replaceDecision = (v: View, ordinal: number, reason: string, why: string):
   step: {
     kind: 'replace-member',
     ordinal,
-    pod: podOf(v, ordinal),
+    pod: podNameAt(v, ordinal),
     podUid: v.pods.get(ordinal)?.uid ?? null,
-    claim: claimOf(v, ordinal),
+    claim: claimNameAt(v, ordinal),
     claimUid: v.claims.get(ordinal)?.uid ?? null,
     memberID: memberAt(v, ordinal)?.id ?? null,
   },
@@ -158,7 +158,7 @@ export const waitForReplacement = (v: View): Decision | null => {
   const replacement = v.members.find((m) => m.replaces !== '0' && m.alive)
   return replacement === undefined
     ? null
-    : wait(
+    : waitDecision(
         'Replacing',
         `waiting for ${replacement.name} to catch up and replace the lost member of the same name`,
         1000,
@@ -189,12 +189,12 @@ const canRemove = (v: View, m: Member): boolean =>
  * Short requeue delay after a removal. Until the pod leaves the Services, clients are routed to a replica
  * that may no longer respond.
  */
-const LEAVING_MS = 100
-const DRAIN_MS = 250
+const REQUEUE_AFTER_REMOVAL_MS = 100
+const REQUEUE_WHILE_DRAINING_MS = 250
 
 const removeDecision = (leader: Leader, m: Member, reason: string, why: string): Decision => ({
   step: { kind: 'remove-member', at: leader.pod, member: m.id, name: m.name },
-  requeueMs: LEAVING_MS,
+  requeueMs: REQUEUE_AFTER_REMOVAL_MS,
   reason,
   message: `${why}: removing it from the cluster`,
 })
@@ -207,49 +207,52 @@ export const adjustVoters = (v: View): Decision | null => {
   const leader = v.leader!
   const now = voters(v)
   if (departingLeader(v) !== null) return null
-  const ready = candidates(v)
-  const target = Math.min(v.desiredVoters, oddUpTo(now.length + ready.length))
+  const ready = promotionCandidates(v)
+  const target = Math.min(v.desiredVoters, largestOddAtMost(now.length + ready.length))
   if (target > now.length) {
     const chosen = ready.slice(0, target - now.length)
     return {
       step: { kind: 'promote', at: leader.pod, members: chosen.map((m) => m.id) },
       reason: 'Promoting',
-      message: `promoting ${names(chosen)} to voter: the cluster will have ${plural(target, 'voter')}`,
+      message: `promoting ${joinNames(chosen)} to voter: the cluster will have ${plural(target, 'voter')}`,
     }
   }
-  const limit = Math.min(now.length, Math.max(v.desiredVoters, oddUpTo(target)))
+  const limit = Math.min(now.length, Math.max(v.desiredVoters, largestOddAtMost(target)))
   if (limit >= now.length) return null
   const demoted = now
     .filter((m) => !m.isLeader)
-    .sort((a, b) => Number(a.alive) - Number(b.alive) || rank(b) - rank(a))
+    .sort((a, b) => Number(a.alive) - Number(b.alive) || ordinalSortKey(b) - ordinalSortKey(a))
     .slice(0, now.length - limit)
   if (faultTolerance(now.filter((m) => !demoted.includes(m))) < 0)
-    return wait('QuorumAtRisk', `cannot demote ${names(demoted)}: too few of the other voters are reachable`)
+    return waitDecision(
+      'QuorumAtRisk',
+      `cannot demote ${joinNames(demoted)}: too few of the other voters are reachable`,
+    )
   return {
     step: { kind: 'demote', at: leader.pod, members: demoted.map((m) => m.id) },
     reason: 'Demoting',
-    message: `demoting ${names(demoted)} to learner: the cluster will have ${plural(limit, 'voter')}`,
+    message: `demoting ${joinNames(demoted)} to learner: the cluster will have ${plural(limit, 'voter')}`,
   }
 }
 
-const rank = (m: Member): number => m.ordinal ?? Number.MAX_SAFE_INTEGER
+const ordinalSortKey = (m: Member): number => m.ordinal ?? Number.MAX_SAFE_INTEGER
 
-const candidates = (v: View): Member[] =>
+const promotionCandidates = (v: View): Member[] =>
   v.members
     .filter((m) => !m.voter && m.caughtUp && m.replaces === '0' && !m.diskFailing && !m.draining)
     .filter((m) => m.ordinal !== null && m.ordinal < v.scale.replicas)
-    .sort((a, b) => rank(a) - rank(b))
+    .sort((a, b) => ordinalSortKey(a) - ordinalSortKey(b))
 
-export const grow = (v: View): Decision | null => {
+export const scaleUp = (v: View): Decision | null => {
   const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas >= targetSize) return null
   const n = statefulSet.replicas
   const behind = Array.from({ length: n }, (_, i) => i).filter((i) => memberAt(v, i)?.caughtUp !== true)
   if (behind.length > 0)
-    return wait(
+    return waitDecision(
       'ScalingUp',
-      `waiting for ${behind.map((i) => podOf(v, i)).join(', ')} to catch up before adding more replicas`,
+      `waiting for ${behind.map((i) => podNameAt(v, i)).join(', ')} to catch up before adding more replicas`,
       500,
     )
   // A leftover claim is reused only if its member is still in the cluster, which happens if it joined while
@@ -260,7 +263,7 @@ export const grow = (v: View): Decision | null => {
   // If the next ordinal has a leftover claim, handle it in a later reconcile.
   const until = v.claims.has(n + 1) ? n + 1 : to
   return {
-    step: resize(v, until, surging(v) && n >= v.scale.replicas ? 'surge' : 'grow'),
+    step: resizeDecision(v, until, needsSurgePod(v) && n >= v.scale.replicas ? 'surge' : 'grow'),
     reason: 'ScalingUp',
     message: `adding ${plural(until - n, 'replica')} (${until} of ${targetSize}); new replicas join as learners`,
   }
@@ -270,10 +273,18 @@ export const grow = (v: View): Decision | null => {
 const deleteUsedClaim = (v: View, ordinal: number): Decision => {
   const claim = v.claims.get(ordinal)!
   if (claim.deleting)
-    return wait('ScalingUp', `waiting for the old volume of ${podOf(v, ordinal)} to be deleted`, 500)
+    return waitDecision(
+      'ScalingUp',
+      `waiting for the old volume of ${podNameAt(v, ordinal)} to be deleted`,
+      500,
+    )
   // Until the pod has stopped, it may still join.
   if (v.pods.has(ordinal))
-    return wait('ScalingUp', `waiting for ${podOf(v, ordinal)} to stop before deleting its old volume`, 500)
+    return waitDecision(
+      'ScalingUp',
+      `waiting for ${podNameAt(v, ordinal)} to stop before deleting its old volume`,
+      500,
+    )
   return {
     step: { kind: 'delete-claim', claim: claim.name, uid: claim.uid },
     reason: 'ScalingUp',
@@ -289,10 +300,14 @@ const drainBeforeRemoval = (v: View, m: Member, ordinal: number): Decision | nul
   const [report, pod] = [v.reports.get(ordinal), v.pods.get(ordinal)]
   if (m.isLeader || report === undefined || pod === undefined || pod.deleting || !pod.ready) return null
   if (report.draining)
-    return wait('ScalingDown', `waiting for ${pod.name} to drain before removing it`, DRAIN_MS)
+    return waitDecision(
+      'ScalingDown',
+      `waiting for ${pod.name} to drain before removing it`,
+      REQUEUE_WHILE_DRAINING_MS,
+    )
   return {
     step: { kind: 'drain', at: pod.name, undo: false },
-    requeueMs: DRAIN_MS,
+    requeueMs: REQUEUE_WHILE_DRAINING_MS,
     reason: 'ScalingDown',
     message: `draining ${pod.name} before removing it: it leaves its Services but keeps serving`,
   }
@@ -322,7 +337,7 @@ const departingLeader = (v: View): Leader | null =>
  * Scales down by one replica: transfers leadership if needed, drains the highest ordinal, removes its Raft
  * member, and then shrinks the StatefulSet. The volume is handled afterwards.
  */
-export const shrink = (v: View): Decision | null => {
+export const scaleDown = (v: View): Decision | null => {
   const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas <= targetSize) return null
@@ -331,7 +346,7 @@ export const shrink = (v: View): Decision | null => {
   if (departingLeader(v) !== null) {
     const to = transferTarget(v, (_, ordinal) => ordinal < targetSize)
     if (to === null)
-      return wait(
+      return waitDecision(
         'ScalingDown',
         `cannot remove the leader ${leader.pod} yet: no other voter is ready to take over`,
       )
@@ -344,17 +359,20 @@ export const shrink = (v: View): Decision | null => {
   const member = v.members.find((m) => m.ordinal === top)
   if (member === undefined)
     return {
-      step: resize(v, top, 'shrink'),
+      step: resizeDecision(v, top, 'shrink'),
       reason: 'ScalingDown',
-      message: `${podOf(v, top)} is no longer a member: scaling down to ${plural(top, 'replica')}`,
+      message: `${podNameAt(v, top)} is no longer a member: scaling down to ${plural(top, 'replica')}`,
     }
   if (member.isLeader && !v.members.some((m) => !m.isLeader && m.caughtUp && (m.ordinal ?? top) < top))
-    return wait(
+    return waitDecision(
       'ScalingDown',
       `cannot remove ${leader.pod} yet: it is the only voter and no other replica has caught up`,
     )
   if (!member.isLeader && !canRemove(v, member))
-    return wait('QuorumAtRisk', `cannot remove ${member.name}: too few of the other voters are reachable`)
+    return waitDecision(
+      'QuorumAtRisk',
+      `cannot remove ${member.name}: too few of the other voters are reachable`,
+    )
   const drain = drainBeforeRemoval(v, member, top)
   if (drain !== null) return drain
   return removeDecision(

@@ -21,7 +21,7 @@ type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'multicast' | '
  */
 export const decideMulticast = (observed: DecisionInput): boolean => {
   if (observed.multicast === null) return false
-  const rejected = rejection(observed, observed.multicast)
+  const rejected = findMulticastRejection(observed, observed.multicast)
   return (
     rejected === null ||
     (observed.statefulSet?.multicast === true && rejected.reason !== 'UnsupportedVersion')
@@ -29,7 +29,10 @@ export const decideMulticast = (observed: DecisionInput): boolean => {
 }
 
 /** Returns why multicast cannot work, or null if no obstacle is known. */
-const rejection = (observed: DecisionInput, environment: ObservedMulticast): Rejection | null => {
+const findMulticastRejection = (
+  observed: DecisionInput,
+  environment: ObservedMulticast,
+): Rejection | null => {
   const spec = withDefaults(observed.resource.spec, observed.version)
   const { nodes, portUsers, conflictingCluster, podSecurity } = environment
   if (lacksFeature('multicast', spec.image.tag, observed.version))
@@ -83,10 +86,10 @@ const condition = (status: ConditionState['status'], reason: string, message: st
  * Returns the MulticastReady condition, or null if multicast is disabled. Only the leader's sidecar responds
  * to requests.
  */
-export const multicastReady = (v: View): ConditionState | null => {
+export const multicastReadyCondition = (v: View): ConditionState | null => {
   const { multicast: environment, statefulSet } = v.observed
   if (environment === null) return null
-  const rejected = rejection(v.observed, environment)
+  const rejected = findMulticastRejection(v.observed, environment)
   // Report a group conflict even if this cluster keeps its sidecars, as it does when an older cluster
   // switches to the same group.
   if (rejected !== null && (!v.decisions.multicast || rejected.reason === 'MulticastGroupInUse'))

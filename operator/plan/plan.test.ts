@@ -7,17 +7,17 @@ import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
 import { durationMs } from '../api/units.ts'
-import { linesOf, observedOf, planText, START_MS } from './case-format.case.ts'
+import { formatPlan, linesOf, observedOf, START_MS } from './case-format.case.ts'
 import { plan } from './plan.ts'
 
-const FOLDER = join(import.meta.dirname, 'testdata')
+const TESTDATA_FOLDER = join(import.meta.dirname, 'testdata')
 
-for (const file of readdirSync(FOLDER).filter((f) => f.endsWith('.txt')))
+for (const file of readdirSync(TESTDATA_FOLDER).filter((f) => f.endsWith('.txt')))
   test(file, async () => {
     let lines = new Map<string, string>()
     let nowMs = START_MS
     let status: TrackerClusterStatus | null = null
-    await runCases(join(FOLDER, file), (c) => {
+    await runCases(join(TESTDATA_FOLDER, file), (c) => {
       const input = c.input === '' ? new Map<string, string>() : linesOf(c.input)
       if (c.command === 'plan') {
         lines = input
@@ -29,6 +29,6 @@ for (const file of readdirSync(FOLDER).filter((f) => f.endsWith('.txt')))
       } else throw new Error(`${c.location}: no command ${c.command}`)
       const out = plan(observedOf(lines, nowMs, status), nowMs)
       status = out.status
-      return planText(out, c.args.includes('events'))
+      return formatPlan(out, c.args.includes('events'))
     })
   })

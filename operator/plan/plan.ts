@@ -10,13 +10,21 @@ import type { Condition, LastStep } from '../api/types.ts'
 import { epochMs, fingerprint, rfc3339 } from '../api/units.ts'
 import { waitForCertificate } from './certificates.ts'
 import { conditionsOf, statusOf } from './conditions.ts'
-import { keyMissing, rotating, rotation } from './keys.ts'
+import { advanceKeyRotation, keyRotationWaitReason, waitForMissingKey } from './keys.ts'
 import * as lifecycle from './lifecycle.ts'
 import * as membership from './membership.ts'
 import { continueRecovery, startRecovery } from './recovery.ts'
-import { cannotStart, rollout, skew } from './rollout.ts'
-import { FAILOVER_POLL_MS, leftoverServices, serviceFailover } from './service-failover.ts'
-import { type Decision, desiredPodCount, memberAt, podOf, type View, viewOf, wait } from './view.ts'
+import { checkVersionSkew, planRollout, replaceUnstartablePod } from './rollout.ts'
+import { deleteLeftoverServices, FAILOVER_POLL_MS, planServiceFailover } from './service-failover.ts'
+import {
+  type Decision,
+  desiredPodCount,
+  memberAt,
+  podNameAt,
+  type View,
+  viewOf,
+  waitDecision,
+} from './view.ts'
 
 export type Check = { readonly name: string; readonly find: (v: View) => Decision | null }
 
@@ -25,36 +33,36 @@ export type Check = { readonly name: string; readonly find: (v: View) => Decisio
  * member list.
  */
 const CHECKS: readonly Check[] = [
-  { name: 'cache', find: lifecycle.staleCache },
-  { name: 'deletion', find: lifecycle.beingDeleted },
-  { name: 'paused', find: lifecycle.paused },
-  { name: 'specification', find: lifecycle.invalidSpec },
-  { name: 'version skew', find: skew },
-  { name: 'finalizer', find: lifecycle.finalizer },
-  { name: 'network key', find: keyMissing },
-  { name: 'service failover', find: serviceFailover },
-  { name: 'objects', find: lifecycle.objectsDiffer },
+  { name: 'cache', find: lifecycle.waitForFreshCache },
+  { name: 'deletion', find: lifecycle.handleDeletion },
+  { name: 'paused', find: lifecycle.waitWhilePaused },
+  { name: 'specification', find: lifecycle.rejectInvalidSpec },
+  { name: 'version skew', find: checkVersionSkew },
+  { name: 'finalizer', find: lifecycle.syncFinalizer },
+  { name: 'network key', find: waitForMissingKey },
+  { name: 'service failover', find: planServiceFailover },
+  { name: 'objects', find: lifecycle.applyDriftedObjects },
   { name: 'certificates', find: waitForCertificate },
-  { name: 'addresses', find: leftoverServices },
-  { name: 'foreign cluster', find: lifecycle.foreignCluster },
+  { name: 'addresses', find: deleteLeftoverServices },
+  { name: 'foreign cluster', find: lifecycle.detectForeignCluster },
   { name: 'recovery', find: continueRecovery },
-  { name: 'sleep', find: lifecycle.hibernation },
-  { name: 'cannot start', find: cannotStart },
+  { name: 'sleep', find: lifecycle.planHibernation },
+  { name: 'cannot start', find: replaceUnstartablePod },
   { name: 'recovery requested', find: startRecovery },
-  { name: 'bootstrap', find: lifecycle.bootstrap },
-  { name: 'leader', find: membership.noLeader },
-  { name: 'membership change', find: membership.changeInProgress },
+  { name: 'bootstrap', find: lifecycle.planBootstrap },
+  { name: 'leader', find: membership.waitForLeader },
+  { name: 'membership change', find: membership.waitForMembershipChange },
   { name: 'expelled', find: membership.replaceRemovedMember },
   { name: 'replacement', find: membership.waitForReplacement },
   { name: 'lost', find: membership.replaceLostMember },
   { name: 'ghosts', find: membership.removeOrphanedMember },
   { name: 'ballot', find: membership.adjustVoters },
-  { name: 'grow', find: membership.grow },
-  { name: 'shrink', find: membership.shrink },
+  { name: 'grow', find: membership.scaleUp },
+  { name: 'shrink', find: membership.scaleDown },
   { name: 'drained', find: membership.undoDrain },
-  { name: 'key rotation', find: rotation },
-  { name: 'rollout', find: rollout },
-  { name: 'volumes', find: (v) => lifecycle.leftoverClaims(v) ?? lifecycle.expandClaims(v) },
+  { name: 'key rotation', find: advanceKeyRotation },
+  { name: 'rollout', find: planRollout },
+  { name: 'volumes', find: (v) => lifecycle.deleteLeftoverClaims(v) ?? lifecycle.expandClaims(v) },
   { name: 'progress', find: (v) => waitForProgress(v) },
 ]
 
@@ -63,17 +71,17 @@ const INITIAL_BACKOFF_MS = 1000
 const MAX_BACKOFF_MS = 300_000
 /** A step last taken longer ago than this no longer counts as a repetition. */
 const BACKOFF_RESET_MS = 600_000
-const AFTER_STEP_MS = 1000
-const WAITING_MS = 2000
-const IDLE_MS = 10_000
+const REQUEUE_AFTER_STEP_MS = 1000
+const REQUEUE_WAITING_MS = 2000
+const REQUEUE_IDLE_MS = 10_000
 
 /** Returns the plan for a cluster. `nowMs` is in milliseconds since the epoch. */
 export const plan = (observed: Observed, nowMs: number): Plan => {
   const v = viewOf(observed, nowMs)
-  const found = firstOf(v)
+  const found = firstDecision(v)
   const settled = found === null
-  const decision = found ?? wait('Reconciled', 'the cluster matches its spec', IDLE_MS)
-  const backoff = repetition(v, decision)
+  const decision = found ?? waitDecision('Reconciled', 'the cluster matches its spec', REQUEUE_IDLE_MS)
+  const backoff = repeatedStepBackoff(v, decision)
   const conditions = conditionsOf(
     v,
     decision,
@@ -83,7 +91,8 @@ export const plan = (observed: Observed, nowMs: number): Plan => {
   const status = statusOf(v, decision, settled, conditions)
   const watched = v.decisions.targets.length > 0 ? FAILOVER_POLL_MS : Number.POSITIVE_INFINITY
   const due = Math.min(watched, Math.max(100, v.scale.dueMs))
-  const defaultDelayMs = decision.requeueMs ?? (decision.step.kind === 'none' ? WAITING_MS : AFTER_STEP_MS)
+  const defaultDelayMs =
+    decision.requeueMs ?? (decision.step.kind === 'none' ? REQUEUE_WAITING_MS : REQUEUE_AFTER_STEP_MS)
   return {
     step: backoff.forMs > 0 ? { kind: 'none' } : decision.step,
     reason: decision.reason,
@@ -95,7 +104,7 @@ export const plan = (observed: Observed, nowMs: number): Plan => {
   }
 }
 
-const firstOf = (v: View): Decision | null => {
+const firstDecision = (v: View): Decision | null => {
   for (const check of CHECKS) {
     const decision = check.find(v)
     if (decision !== null) return decision
@@ -106,38 +115,42 @@ const firstOf = (v: View): Decision | null => {
 /** Waits for pods, members or a key rotation when there is no step to take. */
 const waitForProgress = (v: View): Decision | null => {
   if (v.observed.statefulSet?.revision === '')
-    return wait('RollingOut', 'waiting for the StatefulSet controller to observe the new pod template', 500)
+    return waitDecision(
+      'RollingOut',
+      'waiting for the StatefulSet controller to observe the new pod template',
+      500,
+    )
   for (let i = 0; i < desiredPodCount(v); i++) {
     const why = lifecycle.podStartProblem(v, i)
-    if (why !== null) return wait('Starting', why)
+    if (why !== null) return waitDecision('Starting', why)
     const member = memberAt(v, i)
     if (v.pods.get(i)?.ready === true && member?.caughtUp === true) continue
     const report = v.reports.get(i)
     if (member !== null && !member.alive)
       return report === undefined
-        ? wait(
+        ? waitDecision(
             'MemberUnreachable',
             `${member.name} is unreachable and will be replaced after spec.replaceAfterSeconds`,
           )
-        : wait(
+        : waitDecision(
             'MemberPartitioned',
             `${member.name} is reachable from the operator, but not from the leader (${v.leader!.pod})`,
           )
     const pendingReason = report?.bootstrapPendingReason || report?.notReadyReason || ''
-    return wait(
+    return waitDecision(
       'Starting',
-      `${podOf(v, i)} is starting${pendingReason === '' ? '' : `: ${pendingReason}`}`,
+      `${podNameAt(v, i)} is starting${pendingReason === '' ? '' : `: ${pendingReason}`}`,
       500,
     )
   }
-  const key = rotating(v)
-  return key === null ? null : wait('RotatingKey', key)
+  const key = keyRotationWaitReason(v)
+  return key === null ? null : waitDecision('RotatingKey', key)
 }
 
-type Repetition = { readonly forMs: number; readonly last: LastStep | null }
+type StepBackoff = { readonly forMs: number; readonly last: LastStep | null }
 
 /** Applies exponential backoff if the same step is chosen again for the same observed state. */
-const repetition = (v: View, decision: Decision): Repetition => {
+const repeatedStepBackoff = (v: View, decision: Decision): StepBackoff => {
   const before = v.status.lastStep ?? null
   if (decision.step.kind === 'none') return { forMs: 0, last: before }
   const stepFingerprint = fingerprint(JSON.stringify([decision.step, stableState(v)]))
@@ -177,7 +190,7 @@ const stableState = (v: View): unknown => [
   v.members.map((m) => [m.id, m.voter, m.alive, m.caughtUp]),
 ]
 
-const GOOD_WHEN_TRUE = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
+const POSITIVE_CONDITIONS = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
 
 const eventsOf = (
   v: View,
@@ -204,7 +217,7 @@ const eventsOf = (
     })
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)
-    const bad = c.status === (GOOD_WHEN_TRUE.test(c.type) ? 'False' : 'True')
+    const bad = c.status === (POSITIVE_CONDITIONS.test(c.type) ? 'False' : 'True')
     const unchanged = before?.status === c.status && before.reason === c.reason
     if (c.type === 'Progressing' || unchanged) continue
     if (bad && !(c.type === 'Ready' && /^(Bootstrapping|Forming)$/.test(c.reason)))

@@ -9,20 +9,20 @@ import {
   desiredPodCount,
   faultTolerance,
   memberAt,
-  podOf,
+  podNameAt,
   transferTarget,
   type View,
   voters,
-  wait,
+  waitDecision,
 } from './view.ts'
 
 /** Waiting reasons in which the container has no process, so deleting the pod loses nothing. */
-const NO_PROCESS = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
+const NO_PROCESS_REASONS = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
 
 /** An unreachable pod with an outdated template is replaced ahead of the healthy ones once it is this old. */
 const STUCK_AFTER_MS = 60_000
 
-const outdated = (v: View): ObservedPod[] => {
+const outdatedPods = (v: View): ObservedPod[] => {
   const revision = v.observed.statefulSet?.revision ?? ''
   return revision === '' ? [] : [...v.pods.values()].filter((p) => p.revision !== revision)
 }
@@ -31,9 +31,9 @@ const outdated = (v: View): ObservedPod[] => {
  * Recreates an outdated pod that cannot start, which would otherwise block the template that fixes it. This
  * needs no leader and keeps the volume.
  */
-export const cannotStart = (v: View): Decision | null => {
-  const pod = outdated(v).find(
-    (p) => !p.deleting && !p.ready && NO_PROCESS.test(p.waiting) && !v.reports.has(p.ordinal),
+export const replaceUnstartablePod = (v: View): Decision | null => {
+  const pod = outdatedPods(v).find(
+    (p) => !p.deleting && !p.ready && NO_PROCESS_REASONS.test(p.waiting) && !v.reports.has(p.ordinal),
   )
   if (pod === undefined) return null
   return {
@@ -43,20 +43,21 @@ export const cannotStart = (v: View): Decision | null => {
   }
 }
 
-export const rollout = (v: View): Decision | null => {
-  const old = outdated(v).filter((p) => p.ordinal < desiredPodCount(v))
+export const planRollout = (v: View): Decision | null => {
+  const old = outdatedPods(v).filter((p) => p.ordinal < desiredPodCount(v))
   if (old.length === 0) return null
   const stuck = old.find(
-    (p) => !p.ready && !p.deleting && memberAt(v, p.ordinal)?.alive !== true && aged(v, p),
+    (p) => !p.ready && !p.deleting && memberAt(v, p.ordinal)?.alive !== true && isOverdueToRespond(v, p),
   )
-  if (stuck !== undefined) return replace(stuck, old.length, 'unreachable')
+  if (stuck !== undefined) return replacePodDecision(stuck, old.length, 'unreachable')
   const blocked = rolloutBlocker(v)
-  if (blocked !== null) return wait('RollingOut', `${blocked}; ${old.length} left to update`, 500)
+  if (blocked !== null) return waitDecision('RollingOut', `${blocked}; ${old.length} left to update`, 500)
   const leader = v.leader!
   const next = old
     .filter((p) => p.ordinal !== leader.ordinal)
-    .sort((a, b) => votes(v, a) - votes(v, b) || b.ordinal - a.ordinal)[0]
-  if (next !== undefined) return replace(next, old.length, votes(v, next) === 0 ? 'learner' : 'follower')
+    .sort((a, b) => voteCountOf(v, a) - voteCountOf(v, b) || b.ordinal - a.ordinal)[0]
+  if (next !== undefined)
+    return replacePodDecision(next, old.length, voteCountOf(v, next) === 0 ? 'learner' : 'follower')
   const to = transferTarget(v, () => true)
   if (to !== null)
     return {
@@ -65,20 +66,20 @@ export const rollout = (v: View): Decision | null => {
       message: `transferring leadership from ${leader.pod}, the last outdated pod, to ${to.name}`,
     }
   if (voters(v).length > 1)
-    return wait(
+    return waitDecision(
       'RollingOut',
       `cannot update the leader ${leader.pod} yet: no other voter is ready to take over`,
     )
-  return replace(old[0]!, 1, 'only voter: clients must wait until it restarts')
+  return replacePodDecision(old[0]!, 1, 'only voter: clients must wait until it restarts')
 }
 
 /** True if the pod is old enough to have responded but has not. */
-const aged = (v: View, pod: ObservedPod): boolean =>
+const isOverdueToRespond = (v: View, pod: ObservedPod): boolean =>
   v.nowMs - pod.createdMs >= STUCK_AFTER_MS && !v.reports.has(pod.ordinal)
 
-const votes = (v: View, pod: ObservedPod): number => (memberAt(v, pod.ordinal)?.voter === true ? 1 : 0)
+const voteCountOf = (v: View, pod: ObservedPod): number => (memberAt(v, pod.ordinal)?.voter === true ? 1 : 0)
 
-const replace = (pod: ObservedPod, left: number, what: string): Decision => ({
+const replacePodDecision = (pod: ObservedPod, left: number, what: string): Decision => ({
   step: { kind: 'delete-pod', pod: pod.name, uid: pod.uid, force: false, why: 'rollout' },
   reason: 'RollingOut',
   message: `updating ${pod.name} (${what}), ${left - 1} remaining`,
@@ -89,7 +90,7 @@ const rolloutBlocker = (v: View): string | null => {
   const { statefulSet } = v.observed
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
     const pod = v.pods.get(i)
-    if (pod === undefined || pod.deleting) return `${podOf(v, i)} is starting`
+    if (pod === undefined || pod.deleting) return `${podNameAt(v, i)} is starting`
     if (!pod.ready) return `${pod.name} is not ready`
     const settledMs = v.nowMs - (pod.readySinceMs ?? v.nowMs)
     if (pod.revision === statefulSet!.revision && settledMs < v.spec.rollout.settleSeconds * 1000)
@@ -107,7 +108,7 @@ const rolloutBlocker = (v: View): string | null => {
 }
 
 type Semver = readonly [major: number, minor: number]
-const semver = (text: string): Semver | null => {
+const parseSemver = (text: string): Semver | null => {
   const m = /^v?(\d+)\.(\d+)\.\d+/.exec(text)
   return m === null ? null : [Number(m[1]), Number(m[2])]
 }
@@ -116,16 +117,16 @@ const semver = (text: string): Semver | null => {
  * Allows upgrades and downgrades of one minor version at a time. Tags that are not versions are not checked.
  * This runs before the template is updated, because any recreated pod would use the new template.
  */
-export const skew = (v: View): Decision | null => {
-  const to = semver(v.spec.image.tag)
+export const checkVersionSkew = (v: View): Decision | null => {
+  const to = parseSemver(v.spec.image.tag)
   const passed = v.observed.resource.metadata.annotations?.[ANNOTATIONS.allowSkew] === v.spec.image.tag
   if (to === null || passed) return null
   for (const [ordinal, r] of v.reports) {
-    const from = semver(r.version)
+    const from = parseSemver(r.version)
     if (from === null || (from[0] === to[0] && Math.abs(from[1] - to[1]) <= 1)) continue
-    return wait(
+    return waitDecision(
       'VersionSkew',
-      `${podOf(v, ordinal)} runs ${r.version}, and ${v.spec.image.tag} is more than one minor version away: step through the ` +
+      `${podNameAt(v, ordinal)} runs ${r.version}, and ${v.spec.image.tag} is more than one minor version away: step through the ` +
         `intermediate versions, or set the annotation ${ANNOTATIONS.allowSkew} to ${v.spec.image.tag}`,
     )
   }

@@ -61,14 +61,14 @@ export const desiredScale = (
   const [up, down] = [due(highFrom, a.upAfterSeconds), due(lowFrom, a.downAfterSeconds)]
   const per = `${formatCount(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
   if (up <= 0)
-    return changed(
+    return changedScale(
       before + 1,
       memoryWarning,
       nowMs,
       `more than ${per} for ${formatCount(a.upAfterSeconds, 'second')}`,
     )
   if (down <= 0)
-    return changed(
+    return changedScale(
       before - 1,
       memoryWarning,
       nowMs,
@@ -88,7 +88,7 @@ export const desiredScale = (
 }
 
 /** Returns a changed count and resets the window, so that the effect is observed before the next change. */
-const changed = (replicas: number, memoryWarning: string, nowMs: number, why: string): DesiredScale => ({
+const changedScale = (replicas: number, memoryWarning: string, nowMs: number, why: string): DesiredScale => ({
   replicas,
   memoryWarning,
   dueMs: Number.POSITIVE_INFINITY,

@@ -6,15 +6,15 @@
 // reach it. Failback is delayed to prevent flapping.
 
 import { perReplicaServiceCount } from './decisions.ts'
-import { type Decision, memberAt, names, podOf, type View } from './view.ts'
+import { type Decision, joinNames, memberAt, podNameAt, type View } from './view.ts'
 
 /** Polling interval for replica status when per-replica Services are enabled. */
 export const FAILOVER_POLL_MS = 2000
 /** How long a recovered replica must be ready before its Services fail back. */
 const FAILBACK_DELAY_MS = 5000
 
-export const serviceFailover = (v: View): Decision | null => {
-  const desired = targetsNow(v)
+export const planServiceFailover = (v: View): Decision | null => {
+  const desired = currentServiceTargets(v)
   const changed = v.observed.replicaServices.filter(
     (s) => s.ordinal < desired.length && s.target !== desired[s.ordinal],
   )
@@ -31,18 +31,18 @@ export const serviceFailover = (v: View): Decision | null => {
     reason: failedOver.length > 0 ? 'ServiceFailover' : 'ServiceFailback',
     message: [
       ...failedOver.map(
-        (i) => `${podOf(v, i)} is unavailable: its Services now route to ${podOf(v, desired[i]!)}`,
+        (i) => `${podNameAt(v, i)} is unavailable: its Services now route to ${podNameAt(v, desired[i]!)}`,
       ),
       ...(failedBack.length === 0
         ? []
         : [
-            `${names(failedBack.map((i) => ({ name: podOf(v, i) })))}: Services route to their own replica again`,
+            `${joinNames(failedBack.map((i) => ({ name: podNameAt(v, i) })))}: Services route to their own replica again`,
           ]),
     ].join('; '),
   }
 }
 
-const targetsNow = (v: View): number[] => {
+const currentServiceTargets = (v: View): number[] => {
   const { targets } = v.decisions
   const healthy = [...v.pods.keys()].filter((i) => isServing(v, i)).sort((a, b) => a - b)
   return targets.map((now, i) => {
@@ -79,7 +79,7 @@ const isServing = (v: View, ordinal: number): boolean => {
  * Deletes per-replica Services that are no longer desired, after a scale-down or when the feature is
  * disabled.
  */
-export const leftoverServices = (v: View): Decision | null => {
+export const deleteLeftoverServices = (v: View): Decision | null => {
   const last = perReplicaServiceCount(v.observed.resource.spec)
   const left = v.observed.replicaServices.find((s) => s.ordinal >= last)
   if (left === undefined) return null

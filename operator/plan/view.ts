@@ -8,19 +8,19 @@ import { claimName, ordinalOf, podName } from '../api/names.ts'
 import type { MemberReport, Observed, ObservedClaim, ObservedPod, RaftMember } from '../api/observed.ts'
 import type { Decisions, Step } from '../api/steps.ts'
 import type { Recovery, TrackerClusterStatus } from '../api/types.ts'
-import { durationMs, epochMs, majority, oddUpTo } from '../api/units.ts'
-import { decide, recordedId } from './decisions.ts'
+import { durationMs, epochMs, largestOddAtMost, majority } from '../api/units.ts'
+import { decide, recordedClusterId } from './decisions.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
 import { type DesiredScale, desiredScale } from './scaling.ts'
 
 /** Status reports older than this are ignored. */
-const FRESH_MS = 10_000
+const MAX_REPORT_AGE_MS = 10_000
 /**
  * A member counts as caught up if it lags by at most this many entries. The tracker uses the same threshold.
  */
-const CAUGHT_UP_ENTRIES = 256
+const MAX_CAUGHT_UP_LAG_ENTRIES = 256
 /** Stricter age limit for the leader's report, on which decisions are based. */
-const LEADER_FRESH_MS = 3000
+const MAX_LEADER_REPORT_AGE_MS = 3000
 /** Allowance for the delay between a heartbeat and the operator observing it. */
 const HEARTBEAT_SLACK_MS = 2000
 
@@ -84,10 +84,10 @@ export const viewOf = (observed: Observed, nowMs: number): View => {
   const spec = withDefaults(observed.resource.spec, observed.version)
   const pods = new Map(observed.pods.map((p) => [p.ordinal, p]))
   const reports = freshReports(observed, pods)
-  const clusterID = recordedId(observed)
+  const clusterID = recordedClusterId(observed)
   const leader = leaderOf(observed, reports, clusterID)
   const members = leader === null ? [] : membersOf(metadata.name, spec, leader)
-  const desired = capped(
+  const desired = capScale(
     desiredScale(spec, status, [...reports.values()], observed.statefulSet?.size ?? null, nowMs),
     maxSchedulableReplicas(observed, spec),
   )
@@ -101,7 +101,7 @@ export const viewOf = (observed: Observed, nowMs: number): View => {
     decisions: decide(observed),
     clusterID,
     scale: desired,
-    desiredVoters: oddUpTo(Math.min(desired.replicas, spec.maxVoters)),
+    desiredVoters: largestOddAtMost(Math.min(desired.replicas, spec.maxVoters)),
     reports,
     pods,
     claims: new Map(observed.claims.map((c) => [c.ordinal, c])),
@@ -112,7 +112,7 @@ export const viewOf = (observed: Observed, nowMs: number): View => {
 }
 
 /** Limits the desired count to the number of replicas that can be scheduled. */
-const capped = (w: DesiredScale, limit: number): DesiredScale =>
+const capScale = (w: DesiredScale, limit: number): DesiredScale =>
   w.replicas <= limit ? w : { ...w, replicas: limit, changeReason: '' }
 
 const freshReports = (
@@ -121,7 +121,7 @@ const freshReports = (
 ): Map<number, MemberReport> => {
   const reports = new Map<number, MemberReport>()
   for (const m of observed.members)
-    if (m.report !== null && m.ageMs <= FRESH_MS && pods.get(m.ordinal)?.uid === m.podUid)
+    if (m.report !== null && m.ageMs <= MAX_REPORT_AGE_MS && pods.get(m.ordinal)?.uid === m.podUid)
       reports.set(m.ordinal, m.report)
   return reports
 }
@@ -139,7 +139,9 @@ const leaderOf = (
     ([, r]) => r.clusterID !== '' && (clusterID ?? r.clusterID) === r.clusterID,
   )
   const term = Math.max(0, ...ours.filter(([, r]) => r.removed === '').map(([, r]) => r.term))
-  const found = ours.find(([i, r]) => r.isLeader && r.term === term && ageOf(observed, i) <= LEADER_FRESH_MS)
+  const found = ours.find(
+    ([i, r]) => r.isLeader && r.term === term && reportAgeMs(observed, i) <= MAX_LEADER_REPORT_AGE_MS,
+  )
   if (found === undefined) return null
   const [ordinal, report] = found
   return {
@@ -151,7 +153,7 @@ const leaderOf = (
   }
 }
 
-const ageOf = (observed: Observed, ordinal: number): number =>
+const reportAgeMs = (observed: Observed, ordinal: number): number =>
   observed.members.find((m) => m.ordinal === ordinal)?.ageMs ?? Number.POSITIVE_INFINITY
 
 const membersOf = (cluster: string, spec: ResolvedSpec, { id, report }: Leader): Member[] => {
@@ -159,7 +161,7 @@ const membersOf = (cluster: string, spec: ResolvedSpec, { id, report }: Leader):
   return report.members.map((m) => {
     const isLeader = m.id === id
     const alive = isLeader || (m.lastContactMsAgo !== null && m.lastContactMsAgo <= deadAfterMs)
-    const caughtUp = isLeader || (alive && m.lag !== null && m.lag <= CAUGHT_UP_ENTRIES)
+    const caughtUp = isLeader || (alive && m.lag !== null && m.lag <= MAX_CAUGHT_UP_LAG_ENTRIES)
     return { ...m, ordinal: ordinalOf(cluster, m.name), alive, caughtUp, isLeader }
   })
 }
@@ -191,17 +193,18 @@ export const memberAt = (v: View, ordinal: number): Member | null => {
   return named.find((m) => m.alive) ?? named[0] ?? null
 }
 
-export const readyPods = (v: View): number => v.observed.pods.filter((p) => p.ready && !p.deleting).length
+export const countReadyPods = (v: View): number =>
+  v.observed.pods.filter((p) => p.ready && !p.deleting).length
 
 /** Returns how many more of these voters can fail. A negative value means that there is no quorum. */
 export const faultTolerance = (vs: readonly Member[]): number =>
   vs.filter((m) => m.alive).length - majority(vs.length)
 
 /** Returns the desired number of pods, including the surge replica. */
-export const desiredPodCount = (v: View): number => v.scale.replicas + (surging(v) ? 1 : 0)
+export const desiredPodCount = (v: View): number => v.scale.replicas + (needsSurgePod(v) ? 1 : 0)
 
 /** True if a surge replica is needed because some pods still have an outdated template. */
-export const surging = (v: View): boolean => {
+export const needsSurgePod = (v: View): boolean => {
   if (!v.spec.rollout.surge) return false
   const { statefulSet } = v.observed
   if (statefulSet === null) return false
@@ -221,10 +224,10 @@ export const transferTarget = (v: View, fits: (m: Member, ordinal: number) => bo
   return candidates.sort((a, b) => a.ordinal! - b.ordinal!)[0] ?? null
 }
 
-export const podOf = (v: View, ordinal: number): string => podName(v.name, ordinal)
-export const claimOf = (v: View, ordinal: number): string => claimName(v.name, ordinal)
+export const podNameAt = (v: View, ordinal: number): string => podName(v.name, ordinal)
+export const claimNameAt = (v: View, ordinal: number): string => claimName(v.name, ordinal)
 
-export const wait = (reason: string, message: string, requeueMs?: number): Decision => ({
+export const waitDecision = (reason: string, message: string, requeueMs?: number): Decision => ({
   step: { kind: 'none' },
   reason,
   message,
@@ -232,7 +235,7 @@ export const wait = (reason: string, message: string, requeueMs?: number): Decis
 })
 
 /** Returns a step that resizes the StatefulSet, with the decisions updated to match. */
-export const resize = (
+export const resizeDecision = (
   v: View,
   to: number,
   why: Extract<Step, { kind: 'set-size' }>['why'],
@@ -249,6 +252,7 @@ export const resize = (
   },
 })
 
-export const names = (ms: readonly { readonly name: string }[]): string => ms.map((m) => m.name).join(', ')
+export const joinNames = (ms: readonly { readonly name: string }[]): string =>
+  ms.map((m) => m.name).join(', ')
 export const plural = (n: number, one: string, several = `${one}s`): string =>
   `${n} ${n === 1 ? one : several}`

@@ -10,7 +10,7 @@ import type { View } from './view.ts'
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 
-const BYPASS =
+const FIREWALL_BYPASS_WARNING =
   "announces served by AF_XDP bypass the node's firewall, connection tracking and NetworkPolicies; spec.denyNetworks still applies"
 
 export const decideXdp = ({ resource, version }: Pick<Observed, 'resource' | 'version'>): boolean => {
@@ -19,10 +19,10 @@ export const decideXdp = ({ resource, version }: Pick<Observed, 'resource' | 've
 }
 
 /** Returns the XdpReady condition, or null if AF_XDP is neither requested nor active. */
-export const xdpReady = (v: View): ConditionState | null => {
+export const xdpReadyCondition = (v: View): ConditionState | null => {
   const reports = [...v.reports.values()]
   const active = reports.filter(({ xdpError }) => xdpError === '').length
-  const message = `active on ${active} of ${v.pods.size} replicas: ${BYPASS}`
+  const message = `active on ${active} of ${v.pods.size} replicas: ${FIREWALL_BYPASS_WARNING}`
   if (!v.decisions.xdp) {
     if (active > 0) return { status: 'Unknown', reason: 'TurningOff', message }
     if (v.spec.xdp.interface === undefined) return null

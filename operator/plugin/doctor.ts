@@ -34,52 +34,55 @@ const MAX_NORMAL_RESTARTS = 3
 /** If a cluster has no status this long after its creation, no operator is running. */
 const OPERATOR_TIMEOUT_MS = 120_000
 
-const good = (message: string): Finding => ({ verdict: 'good', message, fix: '' })
-const fair = (message: string, fix: string): Finding => ({ verdict: 'fair', message, fix })
-const bad = (message: string, fix: string): Finding => ({ verdict: 'bad', message, fix })
+const goodFinding = (message: string): Finding => ({ verdict: 'good', message, fix: '' })
+const fairFinding = (message: string, fix: string): Finding => ({ verdict: 'fair', message, fix })
+const badFinding = (message: string, fix: string): Finding => ({ verdict: 'bad', message, fix })
 
-export const examine = (seen: ClusterObjects, nowMs: number): Finding[] => [
-  ...operator(seen.cluster, nowMs),
-  ...conditions(seen.cluster),
-  ...readable(seen),
-  ...services(seen),
-  ...endpoints(seen),
-  ...pods(seen),
-  ...claims(seen),
-  ...budget(seen),
+export const diagnoseCluster = (seen: ClusterObjects, nowMs: number): Finding[] => [
+  ...checkOperator(seen.cluster, nowMs),
+  ...checkConditions(seen.cluster),
+  ...checkReadAccess(seen),
+  ...checkServices(seen),
+  ...checkEndpoints(seen),
+  ...checkPods(seen),
+  ...checkClaims(seen),
+  ...checkDisruptionBudget(seen),
 ]
 
-function operator({ metadata, status }: TrackerCluster, nowMs: number): Finding[] {
+function checkOperator({ metadata, status }: TrackerCluster, nowMs: number): Finding[] {
   const fix =
     'check the operator pods and their logs: kubectl get pods -A -l app.kubernetes.io/name=skep-operator'
   if (status?.observedGeneration === undefined) {
     const ageMs = nowMs - Date.parse(metadata.creationTimestamp ?? '')
     return ageMs > OPERATOR_TIMEOUT_MS
-      ? [bad('no operator has reconciled this cluster', fix)]
-      : [fair('the cluster was just created', '')]
+      ? [badFinding('no operator has reconciled this cluster', fix)]
+      : [fairFinding('the cluster was just created', '')]
   }
   return status.observedGeneration === metadata.generation
-    ? [good('the operator has observed the current spec')]
-    : [fair('the operator has not observed the latest spec change', fix)]
+    ? [goodFinding('the operator has observed the current spec')]
+    : [fairFinding('the operator has not observed the latest spec change', fix)]
 }
 
 /** Conditions that are healthy when False. */
 const NEGATIVE_CONDITIONS = ['Degraded', 'QuorumAtRisk', 'Stalled']
 
-function conditions({ status }: TrackerCluster): Finding[] {
+function checkConditions({ status }: TrackerCluster): Finding[] {
   return (status?.conditions ?? []).flatMap(({ type, status: is, reason, message }) => {
     const text = `${type} is ${is}: ${message} (${reason})`
-    if (type === 'Progressing') return is === 'True' ? [fair(text, '')] : []
-    if (is === 'Unknown') return [fair(text, '')]
-    if ((is === 'True') !== NEGATIVE_CONDITIONS.includes(type)) return /Ready$/.test(type) ? [good(text)] : []
-    return [type === 'Degraded' ? fair(text, '') : bad(text, `docs/kubernetes/runbooks.md`)]
+    if (type === 'Progressing') return is === 'True' ? [fairFinding(text, '')] : []
+    if (is === 'Unknown') return [fairFinding(text, '')]
+    if ((is === 'True') !== NEGATIVE_CONDITIONS.includes(type))
+      return /Ready$/.test(type) ? [goodFinding(text)] : []
+    return [type === 'Degraded' ? fairFinding(text, '') : badFinding(text, `docs/kubernetes/runbooks.md`)]
   })
 }
 
-function readable(seen: ClusterObjects): Finding[] {
+function checkReadAccess(seen: ClusterObjects): Finding[] {
   const kinds = ['services', 'slices', 'pods', 'claims', 'budgets'] as const
   const not = kinds.filter((kind) => seen[kind] === null)
-  return not.length === 0 ? [] : [fair(`skipped ${not.join(', ')}: you lack permission to read them`, '')]
+  return not.length === 0
+    ? []
+    : [fairFinding(`skipped ${not.join(', ')}: you lack permission to read them`, '')]
 }
 
 type ServiceSpec = {
@@ -89,9 +92,9 @@ type ServiceSpec = {
 }
 type LoadBalancerStatus = { readonly loadBalancer?: { readonly ingress?: readonly unknown[] } }
 
-function services({ cluster, services }: ClusterObjects): Finding[] {
+function checkServices({ cluster, services }: ClusterObjects): Finding[] {
   return (services ?? []).flatMap((object) => {
-    const part = partOf(object)
+    const part = partLabelOf(object)
     if (part !== 'udp' && part !== 'http') return []
     const { name } = object.metadata
     const { type, externalTrafficPolicy: policy } = (object.spec ?? {}) as ServiceSpec
@@ -99,38 +102,39 @@ function services({ cluster, services }: ClusterObjects): Finding[] {
     const found: Finding[] = []
     if (type === 'LoadBalancer' && waiting)
       found.push(
-        fair(
+        fairFinding(
           `Service ${name} has no load balancer address yet`,
           `if this Kubernetes cluster has no load balancer, set spec.services.${part}.type: NodePort`,
         ),
       )
     if (type !== 'ClusterIP' && policy !== 'Local' && !cluster.spec.hostNetwork)
       found.push(
-        bad(
+        badFinding(
           `Service ${name} does not preserve client IP addresses (externalTrafficPolicy: ${policy ?? 'Cluster'})`,
           `set spec.services.${part}.externalTrafficPolicy: Local`,
         ),
       )
-    return found.length === 0 ? [good(`Service ${name} preserves client IP addresses`)] : found
+    return found.length === 0 ? [goodFinding(`Service ${name} preserves client IP addresses`)] : found
   })
 }
 
 /** Returns the part label, treating per-replica Services like the shared ones. */
-const partOf = (object: KubeObject): string =>
+const partLabelOf = (object: KubeObject): string =>
   (object.metadata.labels?.['skep.dev/part'] ?? '').replace('own-', '')
 
 type Endpoint = { readonly conditions?: { readonly ready?: boolean }; readonly nodeName?: string }
 
-function endpoints({ services, slices }: ClusterObjects): Finding[] {
-  const parts = (services ?? []).filter((s) => ['udp', 'http'].includes(partOf(s)))
+function checkEndpoints({ services, slices }: ClusterObjects): Finding[] {
+  const parts = (services ?? []).filter((s) => ['udp', 'http'].includes(partLabelOf(s)))
   if (slices === null) return []
   return parts.map(({ metadata }) => {
     const own = slices.filter((s) => s.metadata.labels?.['kubernetes.io/service-name'] === metadata.name)
     const all = own.flatMap((s) => (s as unknown as { endpoints?: readonly Endpoint[] }).endpoints ?? [])
     const ready = all.filter((e) => e.conditions?.ready !== false)
-    if (ready.length === 0) return bad(`Service ${metadata.name} has no ready endpoints`, 'check the pods')
+    if (ready.length === 0)
+      return badFinding(`Service ${metadata.name} has no ready endpoints`, 'check the pods')
     const nodes = [...new Set(ready.map((e) => e.nodeName ?? '?'))].sort()
-    return good(`Service ${metadata.name}: ${ready.length} ready replicas, on ${nodes.join(', ')}`)
+    return goodFinding(`Service ${metadata.name}: ${ready.length} ready replicas, on ${nodes.join(', ')}`)
   })
 }
 
@@ -151,28 +155,33 @@ type PodStatus = {
   }[]
 }
 
-function pods({ cluster, pods }: ClusterObjects): Finding[] {
+function checkPods({ cluster, pods }: ClusterObjects): Finding[] {
   if (pods === null) return []
   const desired =
     upgradeStatus(cluster.status ?? {}).desiredReplicas ?? withDefaults(cluster.spec, '').replicas
   const count =
     pods.length >= desired || cluster.spec.hibernated
       ? []
-      : [fair(`${pods.length} of ${formatCount(desired, 'pod')} created`, 'the operator adds one at a time')]
+      : [
+          fairFinding(
+            `${pods.length} of ${formatCount(desired, 'pod')} created`,
+            'the operator adds one at a time',
+          ),
+        ]
   const nodes = pods.map((p) => (p.spec as { nodeName?: string } | undefined)?.nodeName)
   const shared = pods.length > 1 && new Set(nodes).size < pods.length
   const spread = shared
     ? [
-        fair(
+        fairFinding(
           'some replicas share a node and would fail together',
           'add nodes, or set spec.topologySpread.nodes: Required',
         ),
       ]
     : []
-  return [...count, ...pods.flatMap(pod), ...spread]
+  return [...count, ...pods.flatMap(checkPod), ...spread]
 }
 
-function pod(object: KubeObject): Finding[] {
+function checkPod(object: KubeObject): Finding[] {
   const name = object.metadata.name
   const { phase, conditions: list, containerStatuses } = (object.status ?? {}) as PodStatus
   const container = containerStatuses?.find((c) => c.name === 'tracker')
@@ -183,7 +192,7 @@ function pod(object: KubeObject): Finding[] {
     return [
       {
         pod: name,
-        ...bad(
+        ...badFinding(
           `cannot be scheduled: ${scheduled.message ?? ''}`,
           'check node capacity, volume zones and taints',
         ),
@@ -193,14 +202,14 @@ function pod(object: KubeObject): Finding[] {
     return [
       {
         pod: name,
-        ...bad(`${waiting.reason ?? 'waits'}: ${waiting.message ?? ''}`, `kubectl logs -p ${name}`),
+        ...badFinding(`${waiting.reason ?? 'waits'}: ${waiting.message ?? ''}`, `kubectl logs -p ${name}`),
       },
     ]
   if (container?.ready === true && other !== undefined)
     return [
       {
         pod: name,
-        ...bad(
+        ...badFinding(
           `container ${other.name} is not running, so the replica is excluded from its Services`,
           `kubectl logs ${name} -c ${other.name}`,
         ),
@@ -213,7 +222,7 @@ function pod(object: KubeObject): Finding[] {
       ? [
           {
             pod: name,
-            ...fair(
+            ...fairFinding(
               `restarted ${formatCount(restarts, 'time')}; last termination: ${last?.reason ?? last?.exitCode ?? '?'}`,
               `kubectl logs -p ${name}`,
             ),
@@ -221,29 +230,29 @@ function pod(object: KubeObject): Finding[] {
         ]
       : []
   return container?.ready === true
-    ? [{ pod: name, ...good(`ready, ${container.image}`) }, ...often]
-    : [{ pod: name, ...fair(`not ready (${phase ?? '?'})`, `kubectl logs ${name}`) }, ...often]
+    ? [{ pod: name, ...goodFinding(`ready, ${container.image}`) }, ...often]
+    : [{ pod: name, ...fairFinding(`not ready (${phase ?? '?'})`, `kubectl logs ${name}`) }, ...often]
 }
 
-function claims({ claims }: ClusterObjects): Finding[] {
+function checkClaims({ claims }: ClusterObjects): Finding[] {
   const waiting = (claims ?? []).filter(
     (c) => (c.status as { phase?: string } | undefined)?.phase !== 'Bound',
   )
   return waiting.map((c) =>
-    bad(
+    badFinding(
       `PersistentVolumeClaim ${c.metadata.name} is not bound`,
       `run kubectl describe pvc ${c.metadata.name}, and check that a StorageClass exists`,
     ),
   )
 }
 
-function budget({ cluster, budgets }: ClusterObjects): Finding[] {
+function checkDisruptionBudget({ cluster, budgets }: ClusterObjects): Finding[] {
   if (budgets === null) return []
   const own = budgets.find((b) => b.metadata.name === cluster.metadata.name)
   if (own === undefined)
-    return [bad('no PodDisruptionBudget found: a node drain may evict several replicas at once', '')]
+    return [badFinding('no PodDisruptionBudget found: a node drain may evict several replicas at once', '')]
   const { disruptionsAllowed } = (own.status ?? {}) as { disruptionsAllowed?: number }
   return disruptionsAllowed === 1
-    ? [good('one replica may be evicted now')]
-    : [fair('no replica may be evicted now', 'do not drain nodes until all replicas are ready')]
+    ? [goodFinding('one replica may be evicted now')]
+    : [fairFinding('no replica may be evicted now', 'do not drain nodes until all replicas are ready')]
 }

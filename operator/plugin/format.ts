@@ -15,9 +15,13 @@ export type EventEntry = {
   readonly message: string
 }
 
-const MARKS = { good: 'ok  ', fair: 'fair', bad: 'BAD ' } as const
+const VERDICT_LABELS = { good: 'ok  ', fair: 'fair', bad: 'BAD ' } as const
 
-export function statusLines(cluster: TrackerCluster, services: readonly KubeObject[], nowMs: number): string {
+export function formatClusterStatus(
+  cluster: TrackerCluster,
+  services: readonly KubeObject[],
+  nowMs: number,
+): string {
   const { metadata, spec, status } = cluster
   const lines = [
     `${metadata.namespace}/${metadata.name}${spec.paused ? ' (paused)' : ''}${spec.hibernated ? ' (hibernated)' : ''}`,
@@ -35,7 +39,9 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
   ]
   lines.push(`  ${facts.join(', ')}`, '')
   for (const { type, status: is, reason, message, lastTransitionTime } of status.conditions ?? [])
-    lines.push(`  ${type.padEnd(18)}${is.padEnd(8)}${reason}: ${message} (${ago(lastTransitionTime, nowMs)})`)
+    lines.push(
+      `  ${type.padEnd(18)}${is.padEnd(8)}${reason}: ${message} (${formatTimeAgo(lastTransitionTime, nowMs)})`,
+    )
   const members = (status.members ?? []).map((m) => [
     // The operator does not set `skep tracker --id`, so the ID is derived from the name.
     `ID ${Number(/\d+$/.exec(m.name)?.[0] ?? 0) + 1}`,
@@ -46,8 +52,8 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
     m.node ?? '',
     m.detail ?? '',
   ])
-  lines.push('', ...table(members).map((l) => `  ${l}`), '')
-  lines.push(...announceLines(services).map((l) => `  ${l}`))
+  lines.push('', ...formatTable(members).map((l) => `  ${l}`), '')
+  lines.push(...formatAnnounceUrls(services).map((l) => `  ${l}`))
   if (status.conditions?.some((c) => c.type === 'MulticastReady' && c.status === 'True'))
     lines.push(
       '',
@@ -57,15 +63,15 @@ export function statusLines(cluster: TrackerCluster, services: readonly KubeObje
     const { kind, message, at, count } = status.lastStep
     lines.push(
       '',
-      `  last step: ${kind}, ${ago(at, nowMs)}${count > 1 ? `, ${count} times` : ''}: ${message}`,
+      `  last step: ${kind}, ${formatTimeAgo(at, nowMs)}${count > 1 ? `, ${count} times` : ''}: ${message}`,
     )
   }
   if (status.waiting !== undefined)
-    lines.push(`  waiting: ${status.waiting.reason}, started ${ago(status.waiting.since, nowMs)}`)
+    lines.push(`  waiting: ${status.waiting.reason}, started ${formatTimeAgo(status.waiting.since, nowMs)}`)
   return `${lines.join('\n').replaceAll(/\n{3,}/g, '\n\n')}\n`
 }
 
-type Ports = {
+type ServicePorts = {
   readonly type?: string
   readonly ports?: readonly { port: number; nodePort?: number; protocol?: string }[]
 }
@@ -77,12 +83,12 @@ type LoadBalancerStatus = {
  * Lists the announce URLs to put in torrents or clients. They are shown as separate tiers because clients
  * keep the address they first resolved, and most UDP clients never try a host name's second address.
  */
-function announceLines(services: readonly KubeObject[]): string[] {
+function formatAnnounceUrls(services: readonly KubeObject[]): string[] {
   const of = (...parts: string[]): string[][] =>
     parts.flatMap((part) =>
       services
         .filter((s) => s.metadata.labels?.[PART_LABEL] === part)
-        .sort((a, b) => ordinal(a) - ordinal(b))
+        .sort((a, b) => serviceOrdinal(a) - serviceOrdinal(b))
         .flatMap(serviceRow),
     )
   const own = of('own-udp', 'own-http')
@@ -90,24 +96,24 @@ function announceLines(services: readonly KubeObject[]): string[] {
   if (own.length === 0)
     return [
       'announce URLs (use one tier per URL; for NODE, one tier per node that runs a replica)',
-      ...table(common),
+      ...formatTable(common),
     ]
   return [
     'per-replica announce URLs (use one tier per URL; each fails over to another replica)',
-    ...table(own),
+    ...formatTable(own),
     '',
     'shared announce URLs',
-    ...table(common),
+    ...formatTable(common),
   ]
 }
 
-const ordinal = (service: KubeObject): number => Number(service.metadata.labels?.[ORDINAL_LABEL] ?? 0)
+const serviceOrdinal = (service: KubeObject): number => Number(service.metadata.labels?.[ORDINAL_LABEL] ?? 0)
 
 function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
   const part = metadata.labels?.[PART_LABEL]?.replace('own-', '')
   if (part !== 'udp' && part !== 'http') return []
   const scheme = metadata.labels?.[SCHEME_LABEL] ?? part
-  const { type, ports } = (spec ?? {}) as Ports
+  const { type, ports } = (spec ?? {}) as ServicePorts
   const [port] = ports ?? []
   const at =
     ((status ?? {}) as LoadBalancerStatus).loadBalancer?.ingress?.map((i) => i.hostname ?? i.ip ?? '?') ?? []
@@ -125,14 +131,14 @@ function serviceRow({ metadata, spec, status }: KubeObject): string[][] {
   ])
 }
 
-export const eventLines = (entries: readonly EventEntry[]): string =>
+export const formatEvents = (entries: readonly EventEntry[]): string =>
   entries.length === 0
     ? 'no events\n'
-    : `${table(entries.map(({ at, source, reason, message }) => [at.slice(0, 19), source, reason, message])).join('\n')}\n`
+    : `${formatTable(entries.map(({ at, source, reason, message }) => [at.slice(0, 19), source, reason, message])).join('\n')}\n`
 
-export function findingLines(findings: readonly Finding[]): string {
+export function formatFindings(findings: readonly Finding[]): string {
   const lines = findings.flatMap(({ pod, verdict, message, fix }) => [
-    `${MARKS[verdict]}  ${pod === undefined ? '' : `${pod}: `}${message}`,
+    `${VERDICT_LABELS[verdict]}  ${pod === undefined ? '' : `${pod}: `}${message}`,
     ...(fix === '' ? [] : [`      -> ${fix}`]),
   ])
   const count = (verdict: Finding['verdict']): number => findings.filter((f) => f.verdict === verdict).length
@@ -140,7 +146,7 @@ export function findingLines(findings: readonly Finding[]): string {
 }
 
 /** Aligns rows in columns separated by two spaces. */
-function table(rows: readonly (readonly string[])[]): string[] {
+function formatTable(rows: readonly (readonly string[])[]): string[] {
   const widths = (rows[0] ?? []).map((_, i) => Math.max(...rows.map((r) => r[i]!.length)))
   return rows.map((row) =>
     row
@@ -150,7 +156,7 @@ function table(rows: readonly (readonly string[])[]): string[] {
   )
 }
 
-function ago(time: string, nowMs: number): string {
+function formatTimeAgo(time: string, nowMs: number): string {
   const seconds = Math.max(0, Math.round((nowMs - Date.parse(time)) / 1000))
   if (!Number.isFinite(seconds)) return time
   if (seconds < 120) return `${seconds} s ago`

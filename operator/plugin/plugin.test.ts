@@ -4,11 +4,11 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { type ClusterObjects, examine } from './doctor.ts'
-import { plugin } from './plugin.ts'
+import { type ClusterObjects, diagnoseCluster } from './doctor.ts'
+import { runKubectlPlugin } from './plugin.ts'
 
 const NOW = Date.parse('2026-01-02T00:00:00Z')
-const SINCE = '2026-01-01T23:59:00Z'
+const TRANSITION_TIME = '2026-01-01T23:59:00Z'
 
 const cluster = (status: Partial<NonNullable<TrackerCluster['status']>> = {}): TrackerCluster => ({
   apiVersion: 'skep.dev/v1alpha1',
@@ -35,17 +35,17 @@ const condition = (type: string, status: 'True' | 'False') => ({
   status,
   reason: 'Because',
   message: `A message about ${type}.`,
-  lastTransitionTime: SINCE,
+  lastTransitionTime: TRANSITION_TIME,
   observedGeneration: 2,
 })
-const object = (kind: string, name: string, rest: object = {}, labels = {}): KubeObject => ({
+const kubeObject = (kind: string, name: string, rest: object = {}, labels = {}): KubeObject => ({
   apiVersion: 'v1',
   kind,
   metadata: { name, namespace: 'n', labels },
   ...rest,
 })
 const service = (part: string, spec: object = {}, status: object = {}): KubeObject =>
-  object(
+  kubeObject(
     'Service',
     `hive-${part}`,
     {
@@ -59,15 +59,15 @@ const service = (part: string, spec: object = {}, status: object = {}): KubeObje
     },
     { 'skep.dev/part': part },
   )
-const slice = (part: string, ready: boolean): KubeObject =>
-  object(
+const endpointSlice = (part: string, ready: boolean): KubeObject =>
+  kubeObject(
     'EndpointSlice',
     `hive-${part}-x`,
     { endpoints: [{ nodeName: 'a', conditions: { ready } }] },
     { 'kubernetes.io/service-name': `hive-${part}` },
   )
 const pod = (name: string, nodeName: string, container: object = {}): KubeObject =>
-  object('Pod', name, {
+  kubeObject('Pod', name, {
     spec: { nodeName },
     status: {
       phase: 'Running',
@@ -80,18 +80,21 @@ const withSidecar = (made: KubeObject): KubeObject => {
   const other = { name: 'multicast', restartCount: 3, ready: false, image: 'i:1' }
   return { ...made, status: { ...made.status, containerStatuses: [other, ...containerStatuses] } }
 }
-const HEALTHY: ClusterObjects = {
+const HEALTHY_OBJECTS: ClusterObjects = {
   cluster: cluster(),
   services: [service('udp'), service('http')],
-  slices: [slice('udp', true), slice('http', true)],
+  slices: [endpointSlice('udp', true), endpointSlice('http', true)],
   pods: [pod('hive-0', 'a'), pod('hive-1', 'b')],
-  claims: [object('PersistentVolumeClaim', 'data-hive-0', { status: { phase: 'Bound' } })],
-  budgets: [object('PodDisruptionBudget', 'hive', { status: { disruptionsAllowed: 1 } })],
+  claims: [kubeObject('PersistentVolumeClaim', 'data-hive-0', { status: { phase: 'Bound' } })],
+  budgets: [kubeObject('PodDisruptionBudget', 'hive', { status: { disruptionsAllowed: 1 } })],
 }
 
-type World = { seen?: ClusterObjects; inPods?: (pod: string, args: readonly string[]) => string }
+type FakeCluster = { seen?: ClusterObjects; inPods?: (pod: string, args: readonly string[]) => string }
 
-async function runPlugin(args: readonly string[], { seen = HEALTHY, inPods = () => '[]' }: World = {}) {
+async function runPlugin(
+  args: readonly string[],
+  { seen = HEALTHY_OBJECTS, inPods = () => '[]' }: FakeCluster = {},
+) {
   const asked: string[] = []
   let [out, err] = ['', '']
   const lists: Record<string, readonly KubeObject[] | null> = {
@@ -102,16 +105,16 @@ async function runPlugin(args: readonly string[], { seen = HEALTHY, inPods = () 
     poddisruptionbudgets: seen.budgets,
     'events.events.k8s.io': [
       {
-        ...object('Event', 'e'),
+        ...kubeObject('Event', 'e'),
         reason: 'Grown',
         note: 'hive-1 joins',
         eventTime: '2026-01-01T12:00:01Z',
         regarding: { kind: 'TrackerCluster', name: 'hive' },
       },
-      { ...object('Event', 'f'), reason: 'Other', regarding: { kind: 'Pod', name: 'beehive-0' } },
+      { ...kubeObject('Event', 'f'), reason: 'Other', regarding: { kind: 'Pod', name: 'beehive-0' } },
     ] as unknown as KubeObject[],
   }
-  const code = await plugin(args, {
+  const code = await runKubectlPlugin(args, {
     async kubectl(args) {
       asked.push(args.join(' '))
       const rest = args.slice(args.findIndex((w) => w === 'get' || w === 'exec'))
@@ -139,7 +142,7 @@ test('status prints the leader, conditions with reasons, members and announce UR
     /udp:\/\/NODE:30069\/announce/,
   ])
     assert.match(out, text)
-  const unhealthy = { ...HEALTHY, cluster: cluster({ conditions: [condition('Ready', 'False')] }) }
+  const unhealthy = { ...HEALTHY_OBJECTS, cluster: cluster({ conditions: [condition('Ready', 'False')] }) }
   assert.equal((await runPlugin(['status', 'hive'], { seen: unhealthy })).code, 1)
 })
 
@@ -147,7 +150,7 @@ test('status prints the multicast discovery hint when MulticastReady is True', a
   const multicast = {
     ...cluster({ conditions: [condition('Ready', 'True'), condition('MulticastReady', 'True')] }),
   }
-  const { out } = await runPlugin(['status'], { seen: { ...HEALTHY, cluster: multicast } })
+  const { out } = await runPlugin(['status'], { seen: { ...HEALTHY_OBJECTS, cluster: multicast } })
   assert.match(out, /MulticastReady +True +Because/)
   assert.match(out, /skep discover, or UDP to 239\.192\.69\.69:5556/)
   assert.doesNotMatch((await runPlugin(['status'])).out, /discover/)
@@ -167,7 +170,7 @@ test('status lists per-replica announce URLs as tiers, with the pod that serves 
       status: { loadBalancer: { ingress: [{ ip: `192.0.2.${ordinal}` }] } },
     }
   }
-  const seen = { ...HEALTHY, services: [service('udp'), own(1, 'hive-0'), own(0, 'hive-0')] }
+  const seen = { ...HEALTHY_OBJECTS, services: [service('udp'), own(1, 'hive-0'), own(0, 'hive-0')] }
   const { out } = await runPlugin(['status'], { seen })
   assert.match(
     out,
@@ -233,7 +236,7 @@ const PROBLEMS: readonly (readonly [string, Partial<ClusterObjects>, RegExp])[] 
     /does not preserve client IP/,
   ],
   ['no balancer', { services: [service('udp', { type: 'LoadBalancer' })] }, /no load balancer address/],
-  ['no endpoints', { slices: [slice('udp', false)] }, /hive-udp has no ready endpoints/],
+  ['no endpoints', { slices: [endpointSlice('udp', false)] }, /hive-udp has no ready endpoints/],
   [
     'image',
     { pods: [pod('hive-0', 'a', { ready: false, state: { waiting: { reason: 'ImagePullBackOff' } } })] },
@@ -253,7 +256,7 @@ const PROBLEMS: readonly (readonly [string, Partial<ClusterObjects>, RegExp])[] 
   ['one node', { pods: [pod('hive-0', 'a'), pod('hive-1', 'a')] }, /share a node/],
   [
     'volume',
-    { claims: [object('PersistentVolumeClaim', 'data-hive-0', { status: { phase: 'Pending' } })] },
+    { claims: [kubeObject('PersistentVolumeClaim', 'data-hive-0', { status: { phase: 'Pending' } })] },
     /data-hive-0 is not bound/,
   ],
   ['no budget', { budgets: [] }, /no PodDisruptionBudget/],
@@ -261,7 +264,7 @@ const PROBLEMS: readonly (readonly [string, Partial<ClusterObjects>, RegExp])[] 
 ]
 for (const [name, change, text] of PROBLEMS)
   test(`doctor detects a problem: ${name}`, () => {
-    const found = examine({ ...HEALTHY, ...change }, NOW).filter((f) => f.verdict !== 'good')
+    const found = diagnoseCluster({ ...HEALTHY_OBJECTS, ...change }, NOW).filter((f) => f.verdict !== 'good')
     assert.ok(
       found.some((f) => text.test(f.message)),
       JSON.stringify(found),

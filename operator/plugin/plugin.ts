@@ -9,12 +9,12 @@ import { parseArgs } from 'node:util'
 import { formatUsageError, printErrorLines } from '@skep/cli/errors.ts'
 import { FAILURE, OK, USAGE } from '@skep/cli/exit-codes.ts'
 import type { KubeObject } from '../api/clients.ts'
-import { identity } from '../api/labels.ts'
+import { selectorLabels } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { DATA_FOLDER, KEY_FOLDER } from '../resources/config.ts'
-import { PROGRAM } from '../resources/pod.ts'
-import { type ClusterObjects, examine, type Finding } from './doctor.ts'
-import { type EventEntry, eventLines, findingLines, statusLines } from './format.ts'
+import { SKEP_COMMAND } from '../resources/pod.ts'
+import { type ClusterObjects, diagnoseCluster, type Finding } from './doctor.ts'
+import { type EventEntry, formatClusterStatus, formatEvents, formatFindings } from './format.ts'
 
 /** Timeout and output limit for one kubectl call. */
 const KUBECTL_TIMEOUT_MS = 30_000
@@ -49,18 +49,21 @@ export type PluginDependencies = {
   readonly nowMs: () => number
 }
 
-type Call = PluginDependencies & { readonly json: boolean; readonly args: readonly string[] }
+type CommandContext = PluginDependencies & { readonly json: boolean; readonly args: readonly string[] }
 
-const COMMANDS: Readonly<Record<string, (call: Call) => Promise<number>>> = {
-  status,
-  members,
-  events,
-  transfer,
-  doctor,
+const COMMANDS: Readonly<Record<string, (call: CommandContext) => Promise<number>>> = {
+  status: statusCommand,
+  members: membersCommand,
+  events: eventsCommand,
+  transfer: transferCommand,
+  doctor: doctorCommand,
 }
 
-export async function plugin(args: readonly string[], dependencies: PluginDependencies): Promise<number> {
-  const { values, positionals } = parsed(args)
+export async function runKubectlPlugin(
+  args: readonly string[],
+  dependencies: PluginDependencies,
+): Promise<number> {
+  const { values, positionals } = parsePluginArgs(args)
   if (values === null) {
     return usageError(dependencies, formatUsageError(new Error(positionals[0])))
   }
@@ -105,7 +108,7 @@ const OPTIONS = {
   help: { type: 'boolean', short: 'h' },
 } as const
 
-function parsed(args: readonly string[]) {
+function parsePluginArgs(args: readonly string[]) {
   try {
     return parseArgs({ args: [...args], options: OPTIONS, allowPositionals: true })
   } catch (error) {
@@ -113,34 +116,34 @@ function parsed(args: readonly string[]) {
   }
 }
 
-async function status(call: Call): Promise<number> {
+async function statusCommand(call: CommandContext): Promise<number> {
   const cluster = await resolveCluster(call)
   if (call.json) call.out(`${JSON.stringify(cluster, null, 2)}\n`)
-  else call.out(statusLines(cluster, await objects(call, cluster, 'services'), call.nowMs()))
+  else call.out(formatClusterStatus(cluster, await listObjects(call, cluster, 'services'), call.nowMs()))
   const ready = cluster.status?.conditions?.find((c) => c.type === 'Ready')
   return ready?.status === 'True' ? OK : FAILURE
 }
 
-async function members(call: Call): Promise<number> {
+async function membersCommand(call: CommandContext): Promise<number> {
   const cluster = await resolveCluster(call)
-  call.out(await inPod(call, leaderOf(cluster), ['members', ...(call.json ? ['--json'] : [])]))
+  call.out(await execInPod(call, leaderOf(cluster), ['members', ...(call.json ? ['--json'] : [])]))
   return OK
 }
 
-async function events(call: Call): Promise<number> {
+async function eventsCommand(call: CommandContext): Promise<number> {
   const cluster = await resolveCluster(call)
   const entries: EventEntry[] = []
-  const lists = await Promise.allSettled([kubeEvents(call, cluster), raftEvents(call, cluster)])
+  const lists = await Promise.allSettled([fetchKubeEvents(call, cluster), fetchRaftEvents(call, cluster)])
   for (const list of lists)
     if (list.status === 'fulfilled') entries.push(...list.value)
     else printErrorLines((list.reason as Error).message.trim(), call.err, PROGRAM_NAME)
   entries.sort((a, b) => Date.parse(a.at) - Date.parse(b.at))
   if (call.json) call.out(entries.map((t) => `${JSON.stringify(t)}\n`).join(''))
-  else call.out(eventLines(entries))
+  else call.out(formatEvents(entries))
   return lists.every((list) => list.status === 'fulfilled') ? OK : FAILURE
 }
 
-async function kubeEvents(call: Call, { metadata }: TrackerCluster): Promise<EventEntry[]> {
+async function fetchKubeEvents(call: CommandContext, { metadata }: TrackerCluster): Promise<EventEntry[]> {
   const text = await call.kubectl(['get', 'events.events.k8s.io', '-n', metadata.namespace, '-o', 'json'])
   type Event = {
     eventTime?: string
@@ -167,8 +170,8 @@ async function kubeEvents(call: Call, { metadata }: TrackerCluster): Promise<Eve
     }))
 }
 
-async function raftEvents(call: Call, cluster: TrackerCluster): Promise<EventEntry[]> {
-  const lines = (await inPod(call, leaderOf(cluster), ['events', '--json']))
+async function fetchRaftEvents(call: CommandContext, cluster: TrackerCluster): Promise<EventEntry[]> {
+  const lines = (await execInPod(call, leaderOf(cluster), ['events', '--json']))
     .split('\n')
     .filter((l) => l !== '')
   return lines.map((line) => {
@@ -177,11 +180,11 @@ async function raftEvents(call: Call, cluster: TrackerCluster): Promise<EventEnt
   })
 }
 
-async function transfer(call: Call): Promise<number> {
+async function transferCommand(call: CommandContext): Promise<number> {
   if (call.args.length === 0) return usageError(call, 'transfer requires a cluster name')
   const cluster = await resolveCluster(call)
   const to = call.args[1] === undefined ? [] : [call.args[1]]
-  call.out(await inPod(call, leaderOf(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]))
+  call.out(await execInPod(call, leaderOf(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]))
   return OK
 }
 
@@ -190,16 +193,16 @@ async function transfer(call: Call): Promise<number> {
  */
 type ReplicaFinding = Pick<Finding, 'verdict'> & Partial<Record<'message' | 'fix' | 'what' | 'mend', string>>
 
-async function doctor(call: Call): Promise<number> {
+async function doctorCommand(call: CommandContext): Promise<number> {
   const cluster = await resolveCluster(call)
-  const found = examine(await fetchObjects(call, cluster), call.nowMs())
+  const found = diagnoseCluster(await fetchObjects(call, cluster), call.nowMs())
   const { namespace } = cluster.metadata
-  const pods = (await objects(call, cluster, 'pods')).map((p) => p.metadata.name)
+  const pods = (await listObjects(call, cluster, 'pods')).map((p) => p.metadata.name)
   const inside = await Promise.all(
     pods.map(async (pod): Promise<Finding[]> => {
       try {
         // `skep ctl doctor` exits with 1 if it finds a problem, but its output is still needed.
-        const text = await inPod(call, { pod, namespace }, ['doctor', '--json'], true)
+        const text = await execInPod(call, { pod, namespace }, ['doctor', '--json'], true)
         return (JSON.parse(text) as ReplicaFinding[]).map((f) => ({
           pod,
           verdict: f.verdict,
@@ -220,11 +223,11 @@ async function doctor(call: Call): Promise<number> {
     }),
   )
   const all = [...found, ...inside.flat()]
-  call.out(call.json ? `${JSON.stringify(all, null, 2)}\n` : findingLines(all))
+  call.out(call.json ? `${JSON.stringify(all, null, 2)}\n` : formatFindings(all))
   return all.some((f) => f.verdict === 'bad') ? FAILURE : OK
 }
 
-async function fetchObjects(call: Call, cluster: TrackerCluster): Promise<ClusterObjects> {
+async function fetchObjects(call: CommandContext, cluster: TrackerCluster): Promise<ClusterObjects> {
   const kinds = [
     'services',
     'endpointslices',
@@ -236,8 +239,8 @@ async function fetchObjects(call: Call, cluster: TrackerCluster): Promise<Cluste
     kinds.map((kind) =>
       // If one kind cannot be read, still check the others.
       kind === 'endpointslices'
-        ? objects(call, cluster, kind, 'skep.dev/cluster').catch(() => null)
-        : objects(call, cluster, kind).catch(() => null),
+        ? listObjects(call, cluster, kind, 'skep.dev/cluster').catch(() => null)
+        : listObjects(call, cluster, kind).catch(() => null),
     ),
   )
   return {
@@ -251,7 +254,7 @@ async function fetchObjects(call: Call, cluster: TrackerCluster): Promise<Cluste
 }
 
 /** Returns the named cluster, or the only one in the namespace. */
-async function resolveCluster({ kubectl, args }: Call): Promise<TrackerCluster> {
+async function resolveCluster({ kubectl, args }: CommandContext): Promise<TrackerCluster> {
   const name = args[0]
   if (name !== undefined)
     return JSON.parse(
@@ -268,13 +271,13 @@ async function resolveCluster({ kubectl, args }: Call): Promise<TrackerCluster> 
   )
 }
 
-async function objects(
-  { kubectl }: Call,
+async function listObjects(
+  { kubectl }: CommandContext,
   { metadata }: TrackerCluster,
   kind: string,
   label?: string,
 ): Promise<KubeObject[]> {
-  const replicas = identity(metadata.name, 'replica')
+  const replicas = selectorLabels(metadata.name, 'replica')
   const cluster = `skep.dev/cluster=${metadata.name}`
   const selector =
     kind === 'pods' && label === undefined
@@ -292,14 +295,14 @@ function leaderOf({ metadata, status }: TrackerCluster): { pod: string; namespac
   return { pod: status?.leader ?? other ?? `${metadata.name}-0`, namespace: metadata.namespace }
 }
 
-const inPod = async (
-  { kubectl }: Call,
+const execInPod = async (
+  { kubectl }: CommandContext,
   { pod, namespace }: { pod: string; namespace: string },
   args: readonly string[],
   ignoreExitCode = false,
 ): Promise<string> => {
   const own = ['--data-dir', DATA_FOLDER, '--network-key-file', `${KEY_FOLDER}/network.key`]
-  const exec = ['exec', '-n', namespace, pod, '-c', 'tracker', '--', ...PROGRAM, 'ctl', ...args, ...own]
+  const exec = ['exec', '-n', namespace, pod, '-c', 'tracker', '--', ...SKEP_COMMAND, 'ctl', ...args, ...own]
   try {
     return await kubectl(exec)
   } catch (error) {
@@ -322,7 +325,7 @@ const runKubectl = (args: readonly string[]): Promise<string> =>
   })
 
 if (import.meta.main)
-  process.exitCode = await plugin(process.argv.slice(2), {
+  process.exitCode = await runKubectlPlugin(process.argv.slice(2), {
     kubectl: runKubectl,
     out: (text) => void process.stdout.write(text),
     err: (text) => void process.stderr.write(text),

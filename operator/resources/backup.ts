@@ -5,8 +5,8 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import type { ResolvedSpec } from '../api/defaults.ts'
-import { BACKUP_LABEL, labels, ownedBy } from '../api/labels.ts'
-import { accountName, CONTROL_PORT, podName, replicasName } from '../api/names.ts'
+import { BACKUP_LABEL, ownedBy, standardLabels } from '../api/labels.ts'
+import { CONTROL_PORT, podName, replicasServiceName, serviceAccountName } from '../api/names.ts'
 import { applyDefaults } from '../api/schema.ts'
 import { BACKUP_SPEC, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
 import { PUBLIC_CERTIFICATE, publicCertificate } from './certificates.ts'
@@ -16,11 +16,11 @@ import { BACKUP_FOLDER, jobPod, keySource } from './jobs.ts'
 /** Time limit for a backup Job. */
 const DEADLINE_SECONDS = 3600
 
-export const backupClaim = ({ metadata, spec }: TrackerBackup): string =>
+export const backupClaimName = ({ metadata, spec }: TrackerBackup): string =>
   spec.storage?.claimName ?? `${metadata.name}-backup`
 
 const backupLabels = ({ metadata, spec }: TrackerBackup): Record<string, string> => ({
-  ...labels(spec.clusterName, 'backup'),
+  ...standardLabels(spec.clusterName, 'backup'),
   [BACKUP_LABEL]: metadata.name,
 })
 
@@ -32,7 +32,7 @@ export const backupVolume = (backup: TrackerBackup): KubeObject | null => {
     apiVersion: 'v1',
     kind: 'PersistentVolumeClaim',
     metadata: {
-      name: backupClaim(backup),
+      name: backupClaimName(backup),
       namespace: backup.metadata.namespace,
       labels: backupLabels(backup),
     },
@@ -45,7 +45,7 @@ export const backupVolume = (backup: TrackerBackup): KubeObject | null => {
 }
 
 /** Returns the backup Job or CronJob. It tries the `size` replicas in turn until one returns a snapshot. */
-export const backupRun = (
+export const backupJobOrCronJob = (
   backup: TrackerBackup,
   cluster: TrackerCluster,
   s: ResolvedSpec,
@@ -65,8 +65,8 @@ export const backupRun = (
       metadata: { labels: backupLabels(backup) },
       spec: jobPod(s, {
         args: argsOf(backup, s, size),
-        account: s.pod.serviceAccountName ?? accountName(cluster.metadata.name),
-        claims: [{ name: 'backup', claim: backupClaim(backup), path: BACKUP_FOLDER }],
+        account: s.pod.serviceAccountName ?? serviceAccountName(cluster.metadata.name),
+        claims: [{ name: 'backup', claim: backupClaimName(backup), path: BACKUP_FOLDER }],
         secret: keySource(cluster.metadata.name, s),
         certificate: publicCertificate(cluster.metadata.name, s),
       }),
@@ -97,7 +97,7 @@ const argsOf = (backup: TrackerBackup, s: ResolvedSpec, size: number): readonly 
   const hosts = Array.from(
     { length: Math.max(1, size) },
     // Try the highest ordinal first. The lowest is usually the leader, which is the busiest replica.
-    (_, i) => `${podName(cluster, size - 1 - i)}.${replicasName(cluster)}.${namespace}.svc`,
+    (_, i) => `${podName(cluster, size - 1 - i)}.${replicasServiceName(cluster)}.${namespace}.svc`,
   )
   return [
     'operator',

@@ -5,8 +5,8 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import type { ResolvedSpec } from '../api/defaults.ts'
-import { NAMES_ANNOTATION, owned, RENEW_ANNOTATION } from '../api/labels.ts'
-import { certificateName, httpName, replicasName } from '../api/names.ts'
+import { CERTIFICATE_NAMES_ANNOTATION, ownedMetadata, RENEW_ANNOTATION } from '../api/labels.ts'
+import { certificateName, httpServiceName, replicasServiceName } from '../api/names.ts'
 import type { CertificatePurpose } from '../api/observed.ts'
 import type { TlsMode, TrackerCluster } from '../api/types.ts'
 import { epochMs, fingerprint, rfc3339 } from '../api/units.ts'
@@ -38,7 +38,7 @@ export type IssueCertificate = (
   kept: StoredCertificate | null,
 ) => IssuedCertificate
 
-const FOLDERS = { tls: '/etc/skep-tls', 'replica-tls': '/etc/skep-replica-tls' } as const
+const MOUNT_PATHS = { tls: '/etc/skep-tls', 'replica-tls': '/etc/skep-replica-tls' } as const
 const PURPOSES = ['tls', 'replica-tls'] as const
 
 /**
@@ -63,16 +63,27 @@ export const requiredCertificates = (
   })
 
 /** Returns the keys that the Secret must contain. */
-export const entriesOf = (purpose: CertificatePurpose): readonly string[] =>
+export const secretEntriesOf = (purpose: CertificatePurpose): readonly string[] =>
   purpose === 'tls' ? ['tls.crt', 'tls.key'] : ['ca.crt', 'tls.crt', 'tls.key']
 
-const namesOf = (purpose: CertificatePurpose, { metadata }: TrackerCluster, s: ResolvedSpec): string[] => {
+const subjectNamesOf = (
+  purpose: CertificatePurpose,
+  { metadata }: TrackerCluster,
+  s: ResolvedSpec,
+): string[] => {
   const { name, namespace } = metadata
   // Per-pod DNS names, which replicas use to reach each other.
-  const pods = `*.${replicasName(name)}.${namespace}.svc`
+  const pods = `*.${replicasServiceName(name)}.${namespace}.svc`
   if (purpose === 'replica-tls') return [pods]
-  const service = `${httpName(name)}.${namespace}.svc`
-  return [...s.tls.dnsNames, httpName(name), `${httpName(name)}.${namespace}`, service, pods, 'localhost']
+  const service = `${httpServiceName(name)}.${namespace}.svc`
+  return [
+    ...s.tls.dnsNames,
+    httpServiceName(name),
+    `${httpServiceName(name)}.${namespace}`,
+    service,
+    pods,
+    'localhost',
+  ]
 }
 
 /**
@@ -89,25 +100,26 @@ export const certificateSecrets = (
   requiredCertificates(resource.metadata.name, s)
     .filter((c) => c.generated)
     .map(({ purpose, secretName }) => {
-      const names = namesOf(purpose, resource, s)
+      const names = subjectNamesOf(purpose, resource, s)
       const namesHash = fingerprint(names.join())
       const existing = kept.get(secretName) ?? null
-      if (existing !== null && isCurrent(existing.object, namesHash, nowMs))
+      if (existing !== null && isCertificateCurrent(existing.object, namesHash, nowMs))
         return secretOf(resource, secretName, existing.object.metadata.annotations!, existing.object.data!)
       const { ca, caKey, cert, key, renewMs } = generate(purpose, names, existing)
       return secretOf(
         resource,
         secretName,
-        { [NAMES_ANNOTATION]: namesHash, [RENEW_ANNOTATION]: rfc3339(renewMs) },
+        { [CERTIFICATE_NAMES_ANNOTATION]: namesHash, [RENEW_ANNOTATION]: rfc3339(renewMs) },
         { 'ca.crt': btoa(ca), 'ca.key': btoa(caKey), 'tls.crt': btoa(cert), 'tls.key': btoa(key) },
       )
     })
 
-const isCurrent = (
+const isCertificateCurrent = (
   { metadata: { annotations = {} } }: KubeObject,
   namesHash: string,
   nowMs: number,
-): boolean => annotations[NAMES_ANNOTATION] === namesHash && epochMs(annotations[RENEW_ANNOTATION]) > nowMs
+): boolean =>
+  annotations[CERTIFICATE_NAMES_ANNOTATION] === namesHash && epochMs(annotations[RENEW_ANNOTATION]) > nowMs
 
 const secretOf = (
   resource: TrackerCluster,
@@ -117,8 +129,8 @@ const secretOf = (
 ): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Secret',
-  metadata: owned(resource, name, 'replica', {
-    [NAMES_ANNOTATION]: annotations[NAMES_ANNOTATION]!,
+  metadata: ownedMetadata(resource, name, 'replica', {
+    [CERTIFICATE_NAMES_ANNOTATION]: annotations[CERTIFICATE_NAMES_ANNOTATION]!,
     [RENEW_ANNOTATION]: annotations[RENEW_ANNOTATION]!,
   }),
   type: 'kubernetes.io/tls',
@@ -137,7 +149,7 @@ export const storedCertificate = (object: KubeObject): StoredCertificate | null 
  */
 export const certificateFlags = (s: ResolvedSpec): string[] => {
   const { mode, hsts } = s.tls
-  const [tls, replica] = [FOLDERS.tls, FOLDERS['replica-tls']]
+  const [tls, replica] = [MOUNT_PATHS.tls, MOUNT_PATHS['replica-tls']]
   return [
     ...(mode === 'off'
       ? []
@@ -158,7 +170,9 @@ const TLS_FLAG = '--tls='
 const REPLICA_TLS_FLAG = '--replica-tls='
 
 /** Returns the TLS modes set by a pod template's arguments. */
-export const modesOf = (args: readonly string[]): { readonly tls: TlsMode; readonly replicaTls: TlsMode } => {
+export const tlsModesOf = (
+  args: readonly string[],
+): { readonly tls: TlsMode; readonly replicaTls: TlsMode } => {
   const of = (flag: string): TlsMode =>
     (args.find((arg) => arg.startsWith(flag))?.slice(flag.length) ?? 'off') as TlsMode
   return { tls: of(TLS_FLAG), replicaTls: of(REPLICA_TLS_FLAG) }
@@ -171,21 +185,21 @@ export const certificateVolumes = (cluster: string, s: ResolvedSpec): object[] =
       secretName,
       // Readable only by the owner and the pod's fsGroup.
       defaultMode: 0o440,
-      items: entriesOf(purpose).map((entry) => ({ key: entry, path: entry })),
+      items: secretEntriesOf(purpose).map((entry) => ({ key: entry, path: entry })),
     },
   }))
 
 export const certificateMounts = (s: ResolvedSpec): object[] =>
   requiredCertificates('', s).map(({ purpose }) => ({
     name: purpose,
-    mountPath: FOLDERS[purpose],
+    mountPath: MOUNT_PATHS[purpose],
     readOnly: true,
   }))
 
 /** A volume and its mount. */
 export type PodVolume = { readonly volume: object; readonly mount: object }
 
-export const PUBLIC_CERTIFICATE = `${FOLDERS.tls}/tls.crt`
+export const PUBLIC_CERTIFICATE = `${MOUNT_PATHS.tls}/tls.crt`
 
 /**
  * Returns a volume with the server certificate but not its key, for clients of the replicas. Returns null if
@@ -197,6 +211,6 @@ export const publicCertificate = (cluster: string, s: ResolvedSpec): PodVolume |
   const items = [{ key: 'tls.crt', path: 'tls.crt' }]
   return {
     volume: { name: 'tls', secret: { secretName: found.secretName, defaultMode: 0o440, items } },
-    mount: { name: 'tls', mountPath: FOLDERS.tls, readOnly: true },
+    mount: { name: 'tls', mountPath: MOUNT_PATHS.tls, readOnly: true },
   }
 }

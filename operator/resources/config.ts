@@ -6,8 +6,15 @@
 import { ALIASES, type Aliases, deprecatedName } from '@skep/cli/options/aliases.ts'
 import type { KubeObject } from '../api/clients.ts'
 import type { ResolvedSpec } from '../api/defaults.ts'
-import { owned } from '../api/labels.ts'
-import { CONTROL_PORT, configName, HEALTH_PORT, podName, REPLICA_PORT, replicaAddress } from '../api/names.ts'
+import { ownedMetadata } from '../api/labels.ts'
+import {
+  CONTROL_PORT,
+  configMapName,
+  HEALTH_PORT,
+  podName,
+  REPLICA_PORT,
+  replicaAddress,
+} from '../api/names.ts'
 import type { ObservedConfig } from '../api/observed.ts'
 import type { Decisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
@@ -20,13 +27,13 @@ export const DATA_FOLDER = '/data'
 export const UDP_PORT = 6969
 export const HTTP_PORT = 8168
 const BOOTSTRAP_ENTRY = 'birth'
-const CLUSTER_ENTRY = 'cluster-id'
+const CLUSTER_ID_ENTRY = 'cluster-id'
 
 /**
  * Returns the container ports. With hostNetwork they are the client-facing ports; otherwise the Services map
  * to fixed ports.
  */
-export const ports = (s: ResolvedSpec): { udp: number; http: number } =>
+export const containerPorts = (s: ResolvedSpec): { udp: number; http: number } =>
   s.hostNetwork
     ? { udp: s.services.udp.port ?? UDP_PORT, http: s.services.http.port ?? HTTP_PORT }
     : { udp: UDP_PORT, http: HTTP_PORT }
@@ -34,16 +41,16 @@ export const ports = (s: ResolvedSpec): { udp: number; http: number } =>
 export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decisions: Decisions): KubeObject => {
   const { name, namespace } = resource.metadata
   const data: Record<string, string> = { [BOOTSTRAP_ENTRY]: decisions.bootstrap }
-  if (decisions.clusterID !== null) data[CLUSTER_ENTRY] = decisions.clusterID
+  if (decisions.clusterID !== null) data[CLUSTER_ID_ENTRY] = decisions.clusterID
   for (let i = 0; i < Math.max(1, decisions.size); i++)
-    data[`${podName(name, i)}.json`] = text({
+    data[`${podName(name, i)}.json`] = formatConfigJson({
       ...startOptions(s),
       ...memberOptions(name, namespace, i, decisions),
     })
   return {
     apiVersion: 'v1',
     kind: 'ConfigMap',
-    metadata: owned(resource, configName(name), 'replica'),
+    metadata: ownedMetadata(resource, configMapName(name), 'replica'),
     data,
   }
 }
@@ -54,17 +61,18 @@ export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decisions: 
  */
 export const readConfig = (object: KubeObject): ObservedConfig => ({
   bootstrap: object.data?.[BOOTSTRAP_ENTRY] === 'create' ? 'create' : 'join',
-  clusterID: object.data?.[CLUSTER_ENTRY] ?? null,
+  clusterID: object.data?.[CLUSTER_ID_ENTRY] ?? null,
 })
 
 /** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */
 export const configHash = (s: ResolvedSpec): string => {
   // After bootstrap, the operator changes these cluster-wide settings without a restart.
   const { 'allow-private': _, tickets: __, ...rest } = startOptions(s)
-  return fingerprint(text(rest))
+  return fingerprint(formatConfigJson(rest))
 }
 
-const text = (options: Readonly<Record<string, unknown>>): string => `${JSON.stringify(options, null, 2)}\n`
+const formatConfigJson = (options: Readonly<Record<string, unknown>>): string =>
+  `${JSON.stringify(options, null, 2)}\n`
 
 /**
  * True if the image supports `--health-port`. Version 0.1.0 does not, and it rejects unknown options. A tag
@@ -98,8 +106,8 @@ const withDeprecatedNames = (options: ResolvedSpec['options']): ResolvedSpec['op
 
 const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
   ...userOptions(s),
-  'udp-port': ports(s).udp,
-  'http-port': ports(s).http,
+  'udp-port': containerPorts(s).udp,
+  'http-port': containerPorts(s).http,
   ...(hasHealthPort(s) ? { 'health-port': HEALTH_PORT } : {}),
   // The operator connects from outside the pod. The bearer token and the NetworkPolicy protect the port.
   'control-host': '0.0.0.0',
@@ -135,14 +143,19 @@ const memberOptions = (
   'replica-address': replicaAddress(cluster, namespace, ordinal),
   ...(decisions.bootstrap === 'create' && ordinal === 0
     ? { 'initial-members': [`${podName(cluster, 0)}=${replicaAddress(cluster, namespace, 0)}`] }
-    : { join: others(cluster, namespace, ordinal, decisions) }),
+    : { join: otherReplicaAddresses(cluster, namespace, ordinal, decisions) }),
 })
 
 /**
  * Returns the join addresses. The list is never empty, because a replica without join addresses would
  * bootstrap its own cluster.
  */
-const others = (cluster: string, namespace: string, ordinal: number, { size }: { size: number }): string[] =>
+const otherReplicaAddresses = (
+  cluster: string,
+  namespace: string,
+  ordinal: number,
+  { size }: { size: number },
+): string[] =>
   Array.from({ length: Math.max(2, size) }, (_, i) => i)
     .filter((i) => i !== ordinal)
     .map((i) => replicaAddress(cluster, namespace, i))

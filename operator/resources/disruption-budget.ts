@@ -3,15 +3,15 @@
 // after every resize and would block all node drains if it were too high.
 
 import type { KubeObject } from '../api/clients.ts'
-import { identity, owned } from '../api/labels.ts'
+import { ownedMetadata, selectorLabels } from '../api/labels.ts'
 import type { TrackerCluster } from '../api/types.ts'
 
 export const disruptionBudget = (resource: TrackerCluster): KubeObject => ({
   apiVersion: 'policy/v1',
   kind: 'PodDisruptionBudget',
-  metadata: owned(resource, resource.metadata.name, 'replica'),
+  metadata: ownedMetadata(resource, resource.metadata.name, 'replica'),
   spec: {
     maxUnavailable: 1,
-    selector: { matchLabels: identity(resource.metadata.name, 'replica') },
+    selector: { matchLabels: selectorLabels(resource.metadata.name, 'replica') },
   },
 })

@@ -6,7 +6,7 @@ import type { KubeObject } from '../api/clients.ts'
 import { HASH_ANNOTATION } from '../api/labels.ts'
 
 /** Returns the path of the first field that differs, or null if there is no drift. */
-export const difference = (desired: KubeObject, actual: KubeObject): string | null => {
+export const describeDrift = (desired: KubeObject, actual: KubeObject): string | null => {
   if (actual.metadata.annotations?.[HASH_ANNOTATION] !== desired.metadata.annotations?.[HASH_ANNOTATION])
     return `metadata.annotations[${HASH_ANNOTATION}]`
   const { apiVersion: _, kind: __, ...rest } = desired
@@ -17,11 +17,11 @@ const findMismatch = (desired: unknown, actual: unknown, path: string): string |
   if (isEmpty(desired)) return isEmpty(actual) ? null : path
   if (Array.isArray(desired)) {
     if (!Array.isArray(actual) || actual.length !== desired.length) return path
-    return first(desired.map((item, i) => () => findMismatch(item, actual[i], `${path}[${i}]`)))
+    return firstMismatch(desired.map((item, i) => () => findMismatch(item, actual[i], `${path}[${i}]`)))
   }
   if (typeof desired === 'object') {
     if (typeof actual !== 'object' || actual === null || Array.isArray(actual)) return path
-    return first(
+    return firstMismatch(
       Object.entries(desired as object).map(
         ([key, value]) =>
           () =>
@@ -33,10 +33,10 @@ const findMismatch = (desired: unknown, actual: unknown, path: string): string |
       ),
     )
   }
-  return same(desired, actual, path) ? null : path
+  return isSameValue(desired, actual, path) ? null : path
 }
 
-const first = (checks: readonly (() => string | null)[]): string | null => {
+const firstMismatch = (checks: readonly (() => string | null)[]): string | null => {
   for (const check of checks) {
     const found = check()
     if (found !== null) return found
@@ -52,20 +52,20 @@ const isEmpty = (value: unknown): boolean =>
   (Array.isArray(value) && value.length === 0) ||
   (typeof value === 'object' && Object.keys(value as object).length === 0)
 
-const QUANTITIES = /\.(requests|limits)\.[^.]+$|\.sizeLimit$/
+const QUANTITY_PATHS = /\.(requests|limits)\.[^.]+$|\.sizeLimit$/
 
 /**
  * Compares scalars. Quantities are compared by value because the API server normalizes them (1000m to 1,
  * 1024Mi to 1Gi).
  */
-const same = (desired: unknown, actual: unknown, path: string): boolean => {
+const isSameValue = (desired: unknown, actual: unknown, path: string): boolean => {
   if (desired === actual) return true
-  if (!QUANTITIES.test(path)) return false
-  const [a, b] = [quantity(String(desired)), quantity(String(actual))]
+  if (!QUANTITY_PATHS.test(path)) return false
+  const [a, b] = [parseQuantity(String(desired)), parseQuantity(String(actual))]
   return a !== null && a === b
 }
 
-const SUFFIXES: Readonly<Record<string, number>> = {
+const QUANTITY_MULTIPLIERS: Readonly<Record<string, number>> = {
   n: 1e-9,
   u: 1e-6,
   m: 1e-3,
@@ -84,7 +84,7 @@ const SUFFIXES: Readonly<Record<string, number>> = {
   Ei: 2 ** 60,
 }
 
-const quantity = (text: string): number | null => {
+const parseQuantity = (text: string): number | null => {
   const m = /^([+-]?\d+(?:\.\d+)?(?:[eE][+-]?\d+)?)(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|Ei)?$/.exec(text)
-  return m === null ? null : Number(m[1]) * SUFFIXES[m[2] ?? '']!
+  return m === null ? null : Number(m[1]) * QUANTITY_MULTIPLIERS[m[2] ?? '']!
 }

@@ -3,24 +3,31 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import type { ResolvedSpec } from '../api/defaults.ts'
-import { ORDINAL_LABEL, owned, PURPOSE_LABEL } from '../api/labels.ts'
-import { accountName, claimName, jobName, keyName, podName, replicaAddress } from '../api/names.ts'
+import { ORDINAL_LABEL, ownedMetadata, PURPOSE_LABEL } from '../api/labels.ts'
+import {
+  claimName,
+  jobName,
+  keySecretName,
+  podName,
+  replicaAddress,
+  serviceAccountName,
+} from '../api/names.ts'
 import type { JobPurpose } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import type { PodVolume } from './certificates.ts'
 import { DATA_FOLDER, KEY_FOLDER } from './config.ts'
-import { CONTAINER_SECURITY, imageOf, POD_SECURITY, PROGRAM } from './pod.ts'
+import { CONTAINER_SECURITY, imageOf, POD_SECURITY, SKEP_COMMAND } from './pod.ts'
 
 /** Mount path of the backup volume. */
 export const BACKUP_FOLDER = '/backup'
 /** Time limit for a Job. */
 const DEADLINE_SECONDS = 1800
-const ATTEMPTS = 3
+const MAX_JOB_ATTEMPTS = 3
 
 /** The claim and file to restore from. Without `file`, the newest backup is used. */
 export type RestoreSource = { readonly claimName: string; readonly file?: string }
 
-export const job = (
+export const buildJob = (
   resource: TrackerCluster,
   s: ResolvedSpec,
   purpose: JobPurpose,
@@ -28,7 +35,7 @@ export const job = (
   source: RestoreSource | null,
 ): KubeObject => {
   const { name, namespace } = resource.metadata
-  const metadata = owned(resource, jobName(name, purpose, ordinal), 'job')
+  const metadata = ownedMetadata(resource, jobName(name, purpose, ordinal), 'job')
   const jobLabels = { ...metadata.labels, [PURPOSE_LABEL]: purpose, [ORDINAL_LABEL]: String(ordinal) }
   const backup = source === null ? [] : [{ name: 'backup', claim: source.claimName, path: BACKUP_FOLDER }]
   return {
@@ -36,13 +43,13 @@ export const job = (
     kind: 'Job',
     metadata: { ...metadata, labels: jobLabels },
     spec: {
-      backoffLimit: ATTEMPTS - 1,
+      backoffLimit: MAX_JOB_ATTEMPTS - 1,
       activeDeadlineSeconds: DEADLINE_SECONDS,
       template: {
         metadata: { labels: jobLabels },
         spec: jobPod(s, {
           args: argsOf(name, namespace, purpose, ordinal, source),
-          account: s.pod.serviceAccountName ?? accountName(name),
+          account: s.pod.serviceAccountName ?? serviceAccountName(name),
           claims: [{ name: 'data', claim: claimName(name, ordinal), path: DATA_FOLDER }, ...backup],
           secret: null,
         }),
@@ -110,7 +117,7 @@ export const jobPod = (
       name: 'job',
       image: imageOf(s),
       imagePullPolicy: s.image.pullPolicy,
-      command: [...PROGRAM],
+      command: [...SKEP_COMMAND],
       args,
       securityContext: CONTAINER_SECURITY,
       terminationMessagePolicy: 'FallbackToLogsOnError',
@@ -142,6 +149,6 @@ export const jobPod = (
 })
 
 export const keySource = (cluster: string, s: ResolvedSpec): { name: string; key: string } => ({
-  name: s.networkKey.secretName ?? keyName(cluster),
+  name: s.networkKey.secretName ?? keySecretName(cluster),
   key: s.networkKey.key,
 })

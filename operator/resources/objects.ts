@@ -55,7 +55,7 @@ export const desiredObjects = (
     ...decisions.targets.flatMap((target, ordinal) => perReplicaServices(resource, s, ordinal, target)),
     disruptionBudget(resource),
     ...(decisions.startPods ? [statefulSet(resource, s, decisions, existing.volumeTemplate)] : []),
-  ].map(hashed)
+  ].map(withHashAnnotation)
 }
 
 /**
@@ -63,7 +63,7 @@ export const desiredObjects = (
  * annotations are not confidential. It also excludes volume claim templates, which are immutable and are
  * copied from the server's normalized form after the first reconcile.
  */
-export const hashed = (object: KubeObject): KubeObject => {
+export const withHashAnnotation = (object: KubeObject): KubeObject => {
   const { data, spec, ...rest } = object
   const { volumeClaimTemplates: _, ...mutable } = spec ?? {}
   const hashInput = { ...rest, spec: mutable }

@@ -4,27 +4,34 @@
 // node, not by the pod.
 
 import type { ResolvedSpec } from '../api/defaults.ts'
-import { ANNOTATIONS, CONFIG_ANNOTATION, identity, labels } from '../api/labels.ts'
+import { ANNOTATIONS, CONFIG_ANNOTATION, selectorLabels, standardLabels } from '../api/labels.ts'
 import {
-  accountName,
   CONTROL_PORT,
-  configName,
+  configMapName,
   HEALTH_PORT,
-  keyName,
+  keySecretName,
   REPLICA_PORT,
   REPLICA_TLS_PORT,
+  serviceAccountName,
 } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { bytesOf, mebibytes } from '../api/units.ts'
-import { PROCESS_BYTES } from '../api/validate.ts'
+import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
+import { PROCESS_OVERHEAD_BYTES } from '../api/validate.ts'
 import { certificateFlags, certificateMounts, certificateVolumes } from './certificates.ts'
-import { CONFIG_FOLDER, configHash, DATA_FOLDER, hasHealthPort, KEY_FOLDER, ports } from './config.ts'
+import {
+  CONFIG_FOLDER,
+  configHash,
+  containerPorts,
+  DATA_FOLDER,
+  hasHealthPort,
+  KEY_FOLDER,
+} from './config.ts'
 import { xdpAdditions } from './xdp.ts'
 
 /** UID of the image's user. It is numeric so that the kubelet can verify `runAsNonRoot`. */
-const USER = 10001
+const CONTAINER_UID = 10001
 /** Command that runs Skep in the image. */
-export const PROGRAM = ['node', '/app/skep.ts'] as const
+export const SKEP_COMMAND = ['node', '/app/skep.ts'] as const
 
 export const CONTAINER_SECURITY = {
   allowPrivilegeEscalation: false,
@@ -35,15 +42,15 @@ export const CONTAINER_SECURITY = {
 
 export const POD_SECURITY = {
   runAsNonRoot: true,
-  runAsUser: USER,
-  runAsGroup: USER,
-  fsGroup: USER,
+  runAsUser: CONTAINER_UID,
+  runAsGroup: CONTAINER_UID,
+  fsGroup: CONTAINER_UID,
   // Avoids a recursive chown of the volume at every start.
   fsGroupChangePolicy: 'OnRootMismatch',
   seccompProfile: { type: 'RuntimeDefault' },
 } as const
 
-const CPU = '100m'
+const DEFAULT_CPU_REQUEST = '100m'
 
 export const imageOf = ({ image }: ResolvedSpec): string => `${image.repository}:${image.tag}`
 
@@ -58,7 +65,7 @@ export const podTemplate = (
   return {
     metadata: {
       // The operator's labels come last so that user labels cannot remove a pod from its Services.
-      labels: { ...s.pod.labels, ...labels(name, 'replica') },
+      labels: { ...s.pod.labels, ...standardLabels(name, 'replica') },
       annotations: {
         // Keeps the cluster autoscaler from evicting a voter just to scale down its node.
         'cluster-autoscaler.kubernetes.io/safe-to-evict': 'false',
@@ -68,8 +75,8 @@ export const podTemplate = (
       },
     },
     spec: {
-      ...placement(name, s),
-      serviceAccountName: s.pod.serviceAccountName ?? accountName(name),
+      ...schedulingConstraints(name, s),
+      serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(name),
       automountServiceAccountToken: false,
       // Service environment variables could be mistaken for options.
       enableServiceLinks: false,
@@ -86,13 +93,13 @@ export const podTemplate = (
       ...(s.image.pullSecrets.length === 0
         ? {}
         : { imagePullSecrets: s.image.pullSecrets.map((secret) => ({ name: secret })) }),
-      containers: [container(s), ...sidecars],
+      containers: [trackerContainer(s), ...sidecars],
       volumes: [
-        { name: 'config', configMap: { name: configName(name) } },
+        { name: 'config', configMap: { name: configMapName(name) } },
         {
           name: 'key',
           secret: {
-            secretName: s.networkKey.secretName ?? keyName(name),
+            secretName: s.networkKey.secretName ?? keySecretName(name),
             // Readable only by the owner and the pod's fsGroup.
             defaultMode: 0o440,
             items: [{ key: s.networkKey.key, path: 'network.key' }],
@@ -105,9 +112,9 @@ export const podTemplate = (
   }
 }
 
-const container = (s: ResolvedSpec): object => {
-  const { udp, http } = ports(s)
-  const xdp = xdpAdditions(s, USER)
+const trackerContainer = (s: ResolvedSpec): object => {
+  const { udp, http } = containerPorts(s)
+  const xdp = xdpAdditions(s, CONTAINER_UID)
   return {
     name: 'tracker',
     image: imageOf(s),
@@ -124,20 +131,20 @@ const container = (s: ResolvedSpec): object => {
         : [{ name: 'replica-tls', containerPort: REPLICA_TLS_PORT, protocol: 'TCP' }]),
       { name: 'control', containerPort: CONTROL_PORT, protocol: 'TCP' },
     ],
-    resources: resources(s),
+    resources: containerResources(s),
     securityContext: { ...CONTAINER_SECURITY, ...xdp.security },
     // /livez succeeds while the replica waits to join, so that a waiting pod is not killed. The long startup
     // probe allows for log replay. Probes use a dedicated port, which an HTTP flood cannot delay.
-    startupProbe: probe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),
-    livenessProbe: probe(s, '/livez', { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
-    readinessProbe: probe(s, '/readyz', { periodSeconds: 1, failureThreshold: 3, timeoutSeconds: 2 }),
+    startupProbe: httpProbe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),
+    livenessProbe: httpProbe(s, '/livez', { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
+    readinessProbe: httpProbe(s, '/readyz', { periodSeconds: 1, failureThreshold: 3, timeoutSeconds: 2 }),
     // Transfers leadership, then keeps serving until load balancers stop routing here. Datagrams sent to a
     // terminated pod are lost.
     lifecycle: {
       preStop: {
         exec: {
           command: [
-            ...PROGRAM,
+            ...SKEP_COMMAND,
             'ctl',
             'drain',
             '--for',
@@ -159,7 +166,7 @@ const container = (s: ResolvedSpec): object => {
   }
 }
 
-const probe = (s: ResolvedSpec, path: string, times: object): object => ({
+const httpProbe = (s: ResolvedSpec, path: string, times: object): object => ({
   httpGet: { path, port: hasHealthPort(s) ? 'health' : 'http' },
   ...times,
 })
@@ -169,25 +176,27 @@ const probe = (s: ResolvedSpec, path: string, times: object): object => ({
  * maximum size. CPU is requested too, because a container without a request is starved on a busy node and
  * misses heartbeats.
  */
-const resources = (s: ResolvedSpec): object => {
-  const memory = mebibytes((bytesOf(s.memory) ?? 0) + PROCESS_BYTES)
+const containerResources = (s: ResolvedSpec): object => {
+  const memory = formatMebibytes((parseByteQuantity(s.memory) ?? 0) + PROCESS_OVERHEAD_BYTES)
   return {
-    requests: { cpu: CPU, memory, ...s.resources?.requests },
+    requests: { cpu: DEFAULT_CPU_REQUEST, memory, ...s.resources?.requests },
     ...(s.resources?.limits === undefined ? {} : { limits: s.resources.limits }),
   }
 }
 
-const placement = (cluster: string, s: ResolvedSpec): object => {
-  const labelSelector = { matchLabels: identity(cluster, 'replica') }
+const schedulingConstraints = (cluster: string, s: ResolvedSpec): object => {
+  const labelSelector = { matchLabels: selectorLabels(cluster, 'replica') }
   const antiAffinity = { topologyKey: 'kubernetes.io/hostname', labelSelector }
   const { nodes, zones } = s.topologySpread
   const spread = [
-    ...(nodes === 'Preferred' ? [spreadOver('kubernetes.io/hostname', 'ScheduleAnyway', labelSelector)] : []),
+    ...(nodes === 'Preferred'
+      ? [topologySpreadConstraint('kubernetes.io/hostname', 'ScheduleAnyway', labelSelector)]
+      : []),
     ...(zones === 'Preferred'
-      ? [spreadOver('topology.kubernetes.io/zone', 'ScheduleAnyway', labelSelector)]
+      ? [topologySpreadConstraint('topology.kubernetes.io/zone', 'ScheduleAnyway', labelSelector)]
       : []),
     ...(zones === 'Required'
-      ? [spreadOver('topology.kubernetes.io/zone', 'DoNotSchedule', labelSelector)]
+      ? [topologySpreadConstraint('topology.kubernetes.io/zone', 'DoNotSchedule', labelSelector)]
       : []),
   ]
   const affinity =
@@ -206,7 +215,11 @@ const placement = (cluster: string, s: ResolvedSpec): object => {
   }
 }
 
-const spreadOver = (topologyKey: string, whenUnsatisfiable: string, labelSelector: object): object => ({
+const topologySpreadConstraint = (
+  topologyKey: string,
+  whenUnsatisfiable: string,
+  labelSelector: object,
+): object => ({
   maxSkew: 1,
   topologyKey,
   whenUnsatisfiable,

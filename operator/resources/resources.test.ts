@@ -9,11 +9,11 @@ import { withDefaults, withRepository } from '../api/defaults.ts'
 import { HASH_ANNOTATION } from '../api/labels.ts'
 import type { Decisions } from '../api/steps.ts'
 import type { TrackerBackup, TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
-import { backupRun, backupVolume } from './backup.ts'
+import { backupJobOrCronJob, backupVolume } from './backup.ts'
 import { readConfig } from './config.ts'
-import { difference } from './drift.ts'
-import { job } from './jobs.ts'
-import { desiredObjects, type ExistingState, type Generators, hashed } from './objects.ts'
+import { describeDrift } from './drift.ts'
+import { buildJob } from './jobs.ts'
+import { desiredObjects, type ExistingState, type Generators, withHashAnnotation } from './objects.ts'
 import { keysOf } from './secret.ts'
 import { volumeTemplateOf } from './statefulset.ts'
 
@@ -98,7 +98,7 @@ test('specs produce the objects in testdata/objects.txt', async () => {
       const [purpose, ordinal] = [c.args[0] as 'restore' | 'recover' | 'purge', Number(c.args[1])]
       const source =
         purpose === 'restore' ? { claimName: 'backups', file: 'demo-20261121T140501Z.skep' } : null
-      return show(job(resource, s, purpose, ordinal, source), c.options.get('under') ?? '')
+      return show(buildJob(resource, s, purpose, ordinal, source), c.options.get('under') ?? '')
     }
     if (c.command === 'backup') {
       const backup = {
@@ -109,7 +109,7 @@ test('specs produce the objects in testdata/objects.txt', async () => {
       } satisfies TrackerBackup
       const generated = [
         backupVolume(backup),
-        backupRun(backup, cluster({}), withDefaults(given, '0.4.0'), 3),
+        backupJobOrCronJob(backup, cluster({}), withDefaults(given, '0.4.0'), 3),
       ]
       return generated
         .flatMap((o) =>
@@ -223,7 +223,7 @@ test('an unrecognized bootstrap mode is read as join', () => {
 })
 
 test('drift detection ignores server defaults and normalized quantities, but reports changed or removed fields', () => {
-  const desired = hashed({
+  const desired = withHashAnnotation({
     apiVersion: 'apps/v1',
     kind: 'StatefulSet',
     metadata: { name: 'x', labels: { a: '1' } },
@@ -244,14 +244,17 @@ test('drift detection ignores server defaults and normalized quantities, but rep
       added: true,
     },
   }
-  assert.equal(difference(desired, stored), null)
+  assert.equal(describeDrift(desired, stored), null)
   const changed = (spec: object): KubeObject => ({ ...stored, spec: { ...stored.spec, ...spec } })
-  assert.equal(difference(desired, changed({ replicas: 2 })), 'spec.replicas')
-  assert.equal(difference(desired, changed({ list: [...stored.spec.list, { name: 'q' }] })), 'spec.list')
-  assert.equal(difference(desired, changed({ list: [{ name: 'p', port: 2 }] })), 'spec.list[0].port')
+  assert.equal(describeDrift(desired, changed({ replicas: 2 })), 'spec.replicas')
+  assert.equal(describeDrift(desired, changed({ list: [...stored.spec.list, { name: 'q' }] })), 'spec.list')
+  assert.equal(describeDrift(desired, changed({ list: [{ name: 'p', port: 2 }] })), 'spec.list[0].port')
   assert.equal(
-    difference(desired, changed({ resources: { requests: { cpu: '2', memory: '1Gi' } } })),
+    describeDrift(desired, changed({ resources: { requests: { cpu: '2', memory: '1Gi' } } })),
     'spec.resources.requests.cpu',
   )
-  assert.match(difference(hashed({ ...desired, spec: {} }), stored) ?? '', /skep\.dev\/desired/)
+  assert.match(
+    describeDrift(withHashAnnotation({ ...desired, spec: {} }), stored) ?? '',
+    /skep\.dev\/desired/,
+  )
 })

@@ -1,9 +1,9 @@
 // Builds and reads the network key Secret, which holds one key per line with the active key first.
 
 import type { KubeObject } from '../api/clients.ts'
-import { KEY_ENTRY } from '../api/cluster-spec.ts'
-import { owned, PHASE_ANNOTATION, ROTATION_ANNOTATION } from '../api/labels.ts'
-import { keyName } from '../api/names.ts'
+import { NETWORK_KEY_ENTRY } from '../api/cluster-spec.ts'
+import { ownedMetadata, PHASE_ANNOTATION, ROTATION_ANNOTATION } from '../api/labels.ts'
+import { keySecretName } from '../api/names.ts'
 import type { ObservedKey } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 
@@ -20,14 +20,14 @@ export type Keys = {
 export const keySecret = (resource: TrackerCluster, { lines, rotation, phase }: Keys): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Secret',
-  metadata: owned(
+  metadata: ownedMetadata(
     resource,
-    keyName(resource.metadata.name),
+    keySecretName(resource.metadata.name),
     'replica',
     rotation === '' ? {} : { [ROTATION_ANNOTATION]: rotation, [PHASE_ANNOTATION]: phase },
   ),
   type: 'Opaque',
-  data: { [KEY_ENTRY]: btoa(lines.map((line) => `${line}\n`).join('')) },
+  data: { [NETWORK_KEY_ENTRY]: btoa(lines.map((line) => `${line}\n`).join('')) },
 })
 
 const PHASES: readonly string[] = ['Adding', 'Swapping', 'Done'] satisfies ObservedKey['phase'][]

@@ -2,8 +2,8 @@
 // role is bound.
 
 import type { KubeObject } from '../api/clients.ts'
-import { owned } from '../api/labels.ts'
-import { accountName } from '../api/names.ts'
+import { ownedMetadata } from '../api/labels.ts'
+import { serviceAccountName } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
 
 export const serviceAccount = (
@@ -11,6 +11,6 @@ export const serviceAccount = (
 ): KubeObject & { automountServiceAccountToken: false } => ({
   apiVersion: 'v1',
   kind: 'ServiceAccount',
-  metadata: owned(resource, accountName(resource.metadata.name), 'replica'),
+  metadata: ownedMetadata(resource, serviceAccountName(resource.metadata.name), 'replica'),
   automountServiceAccountToken: false,
 })

@@ -8,15 +8,15 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import type { ResolvedService, ResolvedSpec } from '../api/defaults.ts'
-import { identity, ORDINAL_LABEL, owned, POD_LABEL, SCHEME_LABEL } from '../api/labels.ts'
+import { ORDINAL_LABEL, ownedMetadata, POD_LABEL, SCHEME_LABEL, selectorLabels } from '../api/labels.ts'
 import {
   CONTROL_PORT,
-  httpName,
+  httpServiceName,
   perReplicaServiceName,
   podName,
   REPLICA_PORT,
-  replicasName,
-  udpName,
+  replicasServiceName,
+  udpServiceName,
 } from '../api/names.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { HTTP_PORT, UDP_PORT } from './config.ts'
@@ -30,11 +30,11 @@ export const replicasService = (resource: TrackerCluster): KubeObject => {
   return {
     apiVersion: 'v1',
     kind: 'Service',
-    metadata: owned(resource, replicasName(name), 'peers'),
+    metadata: ownedMetadata(resource, replicasServiceName(name), 'peers'),
     spec: {
       clusterIP: 'None',
       publishNotReadyAddresses: true,
-      selector: identity(name, 'replica'),
+      selector: selectorLabels(name, 'replica'),
       ports: [
         { name: 'replica', protocol: 'TCP', port: REPLICA_PORT, targetPort: 'replica' },
         { name: 'control', protocol: 'TCP', port: CONTROL_PORT, targetPort: 'control' },
@@ -44,10 +44,16 @@ export const replicasService = (resource: TrackerCluster): KubeObject => {
 }
 
 export const udpService = (resource: TrackerCluster, s: ResolvedSpec): KubeObject =>
-  clientService(resource, udpName(resource.metadata.name), 'udp', s.services.udp, UDP_PORT)
+  clientService(resource, udpServiceName(resource.metadata.name), 'udp', s.services.udp, UDP_PORT)
 
 export const httpService = (resource: TrackerCluster, s: ResolvedSpec): KubeObject => {
-  const base = clientService(resource, httpName(resource.metadata.name), 'http', s.services.http, HTTP_PORT)
+  const base = clientService(
+    resource,
+    httpServiceName(resource.metadata.name),
+    'http',
+    s.services.http,
+    HTTP_PORT,
+  )
   const labels = { ...base.metadata.labels, ...schemeOf(s, 'http') }
   return { ...base, metadata: { ...base.metadata, labels } }
 }
@@ -73,7 +79,10 @@ export const perReplicaServices = (
     // Do not inherit the shared Service's node port and annotations. A duplicate node port is rejected, and
     // duplicate annotations could take over its host name.
     const { nodePort: _, ...shared } = s.services[part]
-    const service = { ...shared, annotations: numbered(s.services.perReplica.annotations, ordinal) }
+    const service = {
+      ...shared,
+      annotations: withOrdinalSubstituted(s.services.perReplica.annotations, ordinal),
+    }
     const defaultPort = part === 'udp' ? UDP_PORT : HTTP_PORT
     const base = clientService(
       resource,
@@ -82,8 +91,8 @@ export const perReplicaServices = (
       service,
       defaultPort,
     )
-    const metadata = owned(resource, base.metadata.name, `own-${part}`, service.annotations)
-    const selector = { ...identity(name, 'replica'), [POD_LABEL]: podName(name, target) }
+    const metadata = ownedMetadata(resource, base.metadata.name, `own-${part}`, service.annotations)
+    const selector = { ...selectorLabels(name, 'replica'), [POD_LABEL]: podName(name, target) }
     return {
       ...base,
       metadata: {
@@ -94,7 +103,10 @@ export const perReplicaServices = (
     }
   })
 
-const numbered = (annotations: Readonly<Record<string, string>>, ordinal: number): Record<string, string> =>
+const withOrdinalSubstituted = (
+  annotations: Readonly<Record<string, string>>,
+  ordinal: number,
+): Record<string, string> =>
   Object.fromEntries(
     Object.entries(annotations).map(([key, value]) => [key, value.replaceAll('$(ORDINAL)', String(ordinal))]),
   )
@@ -108,10 +120,10 @@ const clientService = (
 ): KubeObject => ({
   apiVersion: 'v1',
   kind: 'Service',
-  metadata: owned(resource, name, part, service.annotations),
+  metadata: ownedMetadata(resource, name, part, service.annotations),
   spec: {
     type: service.type,
-    selector: identity(resource.metadata.name, 'replica'),
+    selector: selectorLabels(resource.metadata.name, 'replica'),
     ports: [
       {
         name: part,
@@ -127,11 +139,11 @@ const clientService = (
     // with source NAT it would return the load balancer's address. Nodes without a ready replica fail the
     // load balancer's health check and get no traffic.
     ...(service.type === 'ClusterIP' ? {} : { externalTrafficPolicy: service.externalTrafficPolicy }),
-    ...(service.type === 'LoadBalancer' ? balancer(service) : {}),
+    ...(service.type === 'LoadBalancer' ? loadBalancerFields(service) : {}),
   },
 })
 
-const balancer = (service: ResolvedService): object => ({
+const loadBalancerFields = (service: ResolvedService): object => ({
   ...(service.loadBalancerClass === undefined ? {} : { loadBalancerClass: service.loadBalancerClass }),
   ...(service.loadBalancerSourceRanges === undefined
     ? {}

@@ -5,29 +5,29 @@
 
 import type { ResolvedSpec } from '../api/defaults.ts'
 import { CONTROL_PORT, PROXIED_PORT, SIDECAR_PORT } from '../api/names.ts'
-import { groupPort } from '../api/units.ts'
+import { multicastGroupPort } from '../api/units.ts'
 import { KEY_FOLDER } from './config.ts'
 import { CONTAINER_SECURITY, imageOf } from './pod.ts'
 
-export const SIDECAR = 'multicast'
+export const SIDECAR_CONTAINER_NAME = 'multicast'
 
 /** The sidecar is mostly idle, but without a request it would be starved on a busy node. */
-const REQUESTS = { cpu: '20m', memory: '96Mi' } as const
+const SIDECAR_RESOURCE_REQUESTS = { cpu: '20m', memory: '96Mi' } as const
 
 /**
  * Derives the IPv6 group by appending the IPv4 group's four bytes to ff15::, as the default groups do.
  * Clusters with different IPv4 groups thus have different IPv6 groups.
  */
-const group6 = (group: string): string => {
+const ipv6GroupOf = (group: string): string => {
   const [address = '', port] = group.split(':')
   const [a = 0, b = 0, c = 0, d = 0] = address.split('.').map(Number)
   return `[ff15::${(a * 256 + b).toString(16)}:${(c * 256 + d).toString(16)}]:${port}`
 }
 
-export const sidecar = (s: ResolvedSpec): object => {
+export const sidecarContainer = (s: ResolvedSpec): object => {
   const { interface: name, group, resources } = s.multicast
   return {
-    name: SIDECAR,
+    name: SIDECAR_CONTAINER_NAME,
     image: imageOf(s),
     imagePullPolicy: s.image.pullPolicy,
     args: [
@@ -36,7 +36,7 @@ export const sidecar = (s: ResolvedSpec): object => {
       '--group',
       group,
       '--group6',
-      group6(group),
+      ipv6GroupOf(group),
       '--replica',
       `127.0.0.1:${PROXIED_PORT}`,
       '--control',
@@ -51,11 +51,11 @@ export const sidecar = (s: ResolvedSpec): object => {
     ],
     // Declared so that the scheduler does not place pods that need the same host ports on one node.
     ports: [
-      { name: 'group', containerPort: groupPort(group), protocol: 'UDP' },
+      { name: 'group', containerPort: multicastGroupPort(group), protocol: 'UDP' },
       { name: 'sidecar', containerPort: SIDECAR_PORT, protocol: 'TCP' },
     ],
     resources: {
-      requests: { ...REQUESTS, ...resources?.requests },
+      requests: { ...SIDECAR_RESOURCE_REQUESTS, ...resources?.requests },
       ...(resources?.limits === undefined ? {} : { limits: resources.limits }),
     },
     securityContext: CONTAINER_SECURITY,

@@ -5,12 +5,12 @@
 
 import type { KubeObject } from '../api/clients.ts'
 import type { ResolvedSpec } from '../api/defaults.ts'
-import { identity, labels, owned, SIZE_ANNOTATION } from '../api/labels.ts'
-import { replicasName } from '../api/names.ts'
+import { ownedMetadata, SIZE_ANNOTATION, selectorLabels, standardLabels } from '../api/labels.ts'
+import { replicasServiceName } from '../api/names.ts'
 import type { Decisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { podTemplate } from './pod.ts'
-import { sidecar } from './sidecar.ts'
+import { sidecarContainer } from './sidecar.ts'
 
 /** Size and storage class of an existing StatefulSet's volume claim template, which is immutable. */
 export type VolumeTemplate = { readonly size: string; readonly className?: string }
@@ -26,23 +26,23 @@ export const statefulSet = (
   return {
     apiVersion: 'apps/v1',
     kind: 'StatefulSet',
-    metadata: owned(resource, name, 'replica', { [SIZE_ANNOTATION]: String(decisions.size) }),
+    metadata: ownedMetadata(resource, name, 'replica', { [SIZE_ANNOTATION]: String(decisions.size) }),
     spec: {
       replicas: decisions.replicas,
-      serviceName: replicasName(name),
+      serviceName: replicasServiceName(name),
       podManagementPolicy: 'Parallel',
       updateStrategy: { type: 'OnDelete' },
       revisionHistoryLimit: 5,
       // Only the operator deletes volumes, after their member has been removed from the Raft configuration.
       // Deleting the StatefulSet by mistake must not delete data.
       persistentVolumeClaimRetentionPolicy: { whenDeleted: 'Retain', whenScaled: 'Retain' },
-      selector: { matchLabels: identity(name, 'replica') },
-      template: podTemplate(resource, s, s.multicast.enabled ? [sidecar(s)] : []),
+      selector: { matchLabels: selectorLabels(name, 'replica') },
+      template: podTemplate(resource, s, s.multicast.enabled ? [sidecarContainer(s)] : []),
       volumeClaimTemplates: [
         {
           apiVersion: 'v1',
           kind: 'PersistentVolumeClaim',
-          metadata: { name: 'data', labels: labels(name, 'replica') },
+          metadata: { name: 'data', labels: standardLabels(name, 'replica') },
           spec: claimSpec(volume),
         },
       ],

@@ -12,9 +12,9 @@ import type { ResolvedSpec } from '../api/defaults.ts'
  */
 const CAPABILITIES = ['BPF', 'NET_ADMIN', 'NET_RAW', 'IPC_LOCK', 'SETUID']
 
-type Additions = { readonly flags: string[]; readonly env: object[]; readonly security: object }
+type XdpContainerAdditions = { readonly flags: string[]; readonly env: object[]; readonly security: object }
 
-export const xdpAdditions = ({ xdp }: ResolvedSpec, user: number): Additions =>
+export const xdpAdditions = ({ xdp }: ResolvedSpec, user: number): XdpContainerAdditions =>
   xdp.interface === undefined
     ? { flags: [], env: [], security: {} }
     : {

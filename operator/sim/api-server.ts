@@ -8,52 +8,52 @@ import { ApiError, CONFLICT, type KubeObject, NOT_FOUND, type WatchedKind } from
 export type Json = Record<string, unknown>
 type Meta = { -readonly [K in keyof KubeObject['metadata']]: KubeObject['metadata'][K] }
 /** A stored object. It is replaced on update, never mutated. */
-export type Stored = KubeObject & { readonly kind: WatchedKind }
+export type StoredObject = KubeObject & { readonly kind: WatchedKind }
 
-export type Change = { readonly type: 'put' | 'gone'; readonly object: Stored }
+export type Change = { readonly type: 'put' | 'gone'; readonly object: StoredObject }
 
 const keyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
 
 /** Kinds with graceful deletion: pods wait for their kubelet, and claims for their pods. */
-const GRACEFUL: readonly string[] = ['Pod', 'PersistentVolumeClaim']
+const GRACEFULLY_DELETED_KINDS: readonly string[] = ['Pod', 'PersistentVolumeClaim']
 
 export class ApiServer {
-  readonly objects = new Map<string, Stored>()
+  readonly objects = new Map<string, StoredObject>()
   readonly log: Change[] = []
-  private version = 0
-  private uids = 0
+  private lastResourceVersion = 0
+  private uidCount = 0
   readonly nowText: () => string
 
   constructor(nowText: () => string) {
     this.nowText = nowText
   }
 
-  get(kind: WatchedKind, namespace: string, name: string): Stored | null {
+  get(kind: WatchedKind, namespace: string, name: string): StoredObject | null {
     return this.objects.get(keyOf(kind, namespace, name)) ?? null
   }
 
-  list(kind: WatchedKind): Stored[] {
+  list(kind: WatchedKind): StoredObject[] {
     return [...this.objects.values()].filter((o) => o.kind === kind)
   }
 
-  create(object: KubeObject): Stored {
+  create(object: KubeObject): StoredObject {
     const { metadata } = object
     if (this.get(object.kind as WatchedKind, metadata.namespace!, metadata.name) !== null)
       throw new ApiError(CONFLICT, `${object.kind} ${metadata.name} already exists`)
     return this.put({
       ...object,
-      metadata: { ...metadata, uid: `u${++this.uids}`, generation: 1, creationTimestamp: this.nowText() },
-    } as Stored)
+      metadata: { ...metadata, uid: `u${++this.uidCount}`, generation: 1, creationTimestamp: this.nowText() },
+    } as StoredObject)
   }
 
   /** Server-side apply by the sole field manager. Does nothing if the object is unchanged. */
-  apply(object: KubeObject): Stored {
+  apply(object: KubeObject): StoredObject {
     const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
     if (existing === null) {
       const { resourceVersion: _, ...metadata } = object.metadata
       return this.create({ ...object, metadata })
     }
-    this.expect(existing, object.metadata)
+    this.checkPreconditions(existing, object.metadata)
     const changed =
       JSON.stringify([object.spec, object.data]) !== JSON.stringify([existing.spec, existing.data])
     const metadata: Meta = {
@@ -70,11 +70,14 @@ export class ApiServer {
       ...object,
       metadata,
       ...(existing.status === undefined ? {} : { status: existing.status }),
-    } as Stored
+    } as StoredObject
     return JSON.stringify(next) === JSON.stringify(existing) ? existing : this.put(next)
   }
 
-  update(object: Stored, change: { status?: object; spec?: Json; metadata?: Partial<Meta> }): Stored {
+  update(
+    object: StoredObject,
+    change: { status?: object; spec?: Json; metadata?: Partial<Meta> },
+  ): StoredObject {
     const existing = this.get(object.kind, object.metadata.namespace!, object.metadata.name)
     if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
     const same = (a: unknown, b: unknown): boolean => a === b || JSON.stringify(a) === JSON.stringify(b)
@@ -93,30 +96,30 @@ export class ApiServer {
         ...change.metadata,
         generation: (existing.metadata.generation ?? 0) + grown,
       },
-    } as Stored
+    } as StoredObject
     const gone =
       next.metadata.deletionTimestamp !== undefined && (next.metadata.finalizers ?? []).length === 0
-    if (gone && !GRACEFUL.includes(next.kind)) {
+    if (gone && !GRACEFULLY_DELETED_KINDS.includes(next.kind)) {
       this.remove(next)
       return next
     }
     return this.put(next)
   }
 
-  patchMetadata(kind: WatchedKind, namespace: string, name: string, patch: Json): Stored {
+  patchMetadata(kind: WatchedKind, namespace: string, name: string, patch: Json): StoredObject {
     const existing = this.get(kind, namespace, name)
     if (existing === null) throw new ApiError(NOT_FOUND, `${kind} ${name} not found`)
     const { resourceVersion, annotations, ...rest } = patch as Json & { annotations?: Json }
-    this.expect(existing, { resourceVersion } as Meta)
+    this.checkPreconditions(existing, { resourceVersion } as Meta)
     const merged: Json = { ...existing.metadata.annotations, ...annotations }
     for (const [key, value] of Object.entries(merged)) if (value === null) delete merged[key]
     return this.update(existing, { metadata: { ...rest, annotations: merged as Record<string, string> } })
   }
 
-  putStatus(object: KubeObject, status: object): Stored {
+  putStatus(object: KubeObject, status: object): StoredObject {
     const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
     if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
-    this.expect(existing, object.metadata)
+    this.checkPreconditions(existing, object.metadata)
     return this.update(existing, { status: JSON.parse(JSON.stringify(status)) as object })
   }
 
@@ -129,30 +132,33 @@ export class ApiServer {
   ): void {
     const existing = this.get(kind, namespace, name)
     if (existing === null) return
-    this.expect(existing, { ...(options.uid === undefined ? {} : { uid: options.uid }) } as Meta)
+    this.checkPreconditions(existing, { ...(options.uid === undefined ? {} : { uid: options.uid }) } as Meta)
     const waits =
-      (GRACEFUL.includes(kind) && !(kind === 'Pod' && options.force === true)) ||
+      (GRACEFULLY_DELETED_KINDS.includes(kind) && !(kind === 'Pod' && options.force === true)) ||
       (existing.metadata.finalizers ?? []).length > 0
     if (!waits) this.remove(existing)
     else if (existing.metadata.deletionTimestamp === undefined)
       this.put({ ...existing, metadata: { ...existing.metadata, deletionTimestamp: this.nowText() } })
   }
 
-  remove(object: Stored): void {
+  remove(object: StoredObject): void {
     const { namespace, name } = object.metadata
     this.objects.delete(keyOf(object.kind, namespace!, name))
-    this.version++
+    this.lastResourceVersion++
     this.log.push({ type: 'gone', object })
   }
 
-  private put(object: Stored): Stored {
-    const next = { ...object, metadata: { ...object.metadata, resourceVersion: String(++this.version) } }
+  private put(object: StoredObject): StoredObject {
+    const next = {
+      ...object,
+      metadata: { ...object.metadata, resourceVersion: String(++this.lastResourceVersion) },
+    }
     this.objects.set(keyOf(object.kind, object.metadata.namespace!, object.metadata.name), next)
     this.log.push({ type: 'put', object: next })
     return next
   }
 
-  private expect(existing: Stored, expected: Partial<Meta>): void {
+  private checkPreconditions(existing: StoredObject, expected: Partial<Meta>): void {
     const { uid, resourceVersion } = expected
     if (uid !== undefined && uid !== existing.metadata.uid)
       throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} has a different UID`)
@@ -164,25 +170,25 @@ export class ApiServer {
 /** An operator's cache: the server's state up to some position in the change log. */
 export class Cache {
   private readonly server: ApiServer
-  private readonly objects = new Map<string, Stored>()
-  private at = 0
+  private readonly objects = new Map<string, StoredObject>()
+  private logPosition = 0
 
   constructor(server: ApiServer) {
     this.server = server
     // A new operator starts with a full list.
     for (const [key, object] of server.objects) this.objects.set(key, object)
-    this.at = server.log.length
+    this.logPosition = server.log.length
   }
 
-  get behind(): number {
-    return this.server.log.length - this.at
+  get unappliedChangeCount(): number {
+    return this.server.log.length - this.logPosition
   }
 
   /** Applies up to `limit` changes from the log. */
-  follow(limit: number, seen: (change: Change) => void): void {
-    const end = Math.min(this.server.log.length, this.at + limit)
-    for (; this.at < end; this.at++) {
-      const change = this.server.log[this.at]!
+  applyChanges(limit: number, seen: (change: Change) => void): void {
+    const end = Math.min(this.server.log.length, this.logPosition + limit)
+    for (; this.logPosition < end; this.logPosition++) {
+      const change = this.server.log[this.logPosition]!
       const { kind, metadata } = change.object
       const key = keyOf(kind, metadata.namespace!, metadata.name)
       if (change.type === 'put') this.objects.set(key, change.object)
@@ -191,11 +197,11 @@ export class Cache {
     }
   }
 
-  get(kind: WatchedKind, namespace: string, name: string): Stored | null {
+  get(kind: WatchedKind, namespace: string, name: string): StoredObject | null {
     return this.objects.get(keyOf(kind, namespace, name)) ?? null
   }
 
-  list(kind: WatchedKind, labels: Readonly<Record<string, string>>): Stored[] {
+  list(kind: WatchedKind, labels: Readonly<Record<string, string>>): StoredObject[] {
     const expected = Object.entries(labels)
     return [...this.objects.values()].filter(
       (o) => o.kind === kind && expected.every(([k, v]) => o.metadata.labels?.[k] === v),

@@ -7,7 +7,7 @@ import { ordinalOf } from '../api/names.ts'
 import type { Plan } from '../api/steps.ts'
 import type { TlsMode, TrackerClusterStatus } from '../api/types.ts'
 import { majority } from '../api/units.ts'
-import { modesOf } from '../resources/certificates.ts'
+import { tlsModesOf } from '../resources/certificates.ts'
 import type { ApiServer } from './api-server.ts'
 import type { RaftGroup } from './raft-group.ts'
 
@@ -51,7 +51,7 @@ export class Invariants {
     this.now = now
   }
 
-  violate(message: string): void {
+  reportViolation(message: string): void {
     this.violation ??= message
   }
 
@@ -61,25 +61,25 @@ export class Invariants {
     const enough = alive >= majority(group.voters().length)
     if (enough) this.lostSinceMs = null
     else this.lostSinceMs ??= this.now()
-    if (group.violation !== null) this.violate(group.violation)
+    if (group.violation !== null) this.reportViolation(group.violation)
     if (this.twoOwners) return
     // Removed, draining and unreachable replicas are exempt from the key checks.
     const communicating = [...group.processes.values()].filter(
       (p) => p.reachable && !p.draining && !group.removed.has(group.diskOf(p)?.memberID ?? ''),
     )
-    const modes = new Map(communicating.map(({ pod }) => [this.modeOf(pod), pod]))
+    const modes = new Map(communicating.map(({ pod }) => [this.tlsModeOf(pod), pod]))
     const [key, certificate] = [modes.get('off'), modes.get('required')]
     if (key !== undefined && certificate !== undefined)
-      this.violate(`${key} has only the network key, but ${certificate} accepts only certificates`)
+      this.reportViolation(`${key} has only the network key, but ${certificate} accepts only certificates`)
     for (const { pod, keys } of communicating)
       for (const other of communicating)
         if (keys.names[0] !== undefined && !other.keys.names.includes(keys.names[0]))
-          this.violate(`${other.pod} does not know the network key that ${pod} uses`)
+          this.reportViolation(`${other.pod} does not know the network key that ${pod} uses`)
   }
 
-  private modeOf(pod: string): TlsMode {
+  private tlsModeOf(pod: string): TlsMode {
     const { args = [] } = (this.server.get('Pod', 'n', pod)?.spec ?? {}) as { args?: readonly string[] }
-    return modesOf(args).replicaTls
+    return tlsModesOf(args).replicaTls
   }
 
   private get status(): TrackerClusterStatus {
@@ -108,21 +108,21 @@ export class Invariants {
   }
 
   /** Checks that a disruptive action is not taken without a quorum. */
-  private quorum(what: string): void {
+  private checkQuorum(what: string): void {
     if (
       this.lostSinceMs !== null &&
       this.now() - this.lostSinceMs > DETECTION_MS &&
       !this.destructionAllowed &&
       !this.hibernated
     )
-      this.violate(`${what} although there has been no majority since ${this.lostSinceMs}`)
+      this.reportViolation(`${what} although there has been no majority since ${this.lostSinceMs}`)
   }
 
   /**
    * Checks that the Services of an unready replica fail over. Skipped if the operator is down (`plan` is
    * null), may not change anything, or has no ready pod to choose.
    */
-  addresses(pods: readonly KubeObject[], plan: Plan | null): void {
+  checkServiceTargets(pods: readonly KubeObject[], plan: Plan | null): void {
     const ready = pods.filter((p) => isReady(p) && p.metadata.deletionTimestamp === undefined)
     const exempt = plan === null || ready.length === 0 || INACTIVE_REASONS.includes(plan.reason)
     for (const service of this.server.list('Service')) {
@@ -131,7 +131,9 @@ export class Invariants {
       if (exempt || target === undefined || ready.some((p) => p.metadata.name === target))
         this.unreadySince.delete(name)
       else if (this.now() - (this.unreadySince.get(name) ?? this.now()) > MAX_FAILOVER_MS)
-        this.violate(`${name} selected the unready pod ${target} for ${MAX_FAILOVER_MS / 1000} seconds`)
+        this.reportViolation(
+          `${name} selected the unready pod ${target} for ${MAX_FAILOVER_MS / 1000} seconds`,
+        )
       else if (!this.unreadySince.has(name)) this.unreadySince.set(name, this.now())
     }
   }
@@ -146,14 +148,14 @@ export class Invariants {
     if (before === undefined || after === before.replicas) return
     this.count('set size')
     if (after > before.replicas || this.destructionAllowed || this.hibernated) return
-    this.quorum('the StatefulSet shrinks')
+    this.checkQuorum('the StatefulSet shrinks')
     if (after < before.replicas - 1)
-      this.violate(`the StatefulSet shrinks from ${before.replicas} to ${after} in one step`)
+      this.reportViolation(`the StatefulSet shrinks from ${before.replicas} to ${after} in one step`)
     const gone = this.group.members.find(
       (m) => (ordinalOf('t', m.name) ?? 0) >= after && ordinalOf('t', m.name)! < before.replicas,
     )
     if (gone !== undefined)
-      this.violate(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a member`)
+      this.reportViolation(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a member`)
   }
 
   beforeDelete(kind: string, name: string, options: { uid?: string; force?: boolean }): void {
@@ -173,7 +175,7 @@ export class Invariants {
     const disk = uid === undefined ? null : (this.group.disks.get(uid) ?? null)
     const voters = this.group.voters()
     if (voters.length === 1 && disk?.memberID === voters[0]!.id && this.now() - this.faultMs > DETECTION_MS)
-      this.violate(`claim ${name} of the only voter is deleted`)
+      this.reportViolation(`claim ${name} of the only voter is deleted`)
   }
 
   private checkPodDeletion(name: string, uid: string | undefined): void {
@@ -183,13 +185,13 @@ export class Invariants {
     const voters = group.voters()
     const alive = group.aliveVoters(this.now())
     if (!alive.some((m) => m.id === id)) return
-    this.quorum(`pod ${name} is deleted`)
+    this.checkQuorum(`pod ${name} is deleted`)
     if (voters.length === 1 || this.now() - this.faultMs < DETECTION_MS) return
     if (alive.length - 1 < majority(voters.length))
-      this.violate(`pod ${name} is deleted: ${alive.length - 1} of ${voters.length} voters are left`)
-    const lagging = alive.find((m) => m.id !== id && group.last - group.match(m.id, this.now()) > 2000)
+      this.reportViolation(`pod ${name} is deleted: ${alive.length - 1} of ${voters.length} voters are left`)
+    const lagging = alive.find((m) => m.id !== id && group.last - group.matchIndexOf(m.id, this.now()) > 2000)
     if (lagging !== undefined)
-      this.violate(`pod ${name} is deleted while voter ${lagging.name} lacks entries`)
+      this.reportViolation(`pod ${name} is deleted while voter ${lagging.name} lacks entries`)
   }
 
   /**
@@ -200,18 +202,20 @@ export class Invariants {
     const { group } = this
     const disk = uid === undefined ? null : (group.disks.get(uid) ?? null)
     if (disk === null || !group.members.some((m) => m.id === disk.memberID)) return
-    this.quorum(`claim ${name} is deleted`)
+    this.checkQuorum(`claim ${name} is deleted`)
     if (this.now() - this.faultMs < DETECTION_MS) return
     const member = group.members.find((m) => m.id === disk.memberID)!
-    if (group.alive(member.id, this.now()) !== null)
-      this.violate(`claim ${name} of the live member ${member.id} is deleted`)
+    if (group.liveProcessOf(member.id, this.now()) !== null)
+      this.reportViolation(`claim ${name} of the live member ${member.id} is deleted`)
     if (!member.voter) return
-    const kept = group.voters().filter((m) => m.id !== member.id && this.holds(m.id)).length
+    const kept = group.voters().filter((m) => m.id !== member.id && this.anyVolumeHoldsMember(m.id)).length
     if (kept < majority(group.voters().length))
-      this.violate(`claim ${name} is deleted: ${kept} of ${group.voters().length} voters still have a volume`)
+      this.reportViolation(
+        `claim ${name} is deleted: ${kept} of ${group.voters().length} voters still have a volume`,
+      )
   }
 
-  private holds(id: string): boolean {
+  private anyVolumeHoldsMember(id: string): boolean {
     return this.server
       .list('PersistentVolumeClaim')
       .some(

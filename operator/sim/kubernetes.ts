@@ -8,7 +8,7 @@ import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
 import { CLUSTER_LABEL, ORDINAL_LABEL, PART_LABEL, PURPOSE_LABEL } from '../api/labels.ts'
 import { claimName, ordinalOf, podName } from '../api/names.ts'
 import { fingerprint, rfc3339 } from '../api/units.ts'
-import type { ApiServer, Json, Stored } from './api-server.ts'
+import type { ApiServer, Json, StoredObject } from './api-server.ts'
 import type { Process, RaftGroup } from './raft-group.ts'
 
 type Node = { up: boolean; lostMs: number }
@@ -21,8 +21,8 @@ type Container = {
 }
 
 /** Time after a node failure until its pods become unready, and until they are evicted. */
-const NOT_READY_MS = 8000
-const EVICTED_MS = 40_000
+const NOT_READY_AFTER_MS = 8000
+const EVICT_AFTER_MS = 40_000
 
 export class Kubernetes {
   readonly nodes = new Map<string, Node>()
@@ -31,7 +31,7 @@ export class Kubernetes {
   private readonly random: Random
   private readonly containers = new Map<string, Container>()
   private readonly claimNodes = new Map<string, string>()
-  private readonly jobEnds = new Map<string, number>()
+  private readonly jobEndTimesMs = new Map<string, number>()
   private readonly revisions = new WeakMap<Json, string>()
   private readonly keyNames = new Map<string, string>()
   /** True if a volume is bound to the node where it was first used. */
@@ -50,16 +50,16 @@ export class Kubernetes {
     this.nowMs = nowMs
     const parts = [
       () => this.random.chance(0.7) && this.syncStatefulSets(),
-      () => this.random.chance(0.8) && this.schedule(),
-      () => this.kubelets(),
-      () => this.random.chance(0.7) && this.claims(),
-      () => this.jobs(),
+      () => this.random.chance(0.8) && this.schedulePods(),
+      () => this.runKubelets(),
+      () => this.random.chance(0.7) && this.syncClaims(),
+      () => this.syncJobs(),
       () => this.random.chance(0.3) && this.collectGarbage(),
     ]
     for (const part of this.random.shuffle(parts)) part()
   }
 
-  pods(): Stored[] {
+  pods(): StoredObject[] {
     return this.server.list('Pod').filter((p) => p.metadata.labels?.[PART_LABEL] === 'replica')
   }
 
@@ -77,7 +77,7 @@ export class Kubernetes {
     for (const pod of this.pods()) if (nodeOf(pod) === node) this.setReachable(pod, false)
   }
 
-  heal(node: string): void {
+  healNode(node: string): void {
     this.nodes.get(node)!.up = true
     for (const p of [...this.group.processes.values()]) {
       const pod = this.server.get('Pod', 'n', p.pod)
@@ -87,13 +87,13 @@ export class Kubernetes {
     }
   }
 
-  private setReachable(pod: Stored, is: boolean): void {
+  private setReachable(pod: StoredObject, is: boolean): void {
     const p = this.group.processes.get(pod.metadata.uid!)
     if (p !== undefined) p.reachable = is
   }
 
   /** Crashes the pod's process. The pod remains. */
-  kill(pod: Stored, exitCode: number): void {
+  kill(pod: StoredObject, exitCode: number): void {
     this.group.processes.delete(pod.metadata.uid!)
     const c = this.containers.get(pod.metadata.uid!)
     if (c !== undefined) Object.assign(c, { exitCode, retryMs: this.nowMs + 1000 })
@@ -130,7 +130,7 @@ export class Kubernetes {
     return revision
   }
 
-  private createClaim(set: Stored, ordinal: number): void {
+  private createClaim(set: StoredObject, ordinal: number): void {
     const labels = { [CLUSTER_LABEL]: set.metadata.name, [PART_LABEL]: 'replica' }
     const metadata = { name: claimName(set.metadata.name, ordinal), namespace: 'n', labels }
     this.server.create({
@@ -141,7 +141,7 @@ export class Kubernetes {
     })
   }
 
-  private createPod(set: Stored, name: string, revision: string, template: Json): void {
+  private createPod(set: StoredObject, name: string, revision: string, template: Json): void {
     const { metadata, spec } = template as { metadata: { labels: Record<string, string> }; spec: Json }
     const containers = spec.containers as { image: string; args: string[] }[]
     const owner = {
@@ -165,11 +165,11 @@ export class Kubernetes {
     })
   }
 
-  private claimOf(pod: Stored): Stored | null {
+  private claimOf(pod: StoredObject): StoredObject | null {
     return this.server.get('PersistentVolumeClaim', 'n', `data-${pod.metadata.name}`)
   }
 
-  private schedule(): void {
+  private schedulePods(): void {
     for (const pod of this.pods()) {
       if (nodeOf(pod) !== '' || pod.metadata.deletionTimestamp !== undefined) continue
       const claim = this.claimOf(pod)
@@ -197,7 +197,7 @@ export class Kubernetes {
     }
   }
 
-  private kubelets(): void {
+  private runKubelets(): void {
     const uids = new Set(this.pods().map((p) => p.metadata.uid!))
     // The kubelet kills the process of a force-deleted pod once its node is reachable.
     for (const p of [...this.group.processes.values()])
@@ -206,19 +206,19 @@ export class Kubernetes {
       const node = this.nodes.get(nodeOf(pod))
       if (node === undefined) {
         if (pod.metadata.deletionTimestamp !== undefined) this.server.remove(pod)
-      } else if (node.up) this.kubelet(pod)
-      else this.lostPod(pod, this.nowMs - node.lostMs)
+      } else if (node.up) this.runKubelet(pod)
+      else this.handleLostPod(pod, this.nowMs - node.lostMs)
     }
   }
 
-  private lostPod(pod: Stored, forMs: number): void {
-    if (forMs > EVICTED_MS && pod.metadata.deletionTimestamp === undefined)
+  private handleLostPod(pod: StoredObject, forMs: number): void {
+    if (forMs > EVICT_AFTER_MS && pod.metadata.deletionTimestamp === undefined)
       this.server.delete('Pod', 'n', pod.metadata.name, {})
     const now = this.server.get('Pod', 'n', pod.metadata.name)
-    if (forMs > NOT_READY_MS && now !== null) this.readiness(now, false)
+    if (forMs > NOT_READY_AFTER_MS && now !== null) this.setReadiness(now, false)
   }
 
-  private readiness(pod: Stored, ready: boolean): void {
+  private setReadiness(pod: StoredObject, ready: boolean): void {
     const status = pod.status as { conditions?: { type: string; status: string }[] }
     const before = status.conditions?.find((c) => c.type === 'Ready')
     const desired = ready ? 'True' : 'False'
@@ -227,41 +227,41 @@ export class Kubernetes {
     this.server.update(pod, { status: { ...status, conditions: [condition] } })
   }
 
-  private kubelet(pod: Stored): void {
+  private runKubelet(pod: StoredObject): void {
     const uid = pod.metadata.uid!
     const c = this.containers.get(uid)!
     const process = this.group.processes.get(uid)
     if (pod.metadata.deletionTimestamp !== undefined) {
-      this.stop(pod, c, process)
+      this.stopContainer(pod, c, process)
       return
     }
     if (process === undefined) {
-      if (this.nowMs >= c.retryMs) this.start(pod, c)
+      if (this.nowMs >= c.retryMs) this.startContainer(pod, c)
       return
     }
     if (this.nowMs >= c.keysMs) this.readKeys(process, c)
-    this.readiness(pod, this.group.readyAt(process, this.nowMs))
+    this.setReadiness(pod, this.group.isReadyAt(process, this.nowMs))
   }
 
   /** Models the preStop hook: transfers leadership and keeps serving for a while. */
-  private stop(pod: Stored, c: Container, process: Process | undefined): void {
+  private stopContainer(pod: StoredObject, c: Container, process: Process | undefined): void {
     c.endMs ??= this.nowMs + this.random.between(500, 4000)
     if (process !== undefined && !process.draining) {
       process.draining = true
       const self = this.group.diskOf(process)?.memberID
       const candidates = this.group
         .voters()
-        .filter((m) => m.id !== self && this.group.alive(m.id, this.nowMs)?.draining === false)
+        .filter((m) => m.id !== self && this.group.liveProcessOf(m.id, this.nowMs)?.draining === false)
       if (self === this.group.leader && candidates[0] !== undefined && this.group.pending === null)
         this.group.handleRequest(process, this.nowMs, { kind: 'transfer', ids: [candidates[0].id] })
     }
-    this.readiness(pod, false)
+    this.setReadiness(pod, false)
     if (this.nowMs < c.endMs) return
     this.group.processes.delete(pod.metadata.uid!)
     this.server.remove(this.server.get('Pod', 'n', pod.metadata.name)!)
   }
 
-  private start(pod: Stored, c: Container): void {
+  private startContainer(pod: StoredObject, c: Container): void {
     const { name, uid } = pod.metadata
     const image = (pod.spec as { image: string }).image
     const waiting = (reason: string): void => {
@@ -333,7 +333,7 @@ export class Kubernetes {
       })
   }
 
-  private claims(): void {
+  private syncClaims(): void {
     for (const claim of this.server.list('PersistentVolumeClaim')) {
       if (claim.metadata.deletionTimestamp === undefined) continue
       const used = this.pods().some(
@@ -345,12 +345,12 @@ export class Kubernetes {
     }
   }
 
-  private jobs(): void {
+  private syncJobs(): void {
     for (const job of this.server.list('Job')) {
       const uid = job.metadata.uid!
       if (job.status !== undefined) continue
-      const end = this.jobEnds.get(uid) ?? this.nowMs + this.random.between(500, 5000)
-      this.jobEnds.set(uid, end)
+      const end = this.jobEndTimesMs.get(uid) ?? this.nowMs + this.random.between(500, 5000)
+      this.jobEndTimesMs.set(uid, end)
       if (this.nowMs < end) continue
       const claim = this.server.get(
         'PersistentVolumeClaim',
@@ -383,4 +383,5 @@ export class Kubernetes {
   }
 }
 
-export const nodeOf = (pod: Stored): string => (pod.spec as { nodeName?: string } | undefined)?.nodeName ?? ''
+export const nodeOf = (pod: StoredObject): string =>
+  (pod.spec as { nodeName?: string } | undefined)?.nodeName ?? ''

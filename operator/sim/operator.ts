@@ -33,26 +33,27 @@ export type SimEnvironment = {
   trace(line: string): void
 }
 
-const KEY = 'TrackerCluster/n/t'
+const CLUSTER_QUEUE_KEY = 'TrackerCluster/n/t'
 
 export class Operator {
   readonly context: ReconcileContext
-  private readonly s: SimEnvironment
+  private readonly environment: SimEnvironment
   private readonly cache: Cache
   private readonly queue = newQueue({ firstMs: 500, maxMs: 10_000 })
   private readonly fingerprints = new Map<string, string>()
-  private keys = 0
+  private generatedKeyCount = 0
   last: Plan | null = null
   reconciles = 0
 
   constructor(s: SimEnvironment) {
-    this.s = s
+    this.environment = s
     this.cache = new Cache(s.server)
     this.context = {
       api: apiOf(s, this.cache),
       members: membersOf(s),
       nowMs: s.nowMs,
-      generateKey: () => `${String(++this.keys).padStart(8, '0')}-${s.random.nextUint32()}-`.padEnd(40, 'k'),
+      generateKey: () =>
+        `${String(++this.generatedKeyCount).padStart(8, '0')}-${s.random.nextUint32()}-`.padEnd(40, 'k'),
       issueCertificate: (_purpose, names, kept) => ({
         ca: kept?.ca ?? 'authority',
         caKey: kept?.caKey ?? 'key',
@@ -64,32 +65,32 @@ export class Operator {
       version: '1.2.0',
       clusterStates: new Map(),
     }
-    this.queue.add(KEY, s.nowMs())
+    this.queue.add(CLUSTER_QUEUE_KEY, s.nowMs())
   }
 
   /** Delivers some pending changes to the caches, and runs a reconcile if one is due. */
   async tick(lag: number): Promise<void> {
-    const { random } = this.s
-    if (this.cache.behind > 0 && !random.chance(lag)) {
+    const { random } = this.environment
+    if (this.cache.unappliedChangeCount > 0 && !random.chance(lag)) {
       const maxChanges = random.chance(0.8) ? Number.POSITIVE_INFINITY : random.between(1, 4)
-      this.cache.follow(maxChanges, (change) => {
+      this.cache.applyChanges(maxChanges, (change) => {
         for (const key of keysToReconcile(change.object.kind, change, this.fingerprints))
-          this.queue.add(key, this.s.nowMs())
+          this.queue.add(key, this.environment.nowMs())
       })
     }
-    const key = this.queue.take(this.s.nowMs())
+    const key = this.queue.take(this.environment.nowMs())
     if (key === null) return
     this.reconciles++
     try {
       const result = await reconcile(this.context, 'n', 't')
       this.last = result?.plan ?? null
       if (result !== null && result.plan.step.kind !== 'none')
-        this.s.trace(`${result.plan.reason}: ${result.plan.message}`)
-      this.queue.done(key, result === null ? null : this.s.nowMs() + result.plan.requeueAfterMs)
+        this.environment.trace(`${result.plan.reason}: ${result.plan.message}`)
+      this.queue.done(key, result === null ? null : this.environment.nowMs() + result.plan.requeueAfterMs)
     } catch (error) {
       if (error instanceof Crash) throw error
-      this.s.trace(`failed: ${(error as Error).message}`)
-      this.queue.failed(key, this.s.nowMs(), random.nextFraction())
+      this.environment.trace(`failed: ${(error as Error).message}`)
+      this.queue.failed(key, this.environment.nowMs(), random.nextFraction())
     }
   }
 }

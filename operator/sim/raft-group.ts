@@ -5,7 +5,7 @@
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { MemberResponse } from '../api/clients.ts'
 import type { MemberReport, RaftMember } from '../api/observed.ts'
-import { majority, oddUpTo } from '../api/units.ts'
+import { largestOddAtMost, majority } from '../api/units.ts'
 
 /** Contents of a volume, or null if it is empty. */
 export type Disk = { clusterID: string; memberID: string; match: number; term: number } | null
@@ -24,20 +24,20 @@ export type Process = {
 }
 
 export type Member = { readonly id: string; readonly name: string; voter: boolean }
-type Pending = {
+type PendingMembershipChange = {
   readonly doneMs: number
   /** The membership after the change, or null if the voters do not change. */
   readonly next: readonly Member[] | null
   readonly apply: (nowMs: number) => void
 }
 
-const CAUGHT_UP = 256
+const MAX_CAUGHT_UP_LAG_ENTRIES = 256
 /** Failure detection timeout: the heartbeat interval times the number of missed heartbeats. */
-const DEAD_MS = 2000
+const FAILURE_DETECTION_MS = 2000
 /** Duration of an election after the failure is detected. */
 const ELECTION_MS = 1500
 /** Startup time during which a new process does not respond. */
-const START_MS = 1000
+const PROCESS_STARTUP_MS = 1000
 
 export class RaftGroup {
   readonly disks = new Map<string, Disk>()
@@ -51,14 +51,14 @@ export class RaftGroup {
   last = 0
   /** Highest index acknowledged to clients. Entries up to it must never be lost. */
   acked = 0
-  pending: Pending | null = null
+  pending: PendingMembershipChange | null = null
   violation: string | null = null
   /** Number of clusters bootstrapped so far. More than one is a violation. */
   bootstraps = 0
   private readonly lastContact = new Map<string, number>()
   private readonly lastFollowedMs = new Map<string, number>()
   private silentSinceMs: number | null = null
-  private ids = 100
+  private idCounter = 100
   private readonly random: Random
 
   constructor(random: Random) {
@@ -70,11 +70,11 @@ export class RaftGroup {
   }
 
   /** Returns the running, reachable process with this member ID, or null if there is none. */
-  alive(id: string, nowMs: number): Process | null {
+  liveProcessOf(id: string, nowMs: number): Process | null {
     for (const p of this.processes.values())
       if (
         p.reachable &&
-        nowMs - p.startedMs >= START_MS &&
+        nowMs - p.startedMs >= PROCESS_STARTUP_MS &&
         this.diskOf(p)?.memberID === id &&
         this.diskOf(p)?.clusterID === this.clusterID
       )
@@ -87,11 +87,11 @@ export class RaftGroup {
   }
 
   aliveVoters(nowMs: number): Member[] {
-    return this.voters().filter((m) => this.alive(m.id, nowMs) !== null)
+    return this.voters().filter((m) => this.liveProcessOf(m.id, nowMs) !== null)
   }
 
-  match(id: string, nowMs: number): number {
-    const p = this.alive(id, nowMs)
+  matchIndexOf(id: string, nowMs: number): number {
+    const p = this.liveProcessOf(id, nowMs)
     return p === null ? 0 : (this.diskOf(p)?.match ?? 0)
   }
 
@@ -100,7 +100,7 @@ export class RaftGroup {
     this.bootstrapOrJoin(nowMs)
     this.elect(nowMs)
     if (this.leader === null) return
-    const leader = this.alive(this.leader, nowMs)
+    const leader = this.liveProcessOf(this.leader, nowMs)
     if (leader === null) return
     this.replicate(nowMs)
     if (this.pending !== null && nowMs >= this.pending.doneMs && this.canCommit(this.pending, nowMs)) {
@@ -116,24 +116,28 @@ export class RaftGroup {
   }
 
   /** A joint consensus change needs a majority of both the old and the new voters. */
-  private canCommit({ next }: Pending, nowMs: number): boolean {
+  private canCommit({ next }: PendingMembershipChange, nowMs: number): boolean {
     return this.hasQuorum(nowMs) && (next === null || this.quorumOf(next, nowMs))
   }
 
   private bootstrapOrJoin(nowMs: number): void {
     for (const p of this.processes.values()) {
-      if (this.diskOf(p) !== null || nowMs - p.startedMs < START_MS || !p.reachable) continue
-      if (p.mayCreate) this.create(p)
-      else if (this.leader !== null && this.alive(this.leader, nowMs) !== null && this.pending === null)
+      if (this.diskOf(p) !== null || nowMs - p.startedMs < PROCESS_STARTUP_MS || !p.reachable) continue
+      if (p.mayCreate) this.createCluster(p)
+      else if (
+        this.leader !== null &&
+        this.liveProcessOf(this.leader, nowMs) !== null &&
+        this.pending === null
+      )
         this.join(p, nowMs)
     }
   }
 
-  private create(p: Process): void {
+  private createCluster(p: Process): void {
     this.bootstraps++
     if (this.bootstraps > 1) this.violation = `a second cluster was bootstrapped by ${p.pod}`
     this.clusterID = `c${this.bootstraps}`
-    const id = String(++this.ids)
+    const id = String(++this.idCounter)
     this.members = [{ id, name: p.pod, voter: true }]
     this.term = 1
     this.leader = id
@@ -143,8 +147,8 @@ export class RaftGroup {
 
   private join(p: Process, nowMs: number): void {
     const named = this.members.filter((m) => m.name === p.pod)
-    if (named.some((m) => this.alive(m.id, nowMs) !== null) || !this.hasQuorum(nowMs)) return
-    const id = String(++this.ids)
+    if (named.some((m) => this.liveProcessOf(m.id, nowMs) !== null) || !this.hasQuorum(nowMs)) return
+    const id = String(++this.idCounter)
     this.pending = {
       doneMs: nowMs + this.random.between(50, 800),
       next: null,
@@ -164,27 +168,27 @@ export class RaftGroup {
     const up = this.aliveVoters(nowMs)
     if (
       this.leader !== null &&
-      this.alive(this.leader, nowMs) !== null &&
+      this.liveProcessOf(this.leader, nowMs) !== null &&
       up.length >= majority(this.voters().length)
     ) {
       this.silentSinceMs = null
       return
     }
     this.silentSinceMs ??= nowMs
-    if (nowMs - this.silentSinceMs < DEAD_MS + ELECTION_MS) {
-      if (nowMs - this.silentSinceMs >= DEAD_MS) this.leader = null
+    if (nowMs - this.silentSinceMs < FAILURE_DETECTION_MS + ELECTION_MS) {
+      if (nowMs - this.silentSinceMs >= FAILURE_DETECTION_MS) this.leader = null
       return
     }
     this.leader = null
     if (up.length < majority(this.voters().length)) return
     const best = up.sort(
-      (a, b) => this.match(b.id, nowMs) - this.match(a.id, nowMs) || (a.name < b.name ? 1 : -1),
+      (a, b) => this.matchIndexOf(b.id, nowMs) - this.matchIndexOf(a.id, nowMs) || (a.name < b.name ? 1 : -1),
     )[0]!
-    this.lead(best.id, nowMs)
+    this.becomeLeader(best.id, nowMs)
   }
 
-  private lead(id: string, nowMs: number): void {
-    const match = this.match(id, nowMs)
+  private becomeLeader(id: string, nowMs: number): void {
+    const match = this.matchIndexOf(id, nowMs)
     if (match < this.acked)
       this.violation = `${this.acked - match} acknowledged entries are lost: leader ${id} has ${match} of ${this.acked}`
     this.leader = id
@@ -197,7 +201,7 @@ export class RaftGroup {
   private replicate(nowMs: number): void {
     this.last += this.random.between(0, 20)
     for (const m of this.members) {
-      const p = this.alive(m.id, nowMs)
+      const p = this.liveProcessOf(m.id, nowMs)
       if (p === null) continue
       this.lastContact.set(m.id, nowMs)
       const disk = this.diskOf(p)!
@@ -209,10 +213,10 @@ export class RaftGroup {
         disk.match +
           Math.max(40, Math.ceil(behind * (m.id === this.leader ? 1 : this.random.nextFraction()))),
       )
-      if (behind <= CAUGHT_UP) this.lastFollowedMs.set(m.id, nowMs)
+      if (behind <= MAX_CAUGHT_UP_LAG_ENTRIES) this.lastFollowedMs.set(m.id, nowMs)
     }
     const have = this.voters()
-      .map((m) => this.match(m.id, nowMs))
+      .map((m) => this.matchIndexOf(m.id, nowMs))
       .sort((a, b) => b - a)
     this.acked = Math.max(this.acked, have[majority(have.length) - 1] ?? 0)
   }
@@ -222,23 +226,23 @@ export class RaftGroup {
    * replaced only after its successor has caught up.
    */
   private replaceLostMembers(nowMs: number): void {
-    for (const m of this.members.filter((o) => !o.voter && this.alive(o.id, nowMs) !== null)) {
-      const lost = this.members.find((o) => o.name === m.name && this.alive(o.id, nowMs) === null)
-      if (lost === undefined || (lost.voter && !this.caughtUp(m, nowMs))) continue
+    for (const m of this.members.filter((o) => !o.voter && this.liveProcessOf(o.id, nowMs) !== null)) {
+      const lost = this.members.find((o) => o.name === m.name && this.liveProcessOf(o.id, nowMs) === null)
+      if (lost === undefined || (lost.voter && !this.isCaughtUp(m, nowMs))) continue
       const next = this.members
         .filter((o) => o.id !== lost.id)
         .map((o) => (o.id === m.id ? { ...o, voter: lost.voter } : o))
-      if (this.quorumOf(next, nowMs)) this.change(next, nowMs)
+      if (this.quorumOf(next, nowMs)) this.beginMembershipChange(next, nowMs)
       return
     }
   }
 
   private quorumOf(members: readonly Member[], nowMs: number): boolean {
     const voters = members.filter((m) => m.voter)
-    return voters.filter((m) => this.alive(m.id, nowMs) !== null).length >= majority(voters.length)
+    return voters.filter((m) => this.liveProcessOf(m.id, nowMs) !== null).length >= majority(voters.length)
   }
 
-  private change(members: readonly Member[], nowMs: number): void {
+  private beginMembershipChange(members: readonly Member[], nowMs: number): void {
     if (this.pending !== null) this.violation = 'two concurrent membership changes'
     this.pending = {
       doneMs: nowMs + this.random.between(50, 800),
@@ -246,7 +250,7 @@ export class RaftGroup {
       apply: (now) => {
         // The change commits once the new voters have its entry, and therefore all earlier entries.
         for (const m of members.filter((o) => o.voter)) {
-          const p = this.alive(m.id, now)
+          const p = this.liveProcessOf(m.id, now)
           if (p !== null) this.diskOf(p)!.match = this.last
         }
         const gone = this.members.filter((m) => !members.some((o) => o.id === m.id))
@@ -259,8 +263,11 @@ export class RaftGroup {
     }
   }
 
-  private caughtUp(m: Member, nowMs: number): boolean {
-    return this.alive(m.id, nowMs) !== null && this.last - this.match(m.id, nowMs) <= CAUGHT_UP
+  private isCaughtUp(m: Member, nowMs: number): boolean {
+    return (
+      this.liveProcessOf(m.id, nowMs) !== null &&
+      this.last - this.matchIndexOf(m.id, nowMs) <= MAX_CAUGHT_UP_LAG_ENTRIES
+    )
   }
 
   /** Handles a control request to this process as the tracker would. */
@@ -291,39 +298,39 @@ export class RaftGroup {
     switch (request.kind) {
       case 'promote': {
         if (who.every((m) => m.voter)) return done('already a voter')
-        if (who.some((m) => !m.voter && !this.caughtUp(m, nowMs))) return rejected('not caught up')
-        return this.take(voting(request.ids, true), nowMs)
+        if (who.some((m) => !m.voter && !this.isCaughtUp(m, nowMs))) return rejected('not caught up')
+        return this.tryMembershipChange(voting(request.ids, true), nowMs)
       }
       case 'demote': {
         if (who.every((m) => !m.voter)) return done('already a learner')
         if (who.some((m) => m.id === self)) return retry('transferring leadership first')
-        return this.take(voting(request.ids, false), nowMs)
+        return this.tryMembershipChange(voting(request.ids, false), nowMs)
       }
       case 'transfer': {
         const to = who[0]!
         if (to.id === self) return done('already the leader')
-        if (!to.voter || !this.caughtUp(to, nowMs)) return rejected('the target cannot become leader now')
+        if (!to.voter || !this.isCaughtUp(to, nowMs)) return rejected('the target cannot become leader now')
         // The target catches up before it starts its election.
-        const disk = this.diskOf(this.alive(to.id, nowMs)!)!
+        const disk = this.diskOf(this.liveProcessOf(to.id, nowMs)!)!
         disk.match = this.last
-        this.lead(to.id, nowMs)
+        this.becomeLeader(to.id, nowMs)
         return done('leadership transferred')
       }
       case 'remove':
-        return this.removal(who[0]!, self, nowMs)
+        return this.handleRemoval(who[0]!, self, nowMs)
     }
   }
 
-  private removal(m: Member, self: string, nowMs: number): MemberResponse {
+  private handleRemoval(m: Member, self: string, nowMs: number): MemberResponse {
     const rest = this.members.filter((o) => o.id !== m.id).map((o) => ({ ...o }))
     if (rest.length === 0) return { kind: 'rejected', message: 'the only member' }
     const voters = rest.filter((o) => o.voter)
-    const promotable = rest.filter((o) => !o.voter && this.caughtUp(o, nowMs))
-    if (!m.voter) return this.take(rest, nowMs)
+    const promotable = rest.filter((o) => !o.voter && this.isCaughtUp(o, nowMs))
+    if (!m.voter) return this.tryMembershipChange(rest, nowMs)
     if (voters.length > 0 && m.id === self) {
-      const to = voters.find((o) => this.caughtUp(o, nowMs))
+      const to = voters.find((o) => this.isCaughtUp(o, nowMs))
       if (to === undefined) return { kind: 'rejected', message: 'no voter can become leader' }
-      this.lead(to.id, nowMs)
+      this.becomeLeader(to.id, nowMs)
       return { kind: 'retry', message: 'transferring leadership first' }
     }
     if (voters.length % 2 === 0 && promotable[0] !== undefined) promotable[0].voter = true
@@ -331,18 +338,18 @@ export class RaftGroup {
       return { kind: 'rejected', message: 'the only voter, and no learner has caught up' }
     else if (voters.length % 2 === 0) {
       const back = voters.filter((o) => o.id !== self)
-      const dead = back.find((o) => this.alive(o.id, nowMs) === null) ?? back.at(-1)
+      const dead = back.find((o) => this.liveProcessOf(o.id, nowMs) === null) ?? back.at(-1)
       if (dead !== undefined) dead.voter = false
     }
-    return this.take(rest, nowMs)
+    return this.tryMembershipChange(rest, nowMs)
   }
 
-  private take(members: readonly Member[], nowMs: number): MemberResponse {
+  private tryMembershipChange(members: readonly Member[], nowMs: number): MemberResponse {
     const voters = members.filter((m) => m.voter).length
-    if (voters !== oddUpTo(voters)) return { kind: 'rejected', message: `${voters} voters` }
+    if (voters !== largestOddAtMost(voters)) return { kind: 'rejected', message: `${voters} voters` }
     if (!this.quorumOf(members, nowMs))
       return { kind: 'rejected', message: 'too few voters would remain alive' }
-    this.change(members, nowMs)
+    this.beginMembershipChange(members, nowMs)
     return { kind: 'done', message: 'done' }
   }
 
@@ -377,9 +384,9 @@ export class RaftGroup {
     const disk = this.diskOf(p)
     const joined = disk !== null
     const isLeader = joined && disk.memberID === this.leader
-    const led = this.leader !== null && this.alive(this.leader, nowMs) !== null && p.reachable
+    const led = this.leader !== null && this.liveProcessOf(this.leader, nowMs) !== null && p.reachable
     const removed = joined && this.removed.has(disk.memberID)
-    const ready = this.readyAt(p, nowMs)
+    const ready = this.isReadyAt(p, nowMs)
     return {
       name: p.pod,
       version: p.version,
@@ -418,13 +425,13 @@ export class RaftGroup {
       name: m.name,
       voter: m.voter,
       lag:
-        isLeader && this.alive(m.id, nowMs) !== null
-          ? Math.max(0, this.last - this.match(m.id, nowMs))
+        isLeader && this.liveProcessOf(m.id, nowMs) !== null
+          ? Math.max(0, this.last - this.matchIndexOf(m.id, nowMs))
           : null,
       lastContactMsAgo: isLeader && this.lastContact.has(m.id) ? nowMs - this.lastContact.get(m.id)! : null,
-      replaces: lost !== undefined && this.alive(lost.id, nowMs) === null ? lost.id : '0',
+      replaces: lost !== undefined && this.liveProcessOf(lost.id, nowMs) === null ? lost.id : '0',
       diskFailing: false,
-      draining: this.alive(m.id, nowMs)?.draining ?? false,
+      draining: this.liveProcessOf(m.id, nowMs)?.draining ?? false,
     }
   }
 
@@ -432,7 +439,7 @@ export class RaftGroup {
    * Models GET /readyz: the replica was caught up within the last ten seconds and is neither removed nor
    * draining.
    */
-  readyAt(p: Process, nowMs: number): boolean {
+  isReadyAt(p: Process, nowMs: number): boolean {
     const disk = this.diskOf(p)
     if (disk === null || this.removed.has(disk.memberID) || p.draining) return false
     return nowMs - (this.lastFollowedMs.get(disk.memberID) ?? Number.NEGATIVE_INFINITY) < 10_000

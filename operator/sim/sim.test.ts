@@ -6,20 +6,20 @@ import { before, test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
 import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, Simulation, simulate } from './simulation.ts'
 
-const SEEDS = 2
+const SEED_COUNT = 2
 /** Distance between the tested crash points. */
-const STRIDE = 200
+const CRASH_POINT_STRIDE = 200
 const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 
-test(`${SEEDS} seeds keep all invariants, converge and then stop writing`, async () => {
-  for (let seed = 1; seed <= SEEDS; seed++) {
+test(`${SEED_COUNT} seeds keep all invariants, converge and then stop writing`, async () => {
+  for (let seed = 1; seed <= SEED_COUNT; seed++) {
     const { violation } = await simulate({ seed })
     assert.equal(violation, null, `seed ${seed}: ${violation}\n${reproCommand(seed)}`)
   }
 })
 
 test('the scripted lifecycle completes safely with a crash at sampled writes', async () => {
-  for (let at = 1; ; at += STRIDE) {
+  for (let at = 1; ; at += CRASH_POINT_STRIDE) {
     const o = await simulate({
       seed: 1,
       noFaults: true,

@@ -35,7 +35,7 @@ const main = async (): Promise<number> => {
   ]
   const print = (text: string): void => void process.stdout.write(`${text}\n`)
   const startMs = performance.now()
-  if (values.crashes) return crashes(print)
+  if (values.crashes) return runCrashPoints(print)
   const all: Outcome[] = []
   for (let seed = from; seed < from + seeds; seed++) {
     const outcome = await simulate({
@@ -49,7 +49,7 @@ const main = async (): Promise<number> => {
         `FAILED  seed ${seed}: ${outcome.violation}\n        npm run sim -- operator --seeds 1 --from ${seed} --fault-seconds ${faultSeconds} --trace`,
       )
   }
-  for (const line of summary(all)) print(line)
+  for (const line of summarizeOutcomes(all)) print(line)
   const failed = all.filter((o) => o.violation !== null).length
   print(
     `operator sim: ${all.length - failed} passed, ${failed} failed (${((performance.now() - startMs) / 1000).toFixed(1)} s)`,
@@ -60,7 +60,7 @@ const main = async (): Promise<number> => {
 /**
  * Runs the scripted lifecycle once per crash point, until a run finishes without reaching its crash point.
  */
-const crashes = async (print: (text: string) => void): Promise<number> => {
+const runCrashPoints = async (print: (text: string) => void): Promise<number> => {
   let failed = 0
   for (let at = 1; ; at++) {
     const o = await simulate({
@@ -80,7 +80,7 @@ const crashes = async (print: (text: string) => void): Promise<number> => {
   }
 }
 
-const summary = (all: readonly Outcome[]): string[] => {
+const summarizeOutcomes = (all: readonly Outcome[]): string[] => {
   const total = (of: (o: Outcome) => number): number => all.reduce((n, o) => n + of(o), 0)
   const merged = (of: (o: Outcome) => ReadonlyMap<string, number>): string => {
     const counts = new Map<string, number>()

@@ -5,8 +5,8 @@
 import { Random } from '@skep/testing/sim/random.ts'
 import { ORDINAL_LABEL, POD_LABEL } from '../api/labels.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
-import { oddUpTo, rfc3339 } from '../api/units.ts'
-import { ApiServer, Crash, type Faults, type Stored } from './api-server.ts'
+import { largestOddAtMost, rfc3339 } from '../api/units.ts'
+import { ApiServer, Crash, type Faults, type StoredObject } from './api-server.ts'
 import { Invariants } from './invariants.ts'
 import { Kubernetes, nodeOf } from './kubernetes.ts'
 import { Operator, type SimEnvironment } from './operator.ts'
@@ -55,23 +55,23 @@ const START_MS = Date.parse('2026-01-03T12:00:00Z')
  */
 const CONVERGENCE_TIMEOUT_MS = 900_000
 /** The idle phase begins after this many ticks without a write, or after the maximum number of ticks. */
-const QUIET_TICKS = 20
-const MAX_TICKS = 200
+const REQUIRED_QUIET_TICKS = 20
+const MAX_SETTLE_TICKS = 200
 /** Length of the idle phase. */
-const IDLE_MS = 120_000
+const IDLE_PHASE_MS = 120_000
 /**
  * Returns the maximum number of reconciles in the idle phase: one per ten seconds, or per two with
  * per-replica Services, plus some slack.
  */
 const maxIdleReconciles = (hasPerReplicaServices: boolean): number =>
-  IDLE_MS / (hasPerReplicaServices ? 2000 : 10_000) + 6
+  IDLE_PHASE_MS / (hasPerReplicaServices ? 2000 : 10_000) + 6
 /** Maximum average write rate per simulated second. A higher rate indicates a hot loop. */
 const MAX_WRITES_PER_SECOND = 6
 
-const CONFIRMATION = 'I accept losing what only the lost replicas had'
+const RECOVERY_CONFIRMATION = 'I accept losing what only the lost replicas had'
 
 export class Simulation {
-  private readonly o: SimOptions
+  private readonly options: SimOptions
   private readonly random: Random
   private nowMs = START_MS
   readonly server: ApiServer
@@ -87,10 +87,10 @@ export class Simulation {
   private crashes = 0
   private downUntilMs = 0
   private readonly counts = new Map<string, number>()
-  private healMs: { at: number; heal: () => void }[] = []
+  private scheduledHeals: { at: number; heal: () => void }[] = []
 
   constructor(o: SimOptions) {
-    this.o = o
+    this.options = o
     this.random = new Random(o.seed)
     this.server = new ApiServer(() => rfc3339(this.nowMs))
     this.group = new RaftGroup(this.random.fork())
@@ -116,21 +116,21 @@ export class Simulation {
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerCluster',
       metadata: { name: 't', namespace: 'n', annotations: {} },
-      spec: o.specChanges?.[0]?.spec ?? this.firstSpec(),
+      spec: o.specChanges?.[0]?.spec ?? this.initialSpec(),
     })
     this.operator = new Operator(this.environment)
   }
 
   private log(line: string): void {
-    this.o.trace?.(`${((this.nowMs - START_MS) / 1000).toFixed(2).padStart(8)} ${line}`)
+    this.options.trace?.(`${((this.nowMs - START_MS) / 1000).toFixed(2).padStart(8)} ${line}`)
   }
 
   private nextCrash(): number {
-    if (this.o.noFaults === true || this.o.crashAt !== undefined) return Number.POSITIVE_INFINITY
+    if (this.options.noFaults === true || this.options.crashAt !== undefined) return Number.POSITIVE_INFINITY
     return this.random.chance(0.6) ? this.random.between(1, 40) : Number.POSITIVE_INFINITY
   }
 
-  private firstSpec(): Record<string, unknown> {
+  private initialSpec(): Record<string, unknown> {
     const retention = this.random.pick(['Retain', 'Delete'])
     return {
       replicas: this.random.pick([1, 3, 3, 5]),
@@ -138,7 +138,7 @@ export class Simulation {
       image: { tag: '1.2.0' },
       rollout: { surge: this.random.chance(0.3), settleSeconds: this.random.pick([0, 2, 5]) },
       storage: { retention },
-      services: { perReplica: { enabled: this.o.seed % 2 === 0 } },
+      services: { perReplica: { enabled: this.options.seed % 2 === 0 } },
     }
   }
 
@@ -148,7 +148,7 @@ export class Simulation {
   }
 
   async run(): Promise<Outcome> {
-    const faultMs = (this.o.faultSeconds ?? 180) * 1000
+    const faultMs = (this.options.faultSeconds ?? 180) * 1000
     const faultsEndMs = START_MS + faultMs
     let convergedMs: number | null = null
     while (this.nowMs < faultsEndMs && this.invariants.violation === null) {
@@ -164,17 +164,17 @@ export class Simulation {
       break
     }
     if (this.invariants.violation === null && convergedMs === null)
-      this.invariants.violate(
-        `not converged ${CONVERGENCE_TIMEOUT_MS / 1000} seconds after the last fault: ${this.divergence()}`,
+      this.invariants.reportViolation(
+        `not converged ${CONVERGENCE_TIMEOUT_MS / 1000} seconds after the last fault: ${this.describeDivergence()}`,
       )
     if (this.invariants.violation === null) await this.checkIdle()
-    if (this.invariants.violation === null && this.o.noFaults !== true && this.random.chance(0.3))
+    if (this.invariants.violation === null && this.options.noFaults !== true && this.random.chance(0.3))
       await this.deleteAndRecreate()
     const seconds = (this.nowMs - START_MS) / 1000
     if (this.invariants.violation === null && this.invariants.writes > seconds * MAX_WRITES_PER_SECOND)
-      this.invariants.violate(`${this.invariants.writes} writes in ${seconds} seconds: a hot loop`)
+      this.invariants.reportViolation(`${this.invariants.writes} writes in ${seconds} seconds: a hot loop`)
     return {
-      seed: this.o.seed,
+      seed: this.options.seed,
       violation: this.invariants.violation,
       convergedSeconds: convergedMs === null ? null : convergedMs / 1000,
       reconciles: this.reconciles + this.operator.reconciles,
@@ -188,22 +188,23 @@ export class Simulation {
   /** Runs the idle phase: after convergence, the operator must not write for two minutes. */
   private async checkIdle(): Promise<void> {
     // Let late effects of the last fault play out first. An endless loop is caught below.
-    for (let quiet = 0, i = 0; quiet < QUIET_TICKS && i < MAX_TICKS; i++) {
+    for (let quiet = 0, i = 0; quiet < REQUIRED_QUIET_TICKS && i < MAX_SETTLE_TICKS; i++) {
       const before = this.invariants.writes
       await this.tick(0)
       quiet = this.invariants.writes === before ? quiet + 1 : 0
     }
     const [writes, passes] = [this.invariants.writes, this.operator.reconciles]
-    const until = this.nowMs + IDLE_MS
+    const until = this.nowMs + IDLE_PHASE_MS
     while (this.nowMs < until) await this.tick(0)
     const wrote = this.invariants.writes - writes
-    if (wrote > 0) this.invariants.violate(`${wrote} writes although nothing has changed`)
+    if (wrote > 0) this.invariants.reportViolation(`${wrote} writes although nothing has changed`)
     const reconciles = this.operator.reconciles - passes
     if (reconciles > maxIdleReconciles(this.hasPerReplicaServices()))
-      this.invariants.violate(
-        `${reconciles} reconciles in ${IDLE_MS / 1000} seconds although nothing has changed`,
+      this.invariants.reportViolation(
+        `${reconciles} reconciles in ${IDLE_PHASE_MS / 1000} seconds although nothing has changed`,
       )
-    if (!this.hasConverged()) this.invariants.violate(`diverged after converging: ${this.divergence()}`)
+    if (!this.hasConverged())
+      this.invariants.reportViolation(`diverged after converging: ${this.describeDivergence()}`)
   }
 
   /**
@@ -221,23 +222,24 @@ export class Simulation {
     const overlap = this.random.chance(0.5)
     const gone = (): boolean =>
       server.get('TrackerCluster', 'n', 't') === null && (overlap || this.kubernetes.pods().length === 0)
-    if (!(await this.until(gone))) return this.invariants.violate('the deleted resource still exists')
+    if (!(await this.runUntil(gone)))
+      return this.invariants.reportViolation('the deleted resource still exists')
     const left = server.list('PersistentVolumeClaim').length
     if (storage?.retention === 'Delete') {
-      if (left > 0) this.invariants.violate(`${left} volumes are left`)
+      if (left > 0) this.invariants.reportViolation(`${left} volumes are left`)
       return
     }
-    if (left !== claims) return this.invariants.violate(`${left} of ${claims} volumes are left`)
+    if (left !== claims) return this.invariants.reportViolation(`${left} of ${claims} volumes are left`)
     const { id, bootstraps } = { id: group.clusterID, bootstraps: group.bootstraps }
     server.create({ ...before, metadata: { name: 't', namespace: 'n', annotations: {} } })
     this.log('RECREATED')
-    if (!(await this.until(() => this.operator.last !== null && this.hasConverged())))
-      this.invariants.violate(`not converged after recreation: ${this.divergence()}`)
+    if (!(await this.runUntil(() => this.operator.last !== null && this.hasConverged())))
+      this.invariants.reportViolation(`not converged after recreation: ${this.describeDivergence()}`)
     if (group.clusterID !== id || group.bootstraps !== bootstraps)
-      this.invariants.violate('recreation produced a different cluster')
+      this.invariants.reportViolation('recreation produced a different cluster')
   }
 
-  private async until(is: () => boolean): Promise<boolean> {
+  private async runUntil(is: () => boolean): Promise<boolean> {
     const end = this.nowMs + CONVERGENCE_TIMEOUT_MS
     while (this.nowMs < end && this.invariants.violation === null) {
       await this.tick(0.1)
@@ -251,7 +253,7 @@ export class Simulation {
     this.kubernetes.tick(this.nowMs)
     this.group.tick(this.nowMs)
     this.invariants.tick()
-    this.invariants.addresses(
+    this.invariants.checkServiceTargets(
       this.kubernetes.pods(),
       this.nowMs >= this.downUntilMs ? this.operator.last : null,
     )
@@ -283,7 +285,7 @@ export class Simulation {
     this.reconciles += this.operator.reconciles
     this.downUntilMs = this.nowMs + this.random.between(0, 8000)
     this.faults.crashAfter = this.nextCrash()
-    if (this.o.noFaults !== true && this.random.chance(0.3))
+    if (this.options.noFaults !== true && this.random.chance(0.3))
       this.staleOperator = {
         operator: this.operator,
         untilMs: this.nowMs + this.random.between(2000, 15_000),
@@ -295,14 +297,15 @@ export class Simulation {
 
   private injectFaults(): void {
     const seconds = (this.nowMs - START_MS) / 1000
-    for (const w of this.o.specChanges ?? [])
+    for (const w of this.options.specChanges ?? [])
       if (w.at > seconds - TICK_MS / 1000 && w.at <= seconds)
         this.updateSpec(w.spec ?? {}, w.annotations ?? {})
-    for (const h of this.healMs.filter((x) => x.at <= this.nowMs)) h.heal()
-    this.healMs = this.healMs.filter((x) => x.at > this.nowMs)
-    if (this.o.noFaults === true) return
-    if (this.o.specChanges === undefined && this.random.chance(TICK_MS / 20_000)) this.randomSpecChange()
-    if (this.random.chance(TICK_MS / 25_000)) this.drawFault()
+    for (const h of this.scheduledHeals.filter((x) => x.at <= this.nowMs)) h.heal()
+    this.scheduledHeals = this.scheduledHeals.filter((x) => x.at > this.nowMs)
+    if (this.options.noFaults === true) return
+    if (this.options.specChanges === undefined && this.random.chance(TICK_MS / 20_000))
+      this.randomSpecChange()
+    if (this.random.chance(TICK_MS / 25_000)) this.injectRandomFault()
     this.requestRecovery()
   }
 
@@ -336,7 +339,7 @@ export class Simulation {
     random.pick(changes)()
   }
 
-  private drawFault(): void {
+  private injectRandomFault(): void {
     const { random, kubernetes, server } = this
     const pods = kubernetes.pods()
     if (pods.length === 0) return
@@ -360,11 +363,11 @@ export class Simulation {
   private loseNode(node: string, forMs: number): void {
     if (node === '' || !this.kubernetes.nodes.get(node)!.up) return
     this.kubernetes.loseNode(node)
-    this.healMs.push({
+    this.scheduledHeals.push({
       at: this.nowMs + forMs,
       heal: () => {
         this.log(`HEAL ${node}`)
-        this.kubernetes.heal(node)
+        this.kubernetes.healNode(node)
       },
     })
   }
@@ -382,8 +385,8 @@ export class Simulation {
     }
     if (group.pending !== null || group.voters().length < 3) return false
     return group.voters().every(({ id }) => {
-      const p = group.alive(id, this.nowMs)
-      return p !== null && stays(p) && group.match(id, this.nowMs) >= group.acked
+      const p = group.liveProcessOf(id, this.nowMs)
+      return p !== null && stays(p) && group.matchIndexOf(id, this.nowMs) >= group.acked
     })
   }
 
@@ -434,16 +437,17 @@ export class Simulation {
     if (intact * 2 > group.voters().length) return
     const recorded = (server.get('TrackerCluster', 'n', 't')?.status as { clusterID?: string } | undefined)
       ?.clusterID
-    if (recorded !== undefined) this.updateSpec({}, { 'skep.dev/recover': `${recorded} ${CONFIRMATION}` })
+    if (recorded !== undefined)
+      this.updateSpec({}, { 'skep.dev/recover': `${recorded} ${RECOVERY_CONFIRMATION}` })
   }
 
   private stopFaults(): void {
     this.log('PEACE')
     this.staleOperator = null
-    for (const h of this.healMs) h.heal()
-    this.healMs = []
+    for (const h of this.scheduledHeals) h.heal()
+    this.scheduledHeals = []
     Object.assign(this.faults, { failures: 0, crashAfter: Number.POSITIVE_INFINITY })
-    if (this.o.specChanges === undefined) {
+    if (this.options.specChanges === undefined) {
       const spec = this.server.get('TrackerCluster', 'n', 't')!.spec as { image: { tag: string } }
       const tag = spec.image.tag === 'bad' ? '1.2.1' : spec.image.tag
       this.updateSpec({ paused: false, hibernated: false, image: { tag } }, { 'skep.dev/allow-skew': tag })
@@ -453,14 +457,14 @@ export class Simulation {
   // Convergence checks
 
   private hasConverged(): boolean {
-    return this.divergence() === ''
+    return this.describeDivergence() === ''
   }
 
   /**
    * Returns why the cluster has not converged, or '' if both the ground truth and the operator's status match
    * the spec.
    */
-  private divergence(): string {
+  private describeDivergence(): string {
     const { server, group } = this
     const resource = server.get('TrackerCluster', 'n', 't')
     if (resource === null) return ''
@@ -487,9 +491,10 @@ export class Simulation {
       return `${own.length} per-replica Services`
     const away = own.find((s) => !s.metadata.name.endsWith(targetOf(s).replace(/^t/, '')))
     if (away !== undefined) return `${away.metadata.name} selects ${targetOf(away)}`
-    const voters = oddUpTo(Math.min(replicas, maxVoters))
+    const voters = largestOddAtMost(Math.min(replicas, maxVoters))
     if (group.voters().length !== voters) return `${group.voters().length} voters`
-    if (group.members.some((m) => group.alive(m.id, this.nowMs) === null)) return 'members that are not alive'
+    if (group.members.some((m) => group.liveProcessOf(m.id, this.nowMs) === null))
+      return 'members that are not alive'
     const ready = (resource.status as { conditions: { type: string; status: string }[] }).conditions.find(
       (c) => c.type === 'Ready',
     )
@@ -497,7 +502,7 @@ export class Simulation {
   }
 }
 
-const targetOf = (service: Stored): string =>
+const targetOf = (service: StoredObject): string =>
   (service.spec as { selector: Record<string, string> }).selector[POD_LABEL] ?? '-'
 
 /** A scripted lifecycle, used to test a crash at each of the operator's writes. */

@@ -6,13 +6,13 @@ import { test } from 'node:test'
 import * as v from 'valibot'
 import {
   applyDefaults,
-  assumed,
-  defaulted,
-  integer,
+  integerInRange,
   optional,
   required,
   STRING,
   STRING_MAP,
+  withDefault,
+  withImplicitDefault,
 } from '../../operator/api/schema.ts'
 import { structuralSchema } from './crd.ts'
 import { findOutdatedFiles, generateFilesWithoutHelm } from './generate.ts'
@@ -22,8 +22,8 @@ test('generated files are up to date (run `npm run generate -- manifests` to upd
 })
 
 const LIMITS_SCHEMA = v.object({
-  count: defaulted(integer(1, 9), 3, 'Count.'),
-  labels: assumed(STRING_MAP, {}, 'Labels.'),
+  count: withDefault(integerInRange(1, 9), 3, 'Count.'),
+  labels: withImplicitDefault(STRING_MAP, {}, 'Labels.'),
 })
 const SPEC_SCHEMA = v.object({
   name: required(STRING, 'Name.'),

@@ -9,7 +9,7 @@ import { parseMilliseconds } from '@skep/cli/options/values.ts'
 import { skepCommand } from '@skep/cli/terminal/shell-quote.ts'
 import type { DiscoveredCluster } from '../multicast/common/discovery-client.ts'
 import { currentLinks } from '../multicast/common/links.ts'
-import { DISCOVER_KEYS, TABLE } from '../multicast/common/options.ts'
+import { DISCOVER_KEYS, OPTION_TABLE } from '../multicast/common/options.ts'
 import { discoverTrackers } from '../multicast/discovery/discover.ts'
 
 /** Default timeout. It outlasts an election, during which no sidecar responds. */
@@ -19,13 +19,13 @@ const MAX_TIMEOUT_MS = 600_000
 export async function discoverCommand(args: string[]): Promise<number> {
   const command = addFlags(
     newCommand('skep discover', 'Find trackers on the local network, by multicast.'),
-    TABLE,
+    OPTION_TABLE,
     DISCOVER_KEYS,
   )
     .option('--timeout <duration>', 'How long to wait for the first response.', DEFAULT_TIMEOUT)
     .option('--json', 'Print JSON: an array of clusters.')
   await command.parseAsync(args, { from: 'user' })
-  const { config } = resolveConfig(command, TABLE, process.env)
+  const { config } = resolveConfig(command, OPTION_TABLE, process.env)
   const { timeout, json } = command.opts<{ timeout: string; json?: true }>()
   const timeoutMs = parseMilliseconds(timeout)
   if (timeoutMs === null || timeoutMs <= 0 || timeoutMs > MAX_TIMEOUT_MS)

@@ -23,7 +23,7 @@ import {
   connectionOptionsOf,
 } from './swarms/connection-options.ts'
 import { swarmJson } from './swarms/json.ts'
-import { matchesPublication, publishedText, publishRequest } from './swarms/publication.ts'
+import { formatPublishResult, matchesPublication, publishRequest } from './swarms/publication.ts'
 
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
@@ -177,7 +177,7 @@ async function publishFile(
         matchesRequest,
         magnet,
       })
-      const { summary, swarm, seeder } = publishedText(request, response)
+      const { summary, swarm, seeder } = formatPublishResult(request, response)
       for (const line of [summary, seeder, swarm]) if (!lines.includes(line)) lines.push(line)
     }
     if (json !== true) process.stdout.write(`${lines.join('\n')}\n  ${magnet}\n`)

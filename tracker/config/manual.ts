@@ -3,7 +3,7 @@
 import { writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { renderOptionTables } from '@skep/cli/options/manual.ts'
-import { TABLE } from './table.ts'
+import { OPTION_TABLE } from './table.ts'
 
 /** Returns the complete text of docs/reference/configuration.md. */
 export function configurationDocument(): string {
@@ -39,14 +39,14 @@ export function configurationDocument(): string {
     '',
     '| deprecated | use |',
     '| --- | --- |',
-    ...Object.entries(TABLE.aliases?.options ?? {}).map(
+    ...Object.entries(OPTION_TABLE.aliases?.options ?? {}).map(
       ([old, current]) => `| \`--${old}\` | \`--${current}\` |`,
     ),
-    ...Object.entries(TABLE.aliases?.removed ?? {}).map(
+    ...Object.entries(OPTION_TABLE.aliases?.removed ?? {}).map(
       ([old, explanation]) => `| \`--${old}\` | No effect: ${explanation}. |`,
     ),
   ]
-  return `${[...lines, ...renderOptionTables(TABLE), ...deprecated].join('\n')}\n`
+  return `${[...lines, ...renderOptionTables(OPTION_TABLE), ...deprecated].join('\n')}\n`
 }
 
 if (process.argv[1] === fileURLToPath(import.meta.url))

@@ -17,7 +17,7 @@ import fc from 'fast-check'
 import * as v from 'valibot'
 import { configurationDocument } from './manual.ts'
 import { OPTIONS } from './options.ts'
-import { addConfigFlags, CONFIG_KEYS, configOf, TABLE } from './table.ts'
+import { addConfigFlags, CONFIG_KEYS, configOf, OPTION_TABLE } from './table.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
 import { hasPeers, replicaAddressOf } from './validation.ts'
 
@@ -25,7 +25,7 @@ const completion = (shell: string): string =>
   completionOf(shell, {
     commands: [['tracker', 'run one']],
     commandsWithOptions: ['start', 'tracker'],
-    table: TABLE,
+    table: OPTION_TABLE,
     extraFlags: { start: [{ flag: 'replicas', description: "a cluster's [size]" }] },
     subcommands: { ctl: ['status', '--json'] },
   })
@@ -37,21 +37,21 @@ const provided = (some: Partial<Inputs>): Inputs => ({
   file: null,
   ...some,
 })
-const file = (text: string): Inputs['file'] => ({ path: 'skep.yaml', text })
+const yamlFile = (text: string): Inputs['file'] => ({ path: 'skep.yaml', text })
 
-function config(some: Partial<Inputs>): TrackerConfig {
-  const layered = mergeLayers(TABLE, provided(some))
+function configFrom(some: Partial<Inputs>): TrackerConfig {
+  const layered = mergeLayers(OPTION_TABLE, inputsWith(some))
   assert.ok(layered.ok, layered.ok ? '' : layered.errors.join('\n'))
   return layered.config
 }
 
 function errorsOf(some: Partial<Inputs>): readonly string[] {
-  const layered = mergeLayers(TABLE, provided(some))
+  const layered = mergeLayers(OPTION_TABLE, inputsWith(some))
   return layered.ok ? [] : layered.errors
 }
 
 /** Parses a command line as `skep tracker` does. */
-function flags(...args: string[]): TrackerConfig {
+function configFromFlags(...args: string[]): TrackerConfig {
   const command = addConfigFlags(newCommand('skep tracker', ''))
   command.parse(args, { from: 'user' })
   return configOf(command, {}).config
@@ -61,11 +61,11 @@ test('precedence is flag, then environment variable, then file, then default', (
   const all = {
     flags: new Map<ConfigKey, unknown>([['udpPort', '4']]),
     environment: { SKEP_UDP_PORT: '3', SKEP_HTTP_PORT: '30' },
-    file: file('udp-port: 2\nhttp-port: 20\ncontrol-port: 200\n'),
+    file: yamlFile('udp-port: 2\nhttp-port: 20\ncontrol-port: 200\n'),
   }
-  const { udpPort, httpPort, controlPort, replicaPort } = config(all)
+  const { udpPort, httpPort, controlPort, replicaPort } = configFrom(all)
   assert.deepEqual([udpPort, httpPort, controlPort, replicaPort], [4, 30, 200, 5560])
-  const layered = mergeLayers(TABLE, provided(all))
+  const layered = mergeLayers(OPTION_TABLE, inputsWith(all))
   assert.ok(layered.ok)
   const sources = (['udpPort', 'httpPort', 'controlPort', 'replicaPort'] as const).map((key) =>
     layered.sources.get(key),
@@ -74,8 +74,8 @@ test('precedence is flag, then environment variable, then file, then default', (
 })
 
 test('config files may be YAML or JSON, with strings, numbers, lists and booleans', () => {
-  const { memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyList } = config({
-    file: file(
+  const { memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyList } = configFrom({
+    file: yamlFile(
       'memory: 1GiB\nhost: ["::1", 127.0.0.1]\nfull-scrape: on\nallow-private-ips: on\nrequest-timeout: 2s\ndeny-list:\n',
     ),
   })
@@ -83,8 +83,8 @@ test('config files may be YAML or JSON, with strings, numbers, lists and boolean
     [memoryBytes, hosts, fullScrape, allowPrivate, requestTimeoutMs, denyList],
     [1024 ** 3, ['::1', '127.0.0.1'], true, 'on', 2000, null],
   )
-  const json = config({
-    file: file('{"udp-port": 7000, "full-scrape": true, "allow-private-ips": false, "memory": 33554432}'),
+  const json = configFrom({
+    file: yamlFile('{"udp-port": 7000, "full-scrape": true, "allow-private-ips": false, "memory": 33554432}'),
   })
   assert.deepEqual(
     [json.udpPort, json.fullScrape, json.allowPrivate, json.memoryBytes],
@@ -95,7 +95,7 @@ test('config files may be YAML or JSON, with strings, numbers, lists and boolean
 test('all unknown names are reported together, each with the closest match', () => {
   const found = errorsOf({
     environment: { SKEP_UPD_PORT: '1', SKEP_MEMROY: '1GiB' },
-    file: file('udpPort: 1\nqqqqqqqq: 2\n'),
+    file: yamlFile('udpPort: 1\nqqqqqqqq: 2\n'),
   })
   assert.deepEqual(found, [
     'skep.yaml: unknown key udpPort (did you mean udp-port?)',
@@ -103,7 +103,10 @@ test('all unknown names are reported together, each with the closest match', () 
     'unknown variable SKEP_UPD_PORT (did you mean SKEP_UDP_PORT?)',
     'unknown variable SKEP_MEMROY (did you mean SKEP_MEMORY?)',
   ])
-  assert.throws(() => flags('--udp-prot', '1'), /unknown option '--udp-prot'\n\(Did you mean --udp-port\?\)/)
+  assert.throws(
+    () => configFromFlags('--udp-prot', '1'),
+    /unknown option '--udp-prot'\n\(Did you mean --udp-port\?\)/,
+  )
   assert.equal(findClosestName('numwant-maximum', ['numwant-max', 'interval-max']), 'numwant-max')
 })
 
@@ -118,17 +121,17 @@ test('Kubernetes Service variables are ignored, while real SKEP_* options apply'
     SKEP_UDP_PORT_6969_UDP_ADDR: '10.0.0.1',
     SKEP_HTTP_PORT: '7000',
   }
-  const { udpPort, httpPort } = config({ environment })
+  const { udpPort, httpPort } = configFrom({ environment })
   assert.deepEqual([udpPort, httpPort], [6969, 7000])
 })
 
 test('malformed config files are rejected with the location of the error', () => {
-  assert.match(errorsOf({ file: file('udp-port: [1\n') })[0]!, /^skep\.yaml: .*line 2/s)
-  assert.match(errorsOf({ file: file('- 1\n') })[0]!, /keys and values/)
-  assert.match(errorsOf({ file: file('udp-port: 1\nudp-port: 2\n') })[0]!, /unique/)
-  assert.match(errorsOf({ file: file(`# ${'x'.repeat(1024 * 1024)}`) })[0]!, /larger than the limit/)
-  assert.deepEqual(errorsOf({ file: file('') }), [])
-  assert.deepEqual(errorsOf({ file: file('# nothing\n') }), [])
+  assert.match(errorsOf({ file: yamlFile('udp-port: [1\n') })[0]!, /^skep\.yaml: .*line 2/s)
+  assert.match(errorsOf({ file: yamlFile('- 1\n') })[0]!, /keys and values/)
+  assert.match(errorsOf({ file: yamlFile('udp-port: 1\nudp-port: 2\n') })[0]!, /unique/)
+  assert.match(errorsOf({ file: yamlFile(`# ${'x'.repeat(1024 * 1024)}`) })[0]!, /larger than the limit/)
+  assert.deepEqual(errorsOf({ file: yamlFile('') }), [])
+  assert.deepEqual(errorsOf({ file: yamlFile('# nothing\n') }), [])
 })
 
 test('values at the limits are accepted and values beyond them are rejected', () => {
@@ -161,7 +164,7 @@ test('values at the limits are accepted and values beyond them are rejected', ()
     ['log-level', ['trace'], ['silly']],
   ]
   for (const [flag, valid, invalid] of cases) {
-    const variable = environmentVariableName(TABLE, flag)
+    const variable = environmentVariableName(OPTION_TABLE, flag)
     // Raise --interval-max so that large intervals do not conflict with it.
     const wide = flag === 'interval' ? { SKEP_INTERVAL_MAX: '1d' } : {}
     for (const text of valid)
@@ -195,15 +198,15 @@ test('conflicting options are rejected', () => {
 })
 
 test('list flags can be repeated or comma-separated, and boolean flags can be bare or negated', () => {
-  assert.deepEqual(flags('--host', '1.2.3.4', '--host', '::1').hosts, ['1.2.3.4', '::1'])
-  assert.deepEqual(flags('--host=1.2.3.4,::1').hosts, ['1.2.3.4', '::1'])
-  assert.equal(flags('--full-scrape').fullScrape, true)
-  assert.equal(flags('--full-scrape', 'off').fullScrape, false)
-  assert.equal(flags('--no-peer-details').peerDetails, false)
-  assert.throws(() => flags('--udp-port'), /argument missing/)
-  assert.throws(() => flags('extra'), /too many arguments/)
-  assert.throws(() => flags('--udp-port', 'x'), UsageError)
-  assert.throws(() => flags('--config', '/does/not/exist'), /no such file/)
+  assert.deepEqual(configFromFlags('--host', '1.2.3.4', '--host', '::1').hosts, ['1.2.3.4', '::1'])
+  assert.deepEqual(configFromFlags('--host=1.2.3.4,::1').hosts, ['1.2.3.4', '::1'])
+  assert.equal(configFromFlags('--full-scrape').fullScrape, true)
+  assert.equal(configFromFlags('--full-scrape', 'off').fullScrape, false)
+  assert.equal(configFromFlags('--no-peer-details').peerDetails, false)
+  assert.throws(() => configFromFlags('--udp-port'), /argument missing/)
+  assert.throws(() => configFromFlags('extra'), /too many arguments/)
+  assert.throws(() => configFromFlags('--udp-port', 'x'), UsageError)
+  assert.throws(() => configFromFlags('--config', '/does/not/exist'), /no such file/)
 })
 
 test('the output of --print-config parses back to the same configuration', () => {
@@ -220,10 +223,10 @@ test('the output of --print-config parses back to the same configuration', () =>
       SKEP_FULL_SCRAPE: 'yes',
     },
   }
-  const first = mergeLayers(TABLE, provided(some))
+  const first = mergeLayers(OPTION_TABLE, inputsWith(some))
   assert.ok(first.ok)
-  const text = printConfig(TABLE, first.config, first.sources, null)
-  assert.deepEqual(config({ file: file(text) }), first.config)
+  const text = printConfig(OPTION_TABLE, first.config, first.sources, null)
+  assert.deepEqual(configFrom({ file: yamlFile(text) }), first.config)
   for (const key of CONFIG_KEYS) assert.ok(text.includes(`\n${OPTIONS[key].flag}: `), key)
   assert.match(text, /Source: SKEP_DENY_LIST\./)
   assert.match(text, /Source: --request-timeout\./)
@@ -257,7 +260,7 @@ test('sizes and durations round-trip, and their parsers never throw', () => {
 test('any file content is either accepted or rejected with a message', () => {
   fc.assert(
     fc.property(fc.oneof(fc.string(), fc.json()), (text) => {
-      const layered = mergeLayers(TABLE, provided({ file: file(text) }))
+      const layered = mergeLayers(OPTION_TABLE, inputsWith({ file: yamlFile(text) }))
       assert.ok(layered.ok || layered.errors.every((message) => message.length > 0))
     }),
   )
@@ -299,10 +302,10 @@ test('docs/reference/configuration.md matches the option table (npm run generate
 
 test('multi-replica options are validated, and a single replica needs none of them', () => {
   const three = '--initial-members=r0=10.0.0.1:5560,r1=[fd00::1]:5560,r2=r2.example:5560'
-  const parsed = flags(three, '--name', 'r1', '--network-key-file', 'k', '--keepalive', '100ms')
+  const parsed = configFromFlags(three, '--name', 'r1', '--network-key-file', 'k', '--keepalive', '100ms')
   assert.deepEqual(parsed.initialMembers[1], { name: 'r1', address: '[fd00::1]:5560' })
   assert.deepEqual([parsed.requestTimeoutMs, replicaAddressOf(parsed)], [1700, '[fd00::1]:5560'])
-  assert.equal(flags('--request-timeout', '5s', '--keepalive', '100ms').requestTimeoutMs, 5000)
+  assert.equal(configFromFlags('--request-timeout', '5s', '--keepalive', '100ms').requestTimeoutMs, 5000)
   const certified = ['--replica-tls-cert', 'c', '--replica-tls-key', 'k', '--replica-tls-ca', 'a']
   const cases: [string[], RegExp][] = [
     [[three], /--initial-members needs --network-key-file, because all replicas share one key/],
@@ -319,18 +322,18 @@ test('multi-replica options are validated, and a single replica needs none of th
   ]
   for (const [args, expected] of cases)
     assert.throws(
-      () => flags(...args),
+      () => configFromFlags(...args),
       (error) => error instanceof UsageError && expected.test(error.message),
       args.join(' '),
     )
-  const joins = flags('--join', 'h:5560', '--replica-host', '10.0.0.9', '--network-key-file', 'k')
+  const joins = configFromFlags('--join', 'h:5560', '--replica-host', '10.0.0.9', '--network-key-file', 'k')
   assert.equal(replicaAddressOf(joins), '10.0.0.9:5560')
-  assert.equal(hasPeers(flags()), false)
+  assert.equal(hasPeers(configFromFlags()), false)
 })
 
 test('the AF_XDP engine requires an interface, a fixed port and unfragmented responses', () => {
   const xdp = ['--udp-engine', 'xdp', '--udp-interface', 'eth0']
-  assert.equal(flags(...xdp).udpInterface, 'eth0')
+  assert.equal(configFromFlags(...xdp).udpInterface, 'eth0')
   const cases: [string[], RegExp][] = [
     [['--udp-engine', 'xdp'], /--udp-engine xdp needs --udp-interface NAME/],
     [['--udp-interface', 'eth0'], /--udp-interface needs --udp-engine xdp/],
@@ -339,7 +342,7 @@ test('the AF_XDP engine requires an interface, a fixed port and unfragmented res
   ]
   for (const [args, expected] of cases)
     assert.throws(
-      () => flags(...args),
+      () => configFromFlags(...args),
       (error) => error instanceof UsageError && expected.test(error.message),
       args.join(' '),
     )

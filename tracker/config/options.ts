@@ -23,7 +23,7 @@ import { REPLICA_OPTIONS } from './replica-options.ts'
 import type { ConfigKey, Options } from './types.ts'
 
 /** Section headings of the help and the manual, in display order. */
-export const GROUPS = {
+export const HELP_GROUPS = {
   addresses: 'Names and addresses',
   replicas: 'Replication (not needed for a single replica)',
   storage: 'Storage',

@@ -8,11 +8,11 @@ import { readConfigFile } from '@skep/cli/options/flags.ts'
 import type { ConfigFileText } from '@skep/cli/options/layers.ts'
 import { formatOptionValue } from '@skep/cli/options/manual.ts'
 import { OPTIONS } from './options.ts'
-import { type Configured, type Sources, TABLE } from './table.ts'
+import { type Configured, OPTION_TABLE, type Sources } from './table.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
 
-const FILE = 'changed.json'
-const CHANGEABLE = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]
+const OVERRIDES_FILE = 'changed.json'
+const OVERRIDABLE_KEYS = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfies readonly ConfigKey[]
 
 /** An option and its value in command-line form. */
 export type OptionValue = {
@@ -32,7 +32,7 @@ export type OptionOverride = { readonly name: string; readonly value?: string | 
  * is opened. Throws `UsageError`.
  */
 export function readOverrides({ dataDir }: Pick<TrackerConfig, 'dataDir'>): ConfigFileText | null {
-  const path = join(dataDir, FILE)
+  const path = join(dataDir, OVERRIDES_FILE)
   return existsSync(path) ? { path, text: readConfigFile(path) } : null
 }
 
@@ -49,8 +49,8 @@ export class LiveConfig {
   }
 
   listOptions(): OptionValue[] {
-    return CHANGEABLE.map((key) => {
-      const value = formatOptionValue(TABLE, this.config, key)
+    return OVERRIDABLE_KEYS.map((key) => {
+      const value = formatOptionValue(OPTION_TABLE, this.config, key)
       return {
         name: OPTIONS[key].flag,
         value: value === null ? '' : Array.isArray(value) ? value.join(',') : String(value),
@@ -74,15 +74,15 @@ export class LiveConfig {
     const { dataDir } = this.config
     const values = new Map(Object.entries(JSON.parse(readOverrides({ dataDir })?.text ?? '{}') as object))
     for (const { name, value } of changes) {
-      if (!CHANGEABLE.some((key) => OPTIONS[key].flag === name))
-        return `--${name} cannot be changed through the control API; the changeable options are ${CHANGEABLE.map((key) => `--${OPTIONS[key].flag}`).join(', ')}`
+      if (!OVERRIDABLE_KEYS.some((key) => OPTIONS[key].flag === name))
+        return `--${name} cannot be changed through the control API; the changeable options are ${OVERRIDABLE_KEYS.map((key) => `--${OPTIONS[key].flag}`).join(', ')}`
       if (value === undefined) values.delete(name)
       else values.set(name, value)
     }
     const text = `${JSON.stringify(Object.fromEntries(values), null, 2)}\n`
-    const layered = this.configured.withOverrides({ path: FILE, text })
-    if (!layered.ok) return layered.errors.join('\n').replaceAll(`${FILE}: `, '--')
-    writeAtomically(join(dataDir, FILE), text)
+    const layered = this.configured.withOverrides({ path: OVERRIDES_FILE, text })
+    if (!layered.ok) return layered.errors.join('\n').replaceAll(`${OVERRIDES_FILE}: `, '--')
+    writeAtomically(join(dataDir, OVERRIDES_FILE), text)
     this.config = layered.config
     this.sources = layered.sources
     return ''

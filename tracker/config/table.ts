@@ -6,16 +6,16 @@ import { ALIASES } from '@skep/cli/options/aliases.ts'
 import * as flags from '@skep/cli/options/flags.ts'
 import type * as layers from '@skep/cli/options/layers.ts'
 import { type OptionTable, optionKeys } from '@skep/cli/options/options.ts'
-import { GROUPS, OPTIONS } from './options.ts'
+import { HELP_GROUPS, OPTIONS } from './options.ts'
 import type { ConfigKey, TrackerConfig } from './types.ts'
 import { configError } from './validation.ts'
 
 /** Allowance for an election in the default `--request-timeout`, so that requests survive a failover. */
 const ELECTION_MS = 1500
 
-export const TABLE: OptionTable<TrackerConfig> = {
+export const OPTION_TABLE: OptionTable<TrackerConfig> = {
   options: OPTIONS,
-  groups: GROUPS,
+  groups: HELP_GROUPS,
   prefix: 'SKEP',
   otherVariables: ['SKEP_CONFIG', 'SKEP_TOKEN', 'SKEP_AGENT'],
   otherSections: ['agent'],
@@ -47,14 +47,14 @@ export const TABLE: OptionTable<TrackerConfig> = {
 const defaultRequestTimeoutMs = ({ keepaliveMs, maxMissedKeepalives }: TrackerConfig): number =>
   Math.min(60_000, keepaliveMs * maxMissedKeepalives + ELECTION_MS)
 
-export const CONFIG_KEYS: readonly ConfigKey[] = optionKeys(TABLE)
+export const CONFIG_KEYS: readonly ConfigKey[] = optionKeys(OPTION_TABLE)
 
 export type Configured = flags.ResolvedConfig<TrackerConfig>
 export type Sources = layers.Sources<TrackerConfig>
 
 /** Adds the flags for `keys`. If all keys are included, also adds `--config` and `--print-config`. */
 export const addConfigFlags = (command: Command, keys: readonly ConfigKey[] = CONFIG_KEYS): Command =>
-  flags.addFlags(command, TABLE, keys)
+  flags.addFlags(command, OPTION_TABLE, keys)
 
 /**
  * Returns the configuration of a parsed command. Throws a `UsageError` that lists every problem. The optional
@@ -64,4 +64,4 @@ export const configOf = (
   command: Command,
   environment: NodeJS.ProcessEnv,
   overridesOf?: (config: TrackerConfig) => layers.ConfigFileText | null,
-): Configured => flags.resolveConfig(command, TABLE, environment, overridesOf)
+): Configured => flags.resolveConfig(command, OPTION_TABLE, environment, overridesOf)

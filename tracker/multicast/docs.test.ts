@@ -7,18 +7,18 @@ import { test } from 'node:test'
 import { renderOptionTables } from '@skep/cli/options/manual.ts'
 import { snakeCase } from '../server/stats/metrics.ts'
 import { MULTICAST_COUNTERS, newCounts } from './common/counters.ts'
-import { TABLE } from './common/options.ts'
+import { OPTION_TABLE } from './common/options.ts'
 import { multicastMetrics } from './metrics.ts'
 
-const BEGIN = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/docs.test.ts -->\n'
-const END = '<!-- end of the list -->'
+const BEGIN_MARKER = '<!-- list: written by REWRITE=1 npm test -- tracker/multicast/docs.test.ts -->\n'
+const END_MARKER = '<!-- end of the list -->'
 
 function assertSection(file: string, lines: readonly string[]): void {
   const url = new URL(`../../docs/${file}`, import.meta.url)
   const doc = readFileSync(url, 'utf8')
-  const [from, to] = [doc.indexOf(BEGIN), doc.indexOf(END)]
+  const [from, to] = [doc.indexOf(BEGIN_MARKER), doc.indexOf(END_MARKER)]
   assert.ok(from >= 0 && to > from, `the markers are missing in ${file}`)
-  const expected = `${doc.slice(0, from)}${BEGIN}\n${lines.join('\n').trim()}\n\n${doc.slice(to)}`
+  const expected = `${doc.slice(0, from)}${BEGIN_MARKER}\n${lines.join('\n').trim()}\n\n${doc.slice(to)}`
   if (process.env.REWRITE === '1') writeFileSync(url, expected)
   else assert.equal(doc, expected)
 }
@@ -26,7 +26,7 @@ function assertSection(file: string, lines: readonly string[]): void {
 test('docs/operations/lan-discovery.md lists the current options', () => {
   assertSection(
     'operations/lan-discovery.md',
-    renderOptionTables(TABLE).map((line) => line.replace(/^## /, '### ')),
+    renderOptionTables(OPTION_TABLE).map((line) => line.replace(/^## /, '### ')),
   )
 })
 

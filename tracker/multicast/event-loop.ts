@@ -4,7 +4,7 @@
 
 import { closeSync } from 'node:fs'
 import { setImmediate as breathe } from 'node:timers/promises'
-import { createEventFd, Poller, signal } from '../frontend/udp/socket/mmsg.ts'
+import { createEventFd, Poller, signalEventFd } from '../frontend/udp/socket/mmsg.ts'
 import type { Relay } from './relay.ts'
 
 /** Poll timeout. It bounds the exit delay of a process that ends without calling `stop`. */
@@ -12,24 +12,25 @@ const SLEEP_MS = 1000
 
 export class RelayLoop {
   private readonly eventFd = createEventFd()
-  private readonly failed: (relay: Relay, error: unknown) => void
+  private readonly onRelayFailed: (relay: Relay, error: unknown) => void
   private relays: readonly Relay[] = []
-  private next: readonly Relay[] = []
+  private nextRelays: readonly Relay[] = []
   private stopping = false
   private readonly ended: Promise<void>
 
   /** `failed` is called for a relay that throws. That relay is then closed and dropped. */
   constructor(failed: (relay: Relay, error: unknown) => void) {
-    this.failed = failed
+    this.onRelayFailed = failed
     this.ended = this.run()
   }
 
   /** Replaces the set of relays, and closes those that were removed. */
   serve(relays: readonly Relay[]): void {
     // A relay that is replaced before the loop picked it up must be closed here.
-    for (const relay of this.next) if (!relays.includes(relay) && !this.relays.includes(relay)) relay.close()
-    this.next = relays
-    signal(this.eventFd)
+    for (const relay of this.nextRelays)
+      if (!relays.includes(relay) && !this.relays.includes(relay)) relay.close()
+    this.nextRelays = relays
+    signalEventFd(this.eventFd)
   }
 
   async stop(): Promise<void> {
@@ -42,9 +43,9 @@ export class RelayLoop {
   private async run(): Promise<void> {
     let poller = new Poller([], this.eventFd)
     for (;;) {
-      if (this.next !== this.relays) {
-        for (const relay of this.relays) if (!this.next.includes(relay)) relay.close()
-        this.relays = this.next
+      if (this.nextRelays !== this.relays) {
+        for (const relay of this.relays) if (!this.nextRelays.includes(relay)) relay.close()
+        this.relays = this.nextRelays
         poller = new Poller(
           this.relays.flatMap(({ sockets }) => sockets),
           this.eventFd,
@@ -53,7 +54,7 @@ export class RelayLoop {
       if (this.stopping) return
       await poller.waitAsync(SLEEP_MS)
       // Skip the old relays if they were replaced. The new sockets received the same datagrams.
-      if (this.next === this.relays) for (const relay of this.relays) this.processPending(relay)
+      if (this.nextRelays === this.relays) for (const relay of this.relays) this.processPending(relay)
       // Yield to the event loop, so that a flood cannot starve other work.
       await breathe()
     }
@@ -63,9 +64,9 @@ export class RelayLoop {
     try {
       relay.processPending()
     } catch (error) {
-      if (!this.next.includes(relay)) return
-      this.next = this.next.filter((item) => item !== relay)
-      this.failed(relay, error)
+      if (!this.nextRelays.includes(relay)) return
+      this.nextRelays = this.nextRelays.filter((item) => item !== relay)
+      this.onRelayFailed(relay, error)
     }
   }
 }

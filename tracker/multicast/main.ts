@@ -7,16 +7,16 @@ import { openLogger } from '@skep/cli/log.ts'
 import { addFlags, resolveConfig } from '@skep/cli/options/flags.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { exitIfReadsHang } from '../server/startup/exit.ts'
-import { inheritReplicaEnvironment, TABLE } from './common/options.ts'
+import { inheritReplicaEnvironment, OPTION_TABLE } from './common/options.ts'
 import { ProxyServer } from './proxy/main.ts'
 
 export async function multicastCommand(args: string[]): Promise<number> {
   const command = addFlags(
     newCommand('skep multicast', 'Run the sidecar that serves the local network by multicast.'),
-    TABLE,
+    OPTION_TABLE,
   )
   await command.parseAsync(args, { from: 'user' })
-  const { config, configText } = resolveConfig(command, TABLE, inheritReplicaEnvironment(process.env))
+  const { config, configText } = resolveConfig(command, OPTION_TABLE, inheritReplicaEnvironment(process.env))
   if (configText !== null) {
     process.stdout.write(configText)
     return OK

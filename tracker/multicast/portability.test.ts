@@ -12,7 +12,7 @@ const ROOT = resolve(import.meta.dirname, '../..')
  * Returns the project files that `path` statically imports, directly or indirectly, each mapped to its
  * importer.
  */
-function loaded(path: string, by: string, seen: Map<string, string>): Map<string, string> {
+function collectImports(path: string, by: string, seen: Map<string, string>): Map<string, string> {
   if (seen.has(path)) return seen
   seen.set(path, by)
   const text = readFileSync(join(ROOT, path), 'utf8')
@@ -21,14 +21,14 @@ function loaded(path: string, by: string, seen: Map<string, string>): Map<string
   )) {
     const own = name!.replace(/^@skep\/(\w+)\/(.*)$/, `${ROOT}/$1/$2`)
     if (types !== undefined || !own.endsWith('.ts')) continue
-    loaded(relative(ROOT, resolve(ROOT, dirname(path), own)), path, seen)
+    collectImports(relative(ROOT, resolve(ROOT, dirname(path), own)), path, seen)
   }
   return seen
 }
 
 for (const command of ['tracker/commands/discover.ts', 'tracker/multicast/main.ts'])
   test(`${command} does not statically import the native libc bindings`, () => {
-    const files = loaded(command, '', new Map())
+    const files = collectImports(command, '', new Map())
     assert.ok(files.has('tracker/multicast/discovery/discover.ts'))
     assert.equal(files.get('tracker/native/libc.ts'), undefined)
   })

@@ -19,7 +19,7 @@ import type { ReplicaState } from './common/replica-state.ts'
 const native = await import('./relay.ts').catch((error: Error) => error)
 const skip = native instanceof Error && `ffi: ${native.message}`
 
-const LO = {
+const LOOPBACK_LINK = {
   name: 'lo',
   index: 1,
   addresses: [{ address: '127.0.0.1', prefix: 8 }],
@@ -78,14 +78,14 @@ async function setUp(replica: (forwarded: ForwardedRequest) => void) {
   const clocks = new Clocks()
   const keys = [sealingKey('k'.repeat(64))]
   const presence = new Presence({
-    link: LO,
+    link: LOOPBACK_LINK,
     counts,
     state: () => STATE,
     keys: () => keys,
     onForeignCluster: () => {},
   })
   const relay = new Relay({
-    link: LO,
+    link: LOOPBACK_LINK,
     groups: [group],
     replica: { host: '127.0.0.1', port: port.address().port },
     counts,
@@ -107,7 +107,7 @@ async function setUp(replica: (forwarded: ForwardedRequest) => void) {
   return { client, send, counts, relay, end }
 }
 
-const connected = (request: Uint8Array): Uint8Array => {
+const connectResponse = (request: Uint8Array): Uint8Array => {
   const { transactionId } = decodeRequest(request) as { transactionId: number }
   return encodeUdpResponse({ kind: 'connect', transactionId, connectionId: 5n }, 4)
 }
@@ -118,7 +118,7 @@ test('a request reaches the replica with the client address, and the response re
   const headers: ProxyHeader[] = []
   const w = await setUp(({ header, request, respond }) => {
     headers.push(header)
-    respond(connected(request))
+    respond(connectResponse(request))
   })
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
   const [bytes, from] = (await once(w.client, 'message')) as [Uint8Array, { port: number }]
@@ -139,7 +139,7 @@ test('a discovery query is answered only if the replica accepts its connect requ
   let leads = false
   let received = Promise.withResolvers<void>()
   const w = await setUp(({ request, respond }) => {
-    if (leads) respond(connected(request))
+    if (leads) respond(connectResponse(request))
     received.resolve()
   })
   w.send(encodeDiscoveryQuery(1))
@@ -163,7 +163,7 @@ test('a discovery query is answered only if the replica accepts its connect requ
 })
 
 test('discovery responses are rate-limited per address', { skip }, async () => {
-  const w = await setUp(({ request, respond }) => respond(connected(request)))
+  const w = await setUp(({ request, respond }) => respond(connectResponse(request)))
   for (let i = 0; i < 100; i++) w.send(encodeDiscoveryQuery(i))
   // This request marks the end, since it is processed after all the queries.
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))

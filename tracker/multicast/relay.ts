@@ -21,12 +21,12 @@ import type { Link } from './common/links.ts'
 import type { Presence } from './common/presence.ts'
 import { QueryRateLimiter } from './common/rate-limit.ts'
 import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './common/replica-connection.ts'
-import { ageMs, type Clocks, openGroup, putEndpoint, SocketError } from './common/sockets.ts'
+import { ageMs, type Clocks, openGroupSocket, putEndpoint, SocketError } from './common/sockets.ts'
 
 /** Destination port that marks a connect request sent on behalf of a discovery query. */
 const DISCOVERY_MARKER_PORT = 0
 /** The third 32-bit word of an IPv4-mapped IPv6 address. */
-const MAPPED = -65536
+const IPV4_MAPPED_WORD = -65536
 /** Maximum number of batches read from a socket per iteration. */
 const MAX_BATCHES = 8
 
@@ -54,9 +54,9 @@ export class Relay {
   private readonly options: RelayOptions
   private readonly groupSockets: readonly GroupSocket[]
   private readonly upstream: ReplicaUpstream
-  private readonly onLink: Networks
+  private readonly onLinkNetworks: Networks
   private readonly queryLimit = new QueryRateLimiter()
-  private readonly connect = encodeRequest({ kind: 'connect', transactionId: 0 })
+  private readonly connectRequest = encodeRequest({ kind: 'connect', transactionId: 0 })
   /** Source address of the current datagram. */
   private readonly client: Uint8Array = new Uint8Array(16)
   private readonly clientWords: Int32Array = new Int32Array(this.client.buffer)
@@ -69,14 +69,14 @@ export class Relay {
     if (groups.length === 0)
       throw new SocketError(`${link.name} has no address in the multicast group's IP family`)
     const networks = link.addresses.map(({ address, prefix }) => `${address}/${prefix}`)
-    this.onLink = new Networks([...networks, 'fe80::/10'])
+    this.onLinkNetworks = new Networks([...networks, 'fe80::/10'])
     this.upstream = new ReplicaUpstream(replica)
     const groupSockets: GroupSocket[] = []
     this.groupSockets = groupSockets
     try {
       for (const at of groups)
         groupSockets.push({
-          socket: openGroup(link, at, MAX_RESPONSE_BYTES),
+          socket: openGroupSocket(link, at, MAX_RESPONSE_BYTES),
           at,
           group: mappedAddress(at.host)!,
         })
@@ -111,7 +111,7 @@ export class Relay {
       this.readClient(groupSocket.socket, i)
       const words = this.clientWords
       const age = ageMs(groupSocket.socket, i, clocks)
-      if (!this.onLink.has(words[0]!, words[1]!, words[2]!, words[3]!)) counts.offLink++
+      if (!this.onLinkNetworks.has(words[0]!, words[1]!, words[2]!, words[3]!)) counts.offLink++
       else if (age < 0) counts.unknownAge++
       else this.handleDatagram(groupSocket, i, clocks.monotonicMs - age)
     }
@@ -124,7 +124,7 @@ export class Relay {
     const v4 = family === 4
     words[0] = v4 ? 0 : inbox.from[at + 2]!
     words[1] = v4 ? 0 : inbox.from[at + 3]!
-    words[2] = v4 ? MAPPED : inbox.from[at + 4]!
+    words[2] = v4 ? IPV4_MAPPED_WORD : inbox.from[at + 4]!
     words[3] = v4 ? inbox.from[at + 1]! : inbox.from[at + 5]!
   }
 
@@ -170,7 +170,7 @@ export class Relay {
       counts.queriesRefused++
     else {
       const at = i * inbox.strideWords * 4 + HEADER_BYTES
-      for (let t = 0; t < 4; t++) this.connect[12 + t] = inbox.bytes[at + t]!
+      for (let t = 0; t < 4; t++) this.connectRequest[12 + t] = inbox.bytes[at + t]!
       const port = portAt(inbox.from, i * ADDRESS_WORDS)
       this.upstream.enqueue(
         this.client,
@@ -178,7 +178,7 @@ export class Relay {
         groupSocket.group,
         DISCOVERY_MARKER_PORT,
         arrivedMs,
-        this.connect,
+        this.connectRequest,
         0,
         CONNECT_BYTES,
       )

@@ -9,7 +9,7 @@ import type { SealingKey } from '@skep/wire/tracker/neighbor.ts'
 import { networkKeyPath, WatchedKeys } from '../admin/keys/network-key.ts'
 import { newCounts } from './common/counters.ts'
 import { sealingKey } from './common/encryption.ts'
-import { groupsOn, type Link, watchLinks } from './common/links.ts'
+import { groupsOnLink, type Link, watchLinks } from './common/links.ts'
 import type { MulticastConfig } from './common/options.ts'
 import { Presence } from './common/presence.ts'
 import { ReplicaStatePoller } from './common/replica-state.ts'
@@ -24,7 +24,7 @@ import { Relay } from './relay.ts'
 /** Interval between replica probes and neighbor announcements. */
 const HEARTBEAT_MS = 2000
 /** Polling interval for the key file. */
-const KEYS_MS = 2000
+const KEY_FILE_POLL_MS = 2000
 /** Delay before an extra announcement when another sidecar does not know this one. */
 const EXTRA_ANNOUNCE_DELAY_MS = 100
 
@@ -56,7 +56,7 @@ export class Sidecar {
     this.config = config
     this.log = log
     const path = networkKeyPath(config.dataDir, config.networkKeyFile)
-    this.keys = new WatchedKeys({ path, keys: [], stamp: '' }, KEYS_MS)
+    this.keys = new WatchedKeys({ path, keys: [], stamp: '' }, KEY_FILE_POLL_MS)
     this.keys.subscribe((keys) => {
       this.sealingKeys = keys.map(sealingKey)
     })
@@ -66,11 +66,11 @@ export class Sidecar {
     this.replica = new ReplicaStatePoller(
       config.control,
       () => this.keys.keys,
-      () => this.join(),
+      () => this.joinGroups(),
     )
     this.stopWatching = watchLinks(config.interfaces, (links) => {
       this.links = links
-      this.join()
+      this.joinGroups()
     })
     this.heartbeatTimer = setInterval(() => this.heartbeat(), HEARTBEAT_MS)
     void this.lock.tryAcquire()
@@ -126,7 +126,7 @@ export class Sidecar {
   }
 
   /** Joins the groups on all current links, and rejoins on links whose addresses changed. */
-  private join(): void {
+  private joinGroups(): void {
     this.linkErrors.clear()
     const state = this.lock.isHeld ? this.replica.state : null
     const links = state === null ? [] : this.links
@@ -135,7 +135,7 @@ export class Sidecar {
       const old = before.find((relay) => JSON.stringify(relay.link) === JSON.stringify(link))
       if (old !== undefined) return [old]
       try {
-        return [this.open(link)]
+        return [this.openRelay(link)]
       } catch (error) {
         this.linkErrors.set(link.name, (error as Error).message)
         return []
@@ -149,7 +149,7 @@ export class Sidecar {
   }
 
   /** Opens a relay for a link. Throws `SocketError`. */
-  private open(link: Link): Relay {
+  private openRelay(link: Link): Relay {
     const { config, counts, clocks } = this
     const presence = new Presence({
       link,
@@ -164,7 +164,7 @@ export class Sidecar {
       clocks,
       presence,
       replica: config.replica,
-      groups: groupsOn(link, config),
+      groups: groupsOnLink(link, config),
       onReplicaResponding: () => this.logState(),
       onUnknownNeighbor: () => {
         this.extraAnnounceTimer ??= setTimeout(() => {
@@ -183,7 +183,7 @@ export class Sidecar {
   private heartbeat(): void {
     if (!this.lock.isHeld) void this.lock.tryAcquire()
     // Retry links that failed. An address may have appeared, or a lost link may be back.
-    if (this.relays.length < this.links.length && this.replica.state !== null) this.join()
+    if (this.relays.length < this.links.length && this.replica.state !== null) this.joinGroups()
     for (const relay of this.relays) relay.announce()
     this.counts.socketDrops = this.relays.reduce((sum, relay) => sum + relay.drops, 0)
     this.logState()

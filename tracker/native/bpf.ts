@@ -1,7 +1,7 @@
 // Thin wrappers for bpf(2): create and access maps, load programs and attach them to interfaces. All objects
 // are file descriptors.
 
-import { addressOf, errorName, pin, putAddress, syscall4 } from './libc.ts'
+import { addressOf, allocatePinned, errorName, putAddress, syscall4 } from './libc.ts'
 
 const SYS_BPF = process.arch === 'x64' ? 321 : 280
 const [MAP_CREATE, MAP_LOOKUP, MAP_UPDATE, MAP_DELETE, PROG_LOAD, LINK_CREATE] = [0, 1, 2, 3, 5, 28]
@@ -13,8 +13,8 @@ const LOG_BYTES = 65_536
 /** BPF_F_NO_PREALLOC, which an LPM trie requires. */
 const NO_PREALLOC = 1
 
-export const HASH = 1
-export const ARRAY = 2
+export const MAP_TYPE_HASH = 1
+export const MAP_TYPE_ARRAY = 2
 export const LPM_TRIE = 11
 export const XSKMAP = 17
 
@@ -27,7 +27,7 @@ export class BpfError extends Error {
   }
 }
 
-const attributes = pin()
+const attributes = allocatePinned()
 
 /** Calls bpf(2). `fill` writes the fields of `union bpf_attr` as 32-bit words. */
 function bpf(step: string, command: number, fill: (words: Int32Array) => void): number {
@@ -46,14 +46,14 @@ export const createMap = (type: number, keyBytes: number, valueBytes: number, ma
   )
 
 export const setEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
-  entry(MAP_UPDATE, map, key, value)
+  runEntryCommand(MAP_UPDATE, map, key, value)
 
 /** Reads a map entry into `value`, which must have the map's value size. */
 export const readEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
-  entry(MAP_LOOKUP, map, key, value)
+  runEntryCommand(MAP_LOOKUP, map, key, value)
 
 /** The parameters keep the key and value alive during the system call. */
-function entry(command: number, map: number, key: ArrayBufferView, value: ArrayBufferView): void {
+function runEntryCommand(command: number, map: number, key: ArrayBufferView, value: ArrayBufferView): void {
   bpf('accessing a BPF map entry', command, (words) => {
     words[0] = map
     putAddress(words, 2, addressOf(key))

@@ -11,15 +11,16 @@ const native = await import('./huge-pages.ts').catch(() => null)
 const MIB = 1024 * 1024
 const [major = 0, minor = 0] = release().split('.').map(Number)
 const settings = () => readFileSync('/sys/kernel/mm/transparent_hugepage/enabled', 'utf8')
-const able = native?.hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
-const skip = !(able && settings().includes('[madvise]')) && 'huge-pages: needs Linux 6.1 in madvise mode'
+const supportsCollapse = native?.hugePageBytes() === 2 * MIB && major * 100 + minor >= 601
+const skip =
+  !(supportsCollapse && settings().includes('[madvise]')) && 'huge-pages: needs Linux 6.1 in madvise mode'
 
-const hugeMib = (): number =>
+const hugePageUsageMib = (): number =>
   Number(/AnonHugePages: +(\d+)/.exec(readFileSync('/proc/self/smaps_rollup', 'utf8'))![1]) / 1024
 
 test('collapses only the filled range into huge pages', { skip }, async (t) => {
   const bytes = new Uint8Array(new SharedArrayBuffer(64 * MIB))
-  const before = hugeMib()
+  const before = hugePageUsageMib()
   const seen: number[] = []
   const done = Promise.withResolvers<void>()
   // The polling timer is unref'd, so keep the process alive.
@@ -27,7 +28,7 @@ test('collapses only the filled range into huge pages', { skip }, async (t) => {
   t.after(() => clearInterval(alive))
   // Each call happens after the previous pass has finished.
   const getFilledRanges = (): Uint8Array[] => {
-    if (seen.push(hugeMib() - before) === 3) done.resolve()
+    if (seen.push(hugePageUsageMib() - before) === 3) done.resolve()
     return [bytes.subarray(0, Math.min(seen.length, 2) * 16 * MIB).fill(7)]
   }
   t.after(native!.keepInHugePages(getFilledRanges, 1))

@@ -6,17 +6,17 @@ import { readFileSync } from 'node:fs'
 import { promisify } from 'node:util'
 import { addressOf, madvise } from './libc.ts'
 
-const SETTINGS = '/sys/kernel/mm/transparent_hugepage'
+const THP_SETTINGS_DIR = '/sys/kernel/mm/transparent_hugepage'
 const MADV_COLLAPSE = 25
 const CHECK_INTERVAL_MS = 2000
 
-const advise = promisify(madvise.async)
+const madviseAsync = promisify(madvise.async)
 
 /**
  * Returns the huge page size in bytes. Returns 0 if huge pages are unsupported or set to `never`, a setting
  * that MADV_COLLAPSE itself would ignore.
  */
-export function hugePageBytes(settings = SETTINGS): number {
+export function hugePageBytes(settings = THP_SETTINGS_DIR): number {
   try {
     if (readFileSync(`${settings}/enabled`, 'utf8').includes('[never]')) return 0
     return Number(readFileSync(`${settings}/hpage_pmd_size`, 'utf8'))
@@ -28,7 +28,7 @@ export function hugePageBytes(settings = SETTINGS): number {
 class HugePages {
   private readonly pageBytes: number
   /** Addresses of the pages already attempted. A failed collapse is not retried. */
-  private readonly tried = new Set<number>()
+  private readonly triedPages = new Set<number>()
 
   constructor(pageBytes: number) {
     this.pageBytes = pageBytes
@@ -39,15 +39,15 @@ class HugePages {
    * other threads of Node's pool.
    */
   async collapse(ranges: readonly ArrayBufferView[]): Promise<void> {
-    const { pageBytes, tried } = this
+    const { pageBytes, triedPages } = this
     for (const view of ranges) {
       if (view.byteLength < pageBytes) continue
       const from = addressOf(view)
       const last = from + view.byteLength - pageBytes
       for (let page = Math.ceil(from / pageBytes) * pageBytes; page <= last; page += pageBytes) {
-        if (tried.has(page)) continue
-        tried.add(page)
-        await advise(page, pageBytes, MADV_COLLAPSE)
+        if (triedPages.has(page)) continue
+        triedPages.add(page)
+        await madviseAsync(page, pageBytes, MADV_COLLAPSE)
       }
     }
   }

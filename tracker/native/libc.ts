@@ -43,9 +43,9 @@ const munmap = libc.func('int munmap(uintptr_t, size_t)')
 const mmap = libc.func('uintptr_t mmap(uintptr_t, size_t, int, int, int, int64_t)')
 export const syscall4 = libc.func('syscall', 'int64_t', ['int64_t', 'int64_t', 'uintptr_t', 'int64_t'])
 /** Null if the C library is not glibc. */
-export const mallocTrim = optional('int malloc_trim(size_t)')
+export const mallocTrim = optionalFunction('int malloc_trim(size_t)')
 
-function optional(declaration: string): ReturnType<typeof libc.func> | null {
+function optionalFunction(declaration: string): ReturnType<typeof libc.func> | null {
   try {
     return libc.func(declaration)
   } catch {
@@ -57,19 +57,19 @@ function optional(declaration: string): ReturnType<typeof libc.func> | null {
 export const errno = (): number => koffi.errno()
 export const addressOf = (view: ArrayBufferView): number => Number(koffi.address(view))
 /** Returns the offset of the first cache-line-aligned byte in `buffer`. */
-export const align = (buffer: ArrayBuffer): number => -addressOf(new Uint8Array(buffer)) & 63
+export const cacheLinePadding = (buffer: ArrayBuffer): number => -addressOf(new Uint8Array(buffer)) & 63
 /** Returns the errno name of the last call, such as EAGAIN. */
 export const errorName = (): string => getSystemErrorName(-koffi.errno())
 
 const [PROT_READ_WRITE, MAP_SHARED, MAP_PRIVATE_ANONYMOUS, MAP_POPULATE] = [3, 1, 0x22, 0x8000]
 
-export type Mapped = { readonly buffer: ArrayBuffer; readonly address: number; readonly bytes: number }
+export type MappedMemory = { readonly buffer: ArrayBuffer; readonly address: number; readonly bytes: number }
 
 /**
  * Maps `bytes` of descriptor `fd` from `offset`, or anonymous memory if `fd` is -1. The memory never moves.
  * Returns null on failure, with the cause in errno.
  */
-export function mapMemory(bytes: number, fd = -1, offset = 0): Mapped | null {
+export function mapMemory(bytes: number, fd = -1, offset = 0): MappedMemory | null {
   const flags = MAP_POPULATE | (fd < 0 ? MAP_PRIVATE_ANONYMOUS : MAP_SHARED)
   const address = Number(mmap(0, bytes, PROT_READ_WRITE, flags, fd, offset))
   // MAP_FAILED is -1.
@@ -78,15 +78,15 @@ export function mapMemory(bytes: number, fd = -1, offset = 0): Mapped | null {
 }
 
 /** Unmaps the memory. Any later access crashes the process. */
-export const unmapMemory = ({ address, bytes }: Mapped): void => void munmap(address, bytes)
+export const unmapMemory = ({ address, bytes }: MappedMemory): void => void munmap(address, bytes)
 
 /**
  * A buffer at a fixed address, for system calls that take pointers to small structures. Always access it
  * through this object. If only the address were kept, the buffer would be garbage-collected and the kernel
  * would write to freed memory.
  */
-export type Pinned = { readonly words: Int32Array; readonly address: number }
-export const pin = (): Pinned => {
+export type PinnedBuffer = { readonly words: Int32Array; readonly address: number }
+export const allocatePinned = (): PinnedBuffer => {
   const words = new Int32Array(new ArrayBuffer(4096))
   return { words, address: addressOf(words) }
 }

@@ -1,11 +1,11 @@
 // Sets a thread's scheduler time slice. Unlike raising its priority, this needs no privileges.
 
-import { pin, putAddress, syscall4 } from './libc.ts'
+import { allocatePinned, putAddress, syscall4 } from './libc.ts'
 
 const SCHED_SETATTR = process.arch === 'x64' ? 314 : 274
 
 /** struct sched_attr. */
-const attributes = pin()
+const attributes = allocatePinned()
 
 /**
  * Requests a time slice for the calling thread (sched_setattr(2), Linux 6.12+). With a long slice, threads

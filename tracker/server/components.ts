@@ -8,7 +8,7 @@ import { formatBytes } from '@skep/cli/options/values.ts'
 import { OPTIONS } from '../config/options.ts'
 import type { ConfigKey, TrackerConfig } from '../config/types.ts'
 import { hasPeers, replicaAddressOf } from '../config/validation.ts'
-import { createEventFd, nativeUdp, type UdpWorkers } from '../frontend/udp/start.ts'
+import { createEventFd, hasNativeUdp, type UdpWorkers } from '../frontend/udp/start.ts'
 import { parseMemberAddress } from '../replica/directory/directory.ts'
 import type { ClusterOptions } from '../replica/thread/common/messages.ts'
 import type { Pem } from '../replica/transport/auth/certificates.ts'
@@ -39,7 +39,7 @@ const MAX_WEB_QUEUED_REFRESHES = 16_384
  * channel for WebRTC signaling.
  */
 export async function allocateSharedMemory(config: TrackerConfig) {
-  if (config.udpEngine === 'mmsg' && !(await nativeUdp()))
+  if (config.udpEngine === 'mmsg' && !(await hasNativeUdp()))
     throw new UdpEngineUnavailable(
       '--udp-engine mmsg is not available on this machine; use --udp-engine auto',
     )

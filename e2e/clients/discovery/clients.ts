@@ -45,7 +45,7 @@ export const PAIR_HOST_COUNT = 2 * CLIENT_PAIRS.length
 
 export type LanPair = { readonly name: string; run(): Promise<void> }
 
-/** Returns the pairs whose clients are installed. `hosts` must have `PAIR_HOSTS` entries. */
+/** Returns the pairs whose clients are installed. `hosts` must have `PAIR_HOST_COUNT` entries. */
 export function planLanPairs(
   lan: LanCluster,
   clients: readonly Client[],

@@ -21,7 +21,7 @@ export type LanTestOptions = {
   readonly clients: readonly Client[]
   readonly only: string | undefined
   readonly print: (line: string) => void
-  /** Must have `LAN_HOSTS` entries. */
+  /** Must have `LAN_HOST_COUNT` entries. */
   readonly hosts: readonly Host[]
   readonly folder: string
 }

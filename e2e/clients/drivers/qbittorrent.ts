@@ -18,8 +18,8 @@ const MAX_STATUS_CACHE_AGE_MS = 2500
  */
 const LATE_MS = 3000
 /**
- * Time at which each torrent's status was first requested. `tried` holds when its first announce result was
- * seen.
+ * Time at which each torrent's status was first requested. `firstResultSeenAt` holds when its first announce
+ * result was seen.
  */
 const firstPolledAt = new Map<string, number>()
 const firstResultSeenAt = new Map<string, number>()

@@ -35,7 +35,7 @@ export const lanTargets = (): FuzzTarget[] => [
   defineTarget('discovery responses', (random: Random, keep) => {
     const bytes = mutateBytes(
       random,
-      encodeDiscovered(random.nextUint32(), FOUND),
+      encodeDiscovered(random.nextUint32(), DISCOVERED_CLUSTER),
       DISCOVERY_QUERY_BYTES + 99,
     )
     keep(bytes)

@@ -50,7 +50,7 @@ export function randomBytes(random: Random, length: number): Uint8Array {
   return out
 }
 
-/** Size of an input pool. One entry is regenerated every `POOL_USES` draws. */
+/** Size of an input pool. One entry is regenerated every `DRAWS_PER_POOL_REFRESH` draws. */
 const POOL_SIZE = 64
 const DRAWS_PER_POOL_REFRESH = 16
 

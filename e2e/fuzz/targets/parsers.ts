@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import { mergeLayers } from '@skep/cli/options/layers.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { readInfoHashes } from '@skep/tracker/admin/access/info-hash-list.ts'
-import { TABLE } from '@skep/tracker/config/table.ts'
+import { OPTION_TABLE } from '@skep/tracker/config/table.ts'
 import { AnnounceQuery, ScrapeQuery } from '@skep/tracker/frontend/http/announce/query.ts'
 import { fuzzBench, fuzzDatagram } from '@skep/tracker/frontend/udp/packet-bench.case.ts'
 import { parsePeers } from '@skep/tracker/server/startup/peers-file.ts'
@@ -243,7 +243,7 @@ export function parserTargets(): FuzzTarget[] {
     defineTarget('configuration files', (random, keep) => {
       const text = mutateText(random, validInputGenerators.config(random), MAX_TEXT_LENGTH)
       keep(text)
-      mergeLayers(TABLE, { flags: new Map(), environment: {}, file: { path: 'fuzz.yaml', text } })
+      mergeLayers(OPTION_TABLE, { flags: new Map(), environment: {}, file: { path: 'fuzz.yaml', text } })
     }),
     defineTarget('access lists', (random, keep) => {
       const text = mutateText(random, validInputGenerators.list(random), MAX_TEXT_LENGTH)

@@ -7,7 +7,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { MAX_CALL_BYTES } from '@skep/tracker/frontend/http/common/messages.ts'
 import { Http1Exchange } from '@skep/tracker/frontend/http/http1-exchange.ts'
 import { InvalidPageTokenError, Paginator } from '@skep/tracker/frontend/listing/pages.ts'
-import { rowText, SwarmModel } from '@skep/tracker/frontend/listing/swarm-model.case.ts'
+import { formatSwarmRow, SwarmModel } from '@skep/tracker/frontend/listing/swarm-model.case.ts'
 import {
   AnnounceRequestSchema,
   ListSwarmsRequestSchema,
@@ -74,7 +74,7 @@ function randomRequest(random: Random): string {
 export function rpcTargets(): FuzzTarget[] {
   const validator = createValidator()
   const context = new SwarmModel()
-  for (let n = 0; n < 5; n++) context.peer(n, 1, 'seeder')
+  for (let n = 0; n < 5; n++) context.announcePeer(n, 1, 'seeder')
   const pages = new Paginator(context.store, 'fuzz')
   const schemas = [
     ...[AnnounceRequestSchema, ScrapeRequestSchema, PublishRequestSchema],
@@ -126,13 +126,13 @@ export function rpcTargets(): FuzzTarget[] {
       validateAll((schema) => fromBinary(schema, bytes))
     }),
     defineTarget('page tokens', (random, keep) => {
-      const first = pages.page(UNFILTERED_LISTING, 1, '', rowText).next
+      const first = pages.page(UNFILTERED_LISTING, 1, '', formatSwarmRow).next
       const plain = mutateText(random, Buffer.from(first, 'base64url').toString(), MAX_TEXT_LENGTH)
       const token =
         random.below(2) === 0 ? Buffer.from(plain).toString('base64url') : mutateText(random, first, 512)
       keep(token)
       try {
-        const { rows, total } = pages.page(UNFILTERED_LISTING, 2, token, rowText)
+        const { rows, total } = pages.page(UNFILTERED_LISTING, 2, token, formatSwarmRow)
         if (rows.length > 2 || total !== 5) throw new Error(`${rows.length} rows of ${total}`)
       } catch (error) {
         if (!(error instanceof InvalidPageTokenError)) throw error

@@ -3,7 +3,7 @@
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '@skep/tracker/frontend/auth/presented-credential.ts'
-import { LocalReplica, MEMBER } from '@skep/tracker/frontend/http/local-replica.case.ts'
+import { LocalReplica, MEMBER_ID } from '@skep/tracker/frontend/http/local-replica.case.ts'
 import { webCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
 import {
   type Client,
@@ -67,7 +67,7 @@ export function webTorrentTarget(): FuzzTarget {
     registry: new PeerRegistry(),
     requestTimeoutMs: 1000,
     maxWaiting: 8,
-    self: { id: MEMBER, incarnation: 1 },
+    self: { id: MEMBER_ID, incarnation: 1 },
     relay: () => {},
     seed: 1,
   })
@@ -92,14 +92,14 @@ export function webTorrentTarget(): FuzzTarget {
           ? randomValidMessage(random)
           : mutateText(random, randomValidMessage(random), MAX_MESSAGE_LENGTH)
       keep(text)
-      tracker.message(client, text, nowMs)
+      tracker.handleMessage(client, text, nowMs)
     }
-    if (random.below(64) === 0) tracker.closed(client)
+    if (random.below(64) === 0) tracker.onClientClosed(client)
     if (random.below(16) !== 0) return
     tracker.sweep(nowMs)
     tracker.refreshPeers(nowMs)
     tracker.pending.publish(control)
-    replica.turn()
+    replica.runIteration()
     tracker.drain()
   })
 }

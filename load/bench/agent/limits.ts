@@ -11,8 +11,8 @@ import { PageReserve } from './page-reserve.ts'
 const BUFFER_BYTES = 1 << 20
 const BUFFER_COUNT = 1024
 /**
- * Source of a process that prints its port, then writes `BUFFERS` buffers to the first connection as fast as
- * it can.
+ * Source of a process that prints its port, then writes `BUFFER_COUNT` buffers to the first connection as
+ * fast as it can.
  */
 const TCP_SENDER_SCRIPT = `
 const buffer = Buffer.alloc(${BUFFER_BYTES})

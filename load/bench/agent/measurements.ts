@@ -212,8 +212,8 @@ const HOSTILE_BEHAVIORS = [
 const PEERS_PER_HOSTILE_BEHAVIOR = 3
 
 /**
- * Measures a download from one honest peer, alone and together with `HOSTILE_EACH` peers of each hostile
- * behavior.
+ * Measures a download from one honest peer, alone and together with `PEERS_PER_HOSTILE_BEHAVIOR` peers of
+ * each hostile behavior.
  */
 export async function measureWithHostilePeers(
   clients: readonly BenchClient[],

@@ -48,7 +48,7 @@ export type TransferResult = {
 }
 
 /**
- * A group of `count` simulated peers from testing/harness/peers/ that share one behavior (`way`) and one
+ * A group of `count` simulated peers from testing/harness/peers/ that share one behavior and one
  * process.
  */
 export type SimulatedPeers = { readonly behavior: string; readonly count: number; readonly rate?: number }

@@ -132,7 +132,7 @@ function checkGrpcResponse(body: Uint8Array, tally: Tally): void {
   if (isWrongPeerCount(counts[1]!, counts[2]! + counts[3]!)) tally.wrong.push(`${counts} by gRPC`)
 }
 
-/** Runs `CONNECTIONS` concurrent loops of gRPC calls over one HTTP/2 connection. */
+/** Runs `CONNECTION_COUNT` concurrent loops of gRPC calls over one HTTP/2 connection. */
 async function driveGrpc(
   port: number,
   next: () => Buffer | null,

@@ -230,7 +230,10 @@ export async function measureOutage(settings: ClusterSettings, keepaliveMs: numb
   }
 }
 
-/** Waits until the survivors have responded promptly to joins for `RECOVERED_MS`, and returns that time. */
+/**
+ * Waits until the survivors have responded promptly to joins for `STABLE_AFTER_RECOVERY_MS`, and returns that
+ * time.
+ */
 async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: number): Promise<number> {
   for (;;) {
     await sleep(20)

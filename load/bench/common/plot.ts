@@ -3,7 +3,7 @@
 export type Series = { readonly name: string; readonly points: readonly (readonly [number, number])[] }
 export type Plot = {
   readonly title: string
-  /** Label of the y axis. `across` is the label of the x axis. */
+  /** Label of the y axis. `xLabel` is the label of the x axis. */
   readonly unit: string
   readonly xLabel: string
   /** Width of the view box. The default suits a full page width. */

@@ -1,6 +1,7 @@
-// The eBPF programs (RFC 9669) of the in-kernel generator. `copier` turns one frame into a burst of copies,
-// `writer` overwrites each copy with the next frame of a table, and `counter` counts the responses. `counter`
-// checks only the action field and passes a sample to a socket for full validation.
+// The eBPF programs (RFC 9669) of the in-kernel generator. `broadcastProgram` turns one frame into a burst of
+// copies, `frameWriterProgram` overwrites each copy with the next frame of a table, and
+// `responseCounterProgram` counts the responses. `responseCounterProgram` checks only the action field and
+// passes a sample to a socket for full validation.
 
 /** Size of a frame: the Ethernet, IPv4 and UDP headers plus an announce. */
 export const FRAME_BYTES = 140

@@ -30,7 +30,9 @@ const MAX_IN_FLIGHT = 192
 const PEER_PORT = 6881
 
 export class LegitimateClients {
-  /** Latency of refreshes. `joins` is separate, because a durable tracker waits for its disk on a join. */
+  /**
+   * Latency of refreshes. `joinLatency` is separate, because a durable tracker waits for its disk on a join.
+   */
   private readonly refreshLatency = new LatencyHistogram()
   private readonly joinLatency = new LatencyHistogram()
   sent = 0

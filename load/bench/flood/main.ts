@@ -40,12 +40,14 @@ const CAPACITY_MEASURE_MS = 6000
 const WARMUP_MS = 5000
 const CONNECT_TIMEOUT_MS = 20_000
 /**
- * Goal for the unanswered fraction. `P99_TIMES` is the goal for p99 relative to its value without a flood.
+ * Goal for the unanswered fraction. `MAX_P99_INCREASE_FACTOR` is the goal for p99 relative to its value
+ * without a flood.
  */
 const MAX_UNANSWERED_FRACTION = 0.001
 const MAX_P99_INCREASE_FACTOR = 3
 /**
- * Above this fraction of steal time, p99 reflects the hypervisor, so the row is measured up to `TRIES` times.
+ * Above this fraction of steal time, p99 reflects the hypervisor, so the row is measured up to `MAX_ATTEMPTS`
+ * times.
  */
 const MAX_CPU_STEAL_FRACTION = 0.02
 const MAX_ATTEMPTS = 2

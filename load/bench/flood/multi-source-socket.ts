@@ -17,7 +17,7 @@ const CONTROL_BYTES = 32
 
 /** Maximum number of datagrams per sendmmsg or recvmmsg call. */
 export const MAX_BATCH_DATAGRAMS = 128
-/** Size of a request slot. Responses are truncated to `IN_BYTES`. */
+/** Size of a request slot. Responses are truncated to `RECEIVE_SLOT_BYTES`. */
 const SEND_SLOT_BYTES = 512
 const RECEIVE_SLOT_BYTES = 64
 
@@ -26,10 +26,10 @@ const loopbackAddressWord = (n: number): number =>
   127 | (((n >>> 16) & 0xff) << 8) | (((n >>> 8) & 0xff) << 16) | ((n & 0xff) << 24)
 
 export class MultiSourceSocket {
-  /** Request slots as raw words in network byte order. Slot i starts at i * `outWords`. */
+  /** Request slots as raw words in network byte order. Slot i starts at i * `wordsPerSendSlot`. */
   readonly sendSlots: Int32Array
   readonly wordsPerSendSlot = SEND_SLOT_BYTES >> 2
-  /** Response slots of 64 bytes. Slot i starts at i * `inWords`. */
+  /** Response slots of 64 bytes. Slot i starts at i * `wordsPerReceiveSlot`. */
   readonly receiveSlots: Int32Array
   readonly wordsPerReceiveSlot = RECEIVE_SLOT_BYTES >> 2
   /** Number of datagrams that the kernel did not accept. */
@@ -108,7 +108,10 @@ export class MultiSourceSocket {
     return sent
   }
 
-  /** Receives up to `BATCH` responses without blocking. Returns their number, or -1 if there are none. */
+  /**
+   * Receives up to `MAX_BATCH_DATAGRAMS` responses without blocking. Returns their number, or -1 if there are
+   * none.
+   */
   receive(): number {
     return this.systemCalls.libc.recvmmsg(
       this.fd,

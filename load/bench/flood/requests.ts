@@ -1,6 +1,6 @@
-// Writes BEP 15 requests into a `Crowd`'s send slots as raw 32-bit words. On a little-endian machine, action
-// 1 is 0x01000000. This is faster than the byte encoders in generator/requests.ts, because one core must send
-// 100,000 requests per second and read the responses in between.
+// Writes BEP 15 requests into a `MultiSourceSocket`'s send slots as raw 32-bit words. On a little-endian
+// machine, action 1 is 0x01000000. This is faster than the byte encoders in generator/requests.ts, because
+// one core must send 100,000 requests per second and read the responses in between.
 
 import { type Model, pickTorrent } from '../../generator/model.ts'
 import { hashWordPair } from '../../generator/random.ts'

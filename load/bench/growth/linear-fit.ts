@@ -2,7 +2,8 @@
 
 /**
  * Fits bytes = `fixed` + `each` * peers by least squares of the relative errors, so that small sizes weigh as
- * much as large ones. `bend` is the point that deviates most from the line, with its relative deviation.
+ * much as large ones. `largestDeviation` is the point that deviates most from the line, with its relative
+ * deviation.
  */
 export function fitBytesPerPeer(sizes: readonly { peers: number; bytes: number }[]): {
   fixed: number

@@ -44,8 +44,8 @@ const openConnection = (port: number, by: ConnectionMode | undefined, opened: ()
     : connectTls({ port, host: '127.0.0.1', rejectUnauthorized: false }, opened)
 
 /**
- * Sends requests over `CONNECTIONS` connections until `next` returns null. `check`, if given, is called for
- * each response.
+ * Sends requests over `CONNECTION_COUNT` connections until `next` returns null. `check`, if given, is called
+ * for each response.
  */
 export function sendRequests(
   port: number,

@@ -21,8 +21,8 @@ import { formatWithSuffix } from '../../stats/table.ts'
 import { type BenchServer, ECHO, type RunningServer, SKEP, type StartOptions } from './servers.ts'
 
 /**
- * Number of generator sockets. With more than `WINDOW` requests in flight on each, the small receive buffers
- * of some servers overflow.
+ * Number of generator sockets. With more than `MAX_IN_FLIGHT_PER_SOCKET` requests in flight on each, the
+ * small receive buffers of some servers overflow.
  */
 const SOURCE_SOCKET_COUNT = 8
 const MAX_IN_FLIGHT_PER_SOCKET = 24

@@ -75,11 +75,11 @@ test('an acknowledged join must be visible at once on its replica, and everywher
   builder.recordScrape(500, 0, 0)
   builder.assertViolation()
   builder.recordScrape(500, 0, 0, 0, 'r0')
-  builder.assertViolation(/r0 counts in swarm 0 0 peers, but 1 were acknowledged/)
+  builder.assertViolation(/for swarm 0, r0 counts 0 peers, but 1 were acknowledged/)
   builder.recordScrape(1100, 0, 1)
   builder.assertViolation()
   builder.recordScrape(1100, 0, 0)
-  builder.assertViolation(/r1 counts in swarm 0 0 peers/)
+  builder.assertViolation(/for swarm 0, r1 counts 0 peers/)
 })
 
 test('a full peer list must hold every other peer exactly once and no unknown peers', () => {
@@ -116,7 +116,7 @@ test('a stopped peer must not reappear unless one of its earlier announces was u
     [gone],
     4010,
   )
-  builder.assertViolation(/who left through r0/)
+  builder.assertViolation(/which left through r0/)
 
   const other = new HistoryBuilder()
   const peer = other.addPeer()
@@ -166,13 +166,13 @@ test('checks seeder, leecher and completion counts', () => {
   builder.recordScrape(2000, 1, 1)
   builder.assertViolation()
   builder.recordScrape(2000, 2, 0)
-  builder.assertViolation(/0 leechers, but 1 are/)
+  builder.assertViolation(/0 leechers, but at least 1 were acknowledged/)
   builder.recordAcknowledgedAnnounce(one, EVENT_COMPLETED, 3000, 'r0', { seeders: 2, leechers: 0 })
   builder.recordScrape(3500, 1, 1, 0)
   builder.recordScrape(5000, 2, 0, 1)
   builder.assertViolation()
   builder.recordScrape(5000, 1, 1, 1)
-  builder.assertViolation(/1 seeders, but 2 are/)
+  builder.assertViolation(/1 seeders, but at least 2 were acknowledged/)
   builder.recordScrape(5000, 2, 0, 0)
   builder.assertViolation(/0 completions, but 1 were acknowledged/)
   builder.recordScrape(5000, 2, 0, 2)

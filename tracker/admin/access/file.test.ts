@@ -8,10 +8,10 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { openLogger } from '@skep/cli/log.ts'
 import { watchAccessFile } from './file.ts'
-import { INFO_HASH, readInfoHash, readInfoHashes } from './info-hash-list.ts'
+import { INFO_HASH_ENTRY_TYPE, readInfoHash, readInfoHashes } from './info-hash-list.ts'
 
-const A = 'aa'.repeat(20)
-const B = 'bb'.repeat(20)
+const HASH_A = 'aa'.repeat(20)
+const HASH_B = 'bb'.repeat(20)
 
 /**
  * Creates a temporary directory and a watcher fixture that records commits and log messages. The fixture's
@@ -27,7 +27,7 @@ async function setUp(t: TestContext, path: (folder: string) => string, before?: 
   const options = {
     path: path(folder),
     option: '--deny-list',
-    entryType: INFO_HASH,
+    entryType: INFO_HASH_ENTRY_TYPE,
     digestPath: join(folder, 'memory'),
     clusterId: 'cluster-1',
     activeEntryCount: () => (commits.at(-1) ?? '').length / 40,
@@ -64,7 +64,7 @@ async function setUp(t: TestContext, path: (folder: string) => string, before?: 
   }
 }
 
-const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
+const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
 
 /** Creates an empty file and returns its path, so that the caller can extend it to a huge sparse file. */
 const createEmptyFile = (path: string): string => {
@@ -75,54 +75,56 @@ const createEmptyFile = (path: string): string => {
 const denyListPath = (folder: string): string => join(folder, 'deny.txt')
 
 test('commits the list at startup and on change, but not when only comments or order change', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), `# mine\n${A}\n`))
+  const w = await setUp(t, denyListPath, (folder) =>
+    writeFileSync(denyListPath(folder), `# mine\n${HASH_A}\n`),
+  )
   const file = await w.start()
-  assert.deepEqual(w.commits, [A])
-  writeFileSync(denyListPath(w.folder), `${B}\n${A} # the second\n`)
+  assert.deepEqual(w.commits, [HASH_A])
+  writeFileSync(denyListPath(w.folder), `${HASH_B}\n${HASH_A} # the second\n`)
   await w.next()
-  assert.equal(w.commits.at(-1), A + B)
-  writeFileSync(denyListPath(w.folder), `# nothing new\n${A.toUpperCase()}\n\n${B}\n`)
+  assert.equal(w.commits.at(-1), HASH_A + HASH_B)
+  writeFileSync(denyListPath(w.folder), `# nothing new\n${HASH_A.toUpperCase()}\n\n${HASH_B}\n`)
   await file.checkNow()
   assert.equal(w.commits.length, 2)
 })
 
 test('rejects a file with invalid lines entirely and logs the line numbers once', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), `${A}\n`))
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), `${HASH_A}\n`))
   const file = await w.start()
-  writeFileSync(denyListPath(w.folder), `${A}\nnot a hash\n${B}x\n`)
+  writeFileSync(denyListPath(w.folder), `${HASH_A}\nnot a hash\n${HASH_B}x\n`)
   await file.checkNow()
   await file.checkNow()
-  assert.deepEqual(w.commits, [A])
+  assert.deepEqual(w.commits, [HASH_A])
   const errors = w.lines.filter((line) => line.includes('not an info_hash'))
   assert.equal(errors.length, 1)
   assert.match(errors[0]!, /line 2: "not a hash".*line 3/)
 })
 
 test('keeps the current list when the file is deleted', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
   const file = await w.start()
   rmSync(denyListPath(w.folder))
   await file.checkNow()
-  assert.deepEqual(w.commits, [A])
+  assert.deepEqual(w.commits, [HASH_A])
   assert.ok(w.lines.some((line) => line.includes('no such file')))
-  writeFileSync(denyListPath(w.folder), B)
-  assert.equal(await w.next(), B)
+  writeFileSync(denyListPath(w.folder), HASH_B)
+  assert.equal(await w.next(), HASH_B)
 })
 
 test('keeps the list when the file is truncated to zero bytes, and clears it when the file has only a comment', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
   const file = await w.start()
   writeFileSync(denyListPath(w.folder), '')
   await file.checkNow()
-  assert.deepEqual(w.commits, [A])
+  assert.deepEqual(w.commits, [HASH_A])
   assert.match(file.error(), /--deny-list .*deny.txt: the file is empty, but the active list has 1 entry;/)
   writeFileSync(denyListPath(w.folder), '# no entries\n')
   await file.checkNow()
-  assert.deepEqual([w.commits, file.error()], [[A, ''], ''])
+  assert.deepEqual([w.commits, file.error()], [[HASH_A, ''], ''])
 })
 
-test('rejects pipes, devices, directories and oversized files without blocking', POSIX, async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
+test('rejects pipes, devices, directories and oversized files without blocking', POSIX_ONLY, async (t) => {
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
   const file = await w.start()
   for (const [make, error] of [
     [() => execFileSync('mkfifo', [denyListPath(w.folder)]), /it is a named pipe, not a regular file/],
@@ -138,16 +140,16 @@ test('rejects pipes, devices, directories and oversized files without blocking',
     await file.checkNow()
     assert.match(file.error(), error)
   }
-  assert.deepEqual(w.commits, [A])
+  assert.deepEqual(w.commits, [HASH_A])
 })
 
 test('detects a file that is replaced by a rename, without an explicit check', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
   await w.start()
-  writeFileSync(join(w.folder, 'new'), B)
+  writeFileSync(join(w.folder, 'new'), HASH_B)
   const next = w.next()
   renameSync(join(w.folder, 'new'), denyListPath(w.folder))
-  assert.equal(await next, B)
+  assert.equal(await next, HASH_B)
 })
 
 test('detects a symlink swap, as in a Kubernetes ConfigMap volume update', async (t) => {
@@ -159,13 +161,13 @@ test('detects a symlink swap, as in a Kubernetes ConfigMap volume update', async
     renameSync(join(folder, 'volume', '..data_tmp'), join(folder, 'volume', '..data'))
   }
   const w = await setUp(t, linked, (folder) => {
-    version(folder, '..1', A)
+    version(folder, '..1', HASH_A)
     symlinkSync('..data/deny.txt', linked(folder))
   })
   await w.start()
   for (const [name, hash] of [
-    ['..2', B],
-    ['..3', A],
+    ['..2', HASH_B],
+    ['..3', HASH_A],
   ] as const) {
     const next = w.next()
     version(w.folder, name, hash)
@@ -175,23 +177,23 @@ test('detects a symlink swap, as in a Kubernetes ConfigMap volume update', async
 })
 
 test('after a restart, commits the file only if its content or the cluster ID changed', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
   await (await w.start()).stop()
   await (await w.start()).stop()
-  assert.deepEqual(w.commits, [A])
-  writeFileSync(denyListPath(w.folder), B)
+  assert.deepEqual(w.commits, [HASH_A])
+  writeFileSync(denyListPath(w.folder), HASH_B)
   await (await w.start()).stop()
-  assert.deepEqual(w.commits, [A, B])
+  assert.deepEqual(w.commits, [HASH_A, HASH_B])
   await w.start('cluster-2')
-  assert.deepEqual(w.commits, [A, B, B])
+  assert.deepEqual(w.commits, [HASH_A, HASH_B, HASH_B])
 })
 
 test('retries a failed commit at the next check', async (t) => {
-  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), A))
+  const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
   w.failNextCommit()
   const file = await w.start()
   await file.checkNow()
-  assert.deepEqual(w.commits, [A])
+  assert.deepEqual(w.commits, [HASH_A])
   assert.ok(w.lines.some((line) => line.includes('no leader; retrying')))
 })
 
@@ -229,7 +231,7 @@ test('lists the first 10 invalid lines and counts the rest', () => {
 })
 
 test('accepts CRLF line endings and a file without entries', () => {
-  const read = readInfoHashes(`${A}\r\n${B}\r\n`)
+  const read = readInfoHashes(`${HASH_A}\r\n${HASH_B}\r\n`)
   assert.ok(read.ok && read.hashes.count === 2)
   const empty = readInfoHashes('# nothing\n')
   assert.ok(empty.ok && empty.hashes.count === 0)

@@ -29,8 +29,8 @@ export type ListEntryType = {
   readonly parse: (text: string) => string | null
   readonly description: string
 }
-export const INFO_HASH: ListEntryType = { parse: readInfoHash, description: 'an info_hash' }
-export const NETWORK: ListEntryType = {
+export const INFO_HASH_ENTRY_TYPE: ListEntryType = { parse: readInfoHash, description: 'an info_hash' }
+export const NETWORK_ENTRY_TYPE: ListEntryType = {
   parse: (text) => {
     const network = parseNetwork(text)
     return network === null ? null : Buffer.from(network).toString('hex')
@@ -38,7 +38,7 @@ export const NETWORK: ListEntryType = {
   description: 'a network such as 192.0.2.0/24',
 }
 
-export function readInfoHashes(text: string, entryType = INFO_HASH): ListParseResult {
+export function readInfoHashes(text: string, entryType = INFO_HASH_ENTRY_TYPE): ListParseResult {
   const found = new Set<string>()
   const errors: string[] = []
   let invalidLines = 0
@@ -48,7 +48,7 @@ export function readInfoHashes(text: string, entryType = INFO_HASH): ListParseRe
     const hash = entryType.parse(entry)
     if (hash !== null) found.add(hash)
     else if (++invalidLines <= MAX_REPORTED_ERRORS)
-      errors.push(`line ${index + 1}: ${shorten(entry)} is not ${entryType.description}`)
+      errors.push(`line ${index + 1}: ${quoteTruncated(entry)} is not ${entryType.description}`)
   })
   if (invalidLines > MAX_REPORTED_ERRORS) errors.push(`and ${invalidLines - MAX_REPORTED_ERRORS} more`)
   return invalidLines > 0 ? { ok: false, errors } : { ok: true, hashes: infoHashes([...found]) }
@@ -61,4 +61,5 @@ export function infoHashes(hex: readonly string[]): InfoHashes {
   return { bytes, count: sorted.length, digest: createHash('sha256').update(bytes).digest('hex') }
 }
 
-const shorten = (text: string): string => JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)
+const quoteTruncated = (text: string): string =>
+  JSON.stringify(text.length > 60 ? `${text.slice(0, 57)}...` : text)

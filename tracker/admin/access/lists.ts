@@ -22,7 +22,12 @@ import {
   saveCommittedDigest,
   watchAccessFile,
 } from './file.ts'
-import { INFO_HASH, type InfoHashes, type ListEntryType, NETWORK } from './info-hash-list.ts'
+import {
+  INFO_HASH_ENTRY_TYPE,
+  type InfoHashes,
+  type ListEntryType,
+  NETWORK_ENTRY_TYPE,
+} from './info-hash-list.ts'
 
 /** Delay between attempts to commit a list at startup, in milliseconds. */
 const COMMIT_RETRY_MS = 100
@@ -95,7 +100,7 @@ export async function openAccessFiles(
       if (initialLists.length === 0) return
       const store = new Store(replica.store)
       const changes = createChanges(store, replica.propose)
-      await Promise.race([replica.serving, replica.failed, aborted(until)])
+      await Promise.race([replica.serving, replica.failed, whenAborted(until)])
       for (const initial of initialLists) {
         if (until.aborted) return
         // A newly bootstrapped cluster has empty lists, even if an earlier cluster committed this file.
@@ -109,7 +114,7 @@ export async function openAccessFiles(
           clusterId,
           digestPath,
           log,
-          commit: ({ bytes }: InfoHashes) => commit(changes, initial.list, bytes),
+          commit: ({ bytes }: InfoHashes) => commitList(changes, initial.list, bytes),
           activeEntryCount: () => changes.access(initial.list).entries,
         }
         watched.set(initial.name, await watchAccessFile(options))
@@ -129,7 +134,7 @@ async function readInitialList(
   signal: AbortSignal,
 ): Promise<InitialList> {
   const [option, entryType] =
-    name === 'networks' ? ['--deny-networks', NETWORK] : [`--${name}-list`, INFO_HASH]
+    name === 'networks' ? ['--deny-networks', NETWORK_ENTRY_TYPE] : [`--${name}-list`, INFO_HASH_ENTRY_TYPE]
   const found = await new SettledFile(path).readWhenSettled(signal)
   if (found.kind === 'stopped' || found.kind === 'unchanged')
     return { path, name, list, entryType, option, text: '', hashes: NO_HASHES }
@@ -147,7 +152,7 @@ async function readInitialList(
 const NO_HASHES: InfoHashes = { bytes: new Uint8Array(0), count: 0, digest: '' }
 const UNREADABLE_LIST_HINT = 'The replica cannot start with this list: fix the file or remove the option'
 
-const aborted = (signal: AbortSignal): Promise<void> =>
+const whenAborted = (signal: AbortSignal): Promise<void> =>
   new Promise((resolve) => {
     if (signal.aborted) resolve()
     signal.addEventListener('abort', () => resolve(), { once: true })
@@ -156,7 +161,7 @@ const aborted = (signal: AbortSignal): Promise<void> =>
 const isApplied = (changes: Changes, list: AnyList, bytes: Uint8Array): boolean =>
   changes.access(list).active && Buffer.concat(changes.entries(list)).equals(bytes)
 
-async function commit(changes: Changes, list: AnyList, bytes: Uint8Array): Promise<void> {
+async function commitList(changes: Changes, list: AnyList, bytes: Uint8Array): Promise<void> {
   // The leader may have committed the same list from its own file already. Only the leader can change lists.
   if (isApplied(changes, list, bytes)) return
   const changed = await changes.changeAccess(list, 'replace', null, bytes)

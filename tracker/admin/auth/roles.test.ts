@@ -50,7 +50,7 @@ async function startFixture(t: TestContext) {
 /**
  * Makes a call with an empty request. Returns the PermissionDenied message, or '' if the call was authorized.
  */
-async function outcome(client: ClusterClient, call: keyof typeof METHOD_RULES): Promise<string> {
+async function callOutcome(client: ClusterClient, call: keyof typeof METHOD_RULES): Promise<string> {
   const make = client[call] as (request: unknown) => unknown
   const { methodKind } = Cluster.method[call]
   try {
@@ -71,12 +71,12 @@ test('a role permits its own and lower calls, and a denial names the required ro
     const { name } = Cluster.method[call as keyof typeof METHOD_RULES]
     for (const [role, client] of clients)
       assert.equal(
-        await outcome(client, call as keyof typeof METHOD_RULES),
+        await callOutcome(client, call as keyof typeof METHOD_RULES),
         hasRole(role, required)
           ? ''
           : `${name} requires the ${required} role, but token "a-${role}" has the ${role} role`,
       )
-    assert.equal(await outcome(root, call as keyof typeof METHOD_RULES), '')
+    assert.equal(await callOutcome(root, call as keyof typeof METHOD_RULES), '')
   }
 })
 

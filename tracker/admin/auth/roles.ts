@@ -16,28 +16,28 @@ export type Caller = {
   readonly role: Role
 }
 
-type Rule = {
+type MethodRule = {
   readonly role: Role
   /** True if the call is written to the audit log (tracker/admin/control/audit.ts). */
   readonly audited: boolean
 }
 
-const unaudited = (role: Role): Rule => ({ role, audited: false })
-const auditedRule = (role: Role): Rule => ({ role, audited: true })
+const unauditedRule = (role: Role): MethodRule => ({ role, audited: false })
+const auditedRule = (role: Role): MethodRule => ({ role, audited: true })
 
 /** Rules by the method's JavaScript name. */
-export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: Rule } = {
-  status: unaudited('reader'),
-  watch: unaudited('reader'),
-  events: unaudited('reader'),
-  getSettings: unaudited('reader'),
-  getConfiguration: unaudited('reader'),
-  getAccess: unaudited('reader'),
-  listPasskeys: unaudited('reader'),
-  listKeys: unaudited('reader'),
+export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: MethodRule } = {
+  status: unauditedRule('reader'),
+  watch: unauditedRule('reader'),
+  events: unauditedRule('reader'),
+  getSettings: unauditedRule('reader'),
+  getConfiguration: unauditedRule('reader'),
+  getAccess: unauditedRule('reader'),
+  listPasskeys: unauditedRule('reader'),
+  listKeys: unauditedRule('reader'),
 
   // Reveals which client networks request which torrents.
-  top: unaudited('operator'),
+  top: unauditedRule('operator'),
   changeSettings: auditedRule('operator'),
   changeAccess: auditedRule('operator'),
   snapshot: auditedRule('operator'),
@@ -61,7 +61,7 @@ export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: R
   stop: auditedRule('admin'),
   start: auditedRule('admin'),
   changeConfiguration: auditedRule('admin'),
-  listTokens: unaudited('admin'),
+  listTokens: unauditedRule('admin'),
   addToken: auditedRule('admin'),
   revokeToken: auditedRule('admin'),
 }
@@ -79,5 +79,5 @@ export function permissionErrorOf({ name, role }: Caller, method: DescMethod): C
 }
 
 /** Returns the method's rule, or undefined if it is not in the table. */
-export const ruleOf = ({ localName }: DescMethod): Rule | undefined =>
-  (METHOD_RULES as Readonly<Record<string, Rule | undefined>>)[localName]
+export const ruleOf = ({ localName }: DescMethod): MethodRule | undefined =>
+  (METHOD_RULES as Readonly<Record<string, MethodRule | undefined>>)[localName]

@@ -9,14 +9,14 @@ export const INVALID_TOKEN_BURST = 20
 /** Refill interval of the bucket. Each attempt beyond the limit adds this much to the wait. */
 const REFILL_MS = 6000
 /** Maximum wait for an address. */
-const MAX_WAIT_MS = 3_600_000
+const MAX_RETRY_AFTER_MS = 3_600_000
 /** Beyond the limit, the response is delayed by this fraction of the wait, up to the maximum. */
 const DELAY_FRACTION = 1 / 60
 const MAX_DELAY_MS = 5000
 /** Maximum number of tracked addresses. The least recently seen is evicted first. */
 const MAX_ADDRESSES = 256
 /** How long an address is reported in warnings after its last invalid token. */
-const WARN_MS = 60_000
+const WARNING_TTL_MS = 60_000
 
 /** Bucket state. `remaining` is the number of attempts left, and is negative beyond the limit. */
 type Bucket = { remaining: number; count: number; atMs: number }
@@ -44,7 +44,7 @@ export class InvalidTokenLimiter {
     const now = this.now()
     const before = this.buckets.get(network) ?? { remaining: INVALID_TOKEN_BURST, count: 0, atMs: now }
     const refilled = Math.min(INVALID_TOKEN_BURST, before.remaining + (now - before.atMs) / REFILL_MS)
-    const remaining = Math.max(refilled - 1, -MAX_WAIT_MS / REFILL_MS)
+    const remaining = Math.max(refilled - 1, -MAX_RETRY_AFTER_MS / REFILL_MS)
     this.buckets.delete(network)
     this.buckets.set(network, { remaining, count: before.count + 1, atMs: now })
     for (const first of this.buckets.keys()) if (this.buckets.size > MAX_ADDRESSES) this.buckets.delete(first)
@@ -58,7 +58,7 @@ export class InvalidTokenLimiter {
 
   /** Returns a warning for each address that is currently over the limit. */
   warnings(): string[] {
-    const since = this.now() - WARN_MS
+    const since = this.now() - WARNING_TTL_MS
     return [...this.buckets]
       .filter(([, w]) => w.remaining < 0 && w.atMs >= since)
       .map(([network, w]) => `${network} sent ${w.count} invalid tokens to ${this.serviceName}`)

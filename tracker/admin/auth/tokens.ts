@@ -27,8 +27,8 @@ export const includesDigest = (digest: Uint8Array, digests: readonly Uint8Array[
   digests.filter((each) => timingSafeEqual(each, digest)).length > 0
 
 export class Tokens {
-  private root: readonly Uint8Array[] = []
-  private stored: (digest: Uint8Array) => StoredToken | null = () => null
+  private rootDigests: readonly Uint8Array[] = []
+  private findStoredToken: (digest: Uint8Array) => StoredToken | null = () => null
   private readonly nowMs: () => number
 
   /** `nowMs` returns the Unix time used for expiry. */
@@ -38,12 +38,12 @@ export class Tokens {
 
   /** Sets the tokens derived from the current network keys. */
   setRoot(tokens: readonly string[]): void {
-    this.root = tokens.map(digestOf)
+    this.rootDigests = tokens.map(digestOf)
   }
 
   /** Sets the lookup for issued tokens, which is available once the replica has joined a cluster. */
   setStoredLookup(find: (digest: Uint8Array) => StoredToken | null): void {
-    this.stored = find
+    this.findStoredToken = find
   }
 
   /** Authenticates a token. Returns null if it is not valid. */
@@ -59,8 +59,8 @@ export class Tokens {
   }
 
   private findCaller(digest: Uint8Array): Caller | null {
-    const stored = this.stored(digest)
-    if (includesDigest(digest, this.root)) return { name: ROOT_TOKEN_NAME, role: 'admin' }
+    const stored = this.findStoredToken(digest)
+    if (includesDigest(digest, this.rootDigests)) return { name: ROOT_TOKEN_NAME, role: 'admin' }
     if (stored === null || (stored.expirySeconds !== 0 && stored.expirySeconds * 1000 <= this.nowMs()))
       return null
     return { name: stored.name, role: stored.role }

@@ -16,9 +16,9 @@ import { clusterClient } from '../../commands/ctl/common/client.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { isStream } from '../../frontend/http/common/messages.ts'
 import { RpcDispatcher } from '../../frontend/rpc/service.ts'
-import { ROOT, startFixture } from './fixture.case.ts'
+import { ROOT_TOKEN, startFixture } from './fixture.case.ts'
 
-const post = (port: number, method: string, body: object, token = ROOT): Promise<Response> =>
+const post = (port: number, method: string, body: object, token = ROOT_TOKEN): Promise<Response> =>
   fetch(`http://127.0.0.1:${port}/skep.cluster.v1.Cluster/${method}`, {
     method: 'POST',
     headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
@@ -100,7 +100,7 @@ test('the client falls back to deprecated methods if the replica lacks the curre
   })
   await once(older.listen(0, '127.0.0.1'), 'listening')
   t.after(() => older.close().closeAllConnections())
-  const client = clusterClient(`http://127.0.0.1:${(older.address() as AddressInfo).port}`, [ROOT])
+  const client = clusterClient(`http://127.0.0.1:${(older.address() as AddressInfo).port}`, [ROOT_TOKEN])
   await client.addPasskey({ name: 'ada' })
   assert.equal((await client.listPasskeys({})).passkeys[0]?.name, 'ada')
 })
@@ -108,7 +108,11 @@ test('the client falls back to deprecated methods if the replica lacks the curre
 test('skep ctl accepts the deprecated command and settings, and warns', async (t) => {
   const { port, store } = await startFixture(t)
   let errors = ''
-  const io = { environment: { SKEP_TOKEN: ROOT }, out() {}, err: (text: string) => void (errors += text) }
+  const io = {
+    environment: { SKEP_TOKEN: ROOT_TOKEN },
+    out() {},
+    err: (text: string) => void (errors += text),
+  }
   for (const args of [['tickets'], ['settings', 'set', 'tickets=optional', 'allow-private=on']])
     assert.equal(await ctlCommand([...args, `--control-port=${port}`], io), 0)
   assert.deepEqual([store.settings.passkeys, store.settings.allowPrivate], ['optional', 'on'])

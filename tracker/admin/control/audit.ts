@@ -49,7 +49,7 @@ export const createAuthorizer =
     const denial = permissionErrorOf(caller, method)
     if (denial === null) return
     const reflected = { caller: caller.name, role: caller.role, from: address, request: method.name }
-    if (ruleOf(method)?.audited !== false) audit({ ...reflected, outcome: codeOf(denial) })
+    if (ruleOf(method)?.audited !== false) audit({ ...reflected, outcome: errorCodeOf(denial) })
     throw denial
   }
 
@@ -60,7 +60,7 @@ export const createAuditInterceptor =
   async (request) => {
     if (ruleOf(request.method)?.audited !== true) return await next(request)
     const { caller, address } = request.contextValues.get(CALLER_KEY)
-    const fields = request.stream ? '' : fieldsOf(request.method.input, request.message)
+    const fields = request.stream ? '' : summarizeFields(request.method.input, request.message)
     const summary = `${request.method.name}${fields}`.slice(0, MAX_SUMMARY_LENGTH)
     const record = (outcome: string): void =>
       audit({ caller: caller.name, role: caller.role, from: address, request: summary, outcome })
@@ -70,16 +70,16 @@ export const createAuditInterceptor =
       return response
     } catch (error) {
       // Unavailable is not audited: nothing changed, and the client retries at the leader.
-      if (ConnectError.from(error).code !== Code.Unavailable) record(codeOf(error))
+      if (ConnectError.from(error).code !== Code.Unavailable) record(errorCodeOf(error))
       throw error
     }
   }
 
-const codeOf = (error: unknown): string =>
+const errorCodeOf = (error: unknown): string =>
   Code[ConnectError.from(error).code]!.replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
 
 /** Formats the fields that are set, such as ` interval_seconds=900 members=r1,r2`. */
-function fieldsOf(schema: DescMessage, message: Message): string {
+function summarizeFields(schema: DescMessage, message: Message): string {
   const reflected = reflect(schema, message)
   return schema.fields
     .filter((field) => reflected.isSet(field))
@@ -87,7 +87,7 @@ function fieldsOf(schema: DescMessage, message: Message): string {
       const value = reflected.get(field)
       const formatValue = (item: unknown): string =>
         field.enum === undefined
-          ? textOf(item)
+          ? formatFieldValue(item)
           : (field.enum.value[item as number]?.localName.toLowerCase() ?? String(item))
       if (field.fieldKind !== 'list') return ` ${field.name}=${formatValue(value)}`
       const all = [...(value as Iterable<unknown>)]
@@ -98,8 +98,8 @@ function fieldsOf(schema: DescMessage, message: Message): string {
 }
 
 /** Formats bytes as hexadecimal, and quotes text that could be mistaken for another field or line. */
-const textOf = (value: unknown): string => {
+const formatFieldValue = (value: unknown): string => {
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex')
-  const text = isReflectMessage(value) ? fieldsOf(value.desc, value.message).trim() : String(value)
+  const text = isReflectMessage(value) ? summarizeFields(value.desc, value.message).trim() : String(value)
   return /^[\w.:/+-]*$/.test(text) ? text : JSON.stringify(text)
 }

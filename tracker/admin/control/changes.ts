@@ -13,7 +13,7 @@ import {
 } from '../../swarm/table/networks.ts'
 import { type Settings, settingsForClusterVersion, validateSettings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { Credentials, clusterVersionTooLow } from './credentials.ts'
+import { Credentials, clusterVersionMessage } from './credentials.ts'
 import { createRestore, type Restore } from './restore.ts'
 
 /** Outcome of an administrative change. */
@@ -90,7 +90,7 @@ export function createChanges(
           (key) => supported[key as keyof Settings] !== change[key as keyof Settings],
         )
         if (unsupported !== undefined)
-          return { kind: 'refused', reason: `${unsupported}: ${clusterVersionTooLow(store.clusterVersion)}` }
+          return { kind: 'refused', reason: `${unsupported}: ${clusterVersionMessage(store.clusterVersion)}` }
         return await commit(settingsEntry(change))
       }),
     access: (list) => stateOf(store, list),
@@ -108,7 +108,7 @@ export function createChanges(
           }
         if (list === DENIED_NETWORKS) {
           if (store.clusterVersion < DENIED_NETWORKS_MIN_VERSION)
-            return { kind: 'refused', reason: clusterVersionTooLow(store.clusterVersion) }
+            return { kind: 'refused', reason: clusterVersionMessage(store.clusterVersion) }
           const existing = operation === 'replace' ? 0 : before.entries
           if (existing + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
             return { kind: 'full', reason: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }

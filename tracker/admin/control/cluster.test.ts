@@ -127,7 +127,7 @@ async function* chunksOf(...texts: string[]) {
   for (const text of texts) yield Buffer.from(text)
 }
 
-const bearer =
+const bearerInterceptor =
   (token: string): Interceptor =>
   (next) =>
   (request) => {
@@ -138,7 +138,7 @@ const bearer =
 const client = (url: string, token = TOKEN) =>
   createClient(
     Cluster,
-    createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors: [bearer(token)] }),
+    createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors: [bearerInterceptor(token)] }),
   )
 
 const failsWith =
@@ -220,7 +220,7 @@ test('only IP addresses, localhost and configured names are allowed as Host', ()
 
 test('one port serves Connect, gRPC-Web and gRPC', async (t) => {
   const { url } = await startFixture(t)
-  const interceptors = [bearer(TOKEN)]
+  const interceptors = [bearerInterceptor(TOKEN)]
   for (const transport of [
     createConnectTransport({ baseUrl: url, httpVersion: '1.1', interceptors }),
     createConnectTransport({ baseUrl: url, httpVersion: '2', interceptors }),

@@ -19,7 +19,7 @@ import { credentialHandlers } from './credential-handlers.ts'
 import { assertChanged } from './errors.ts'
 import { type MemberCalls, membershipHandlers } from './membership-handlers.ts'
 import { settingsChange, settingsMessage } from './settings.ts'
-import { type Top, topMessage } from './top.ts'
+import { type TopTalkersReport, topMessage } from './top.ts'
 
 export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
 
@@ -28,7 +28,7 @@ export type MemberOperations = {
   readonly changes: Changes
   readonly members: MemberCalls
   /** Returns the current top clients and torrents. */
-  top(): Top
+  top(): TopTalkersReport
   /** Takes a snapshot. Resolves with its index once it is on disk. */
   snapshot(): Promise<number>
   /** Streams a backup of the current state in the portable file format. */
@@ -64,13 +64,13 @@ export type LifecycleRequest =
   | { readonly kind: 'stop'; readonly purge: boolean; readonly keepControl: boolean }
   | { readonly kind: 'start' }
 
-const WATCH_DEFAULT_MS = 1000
-const MIN_WATCH_MS = 100
-const MAX_WATCH_MS = 60_000
+const DEFAULT_WATCH_PERIOD_MS = 1000
+const MIN_WATCH_PERIOD_MS = 100
+const MAX_WATCH_PERIOD_MS = 60_000
 /** Maximum drain duration. */
 const MAX_DRAIN_MS = 600_000
 
-const OPERATIONS: Readonly<Record<number, Operation>> = {
+const ACCESS_OPERATIONS: Readonly<Record<number, Operation>> = {
   [AccessOperation.REPLACE]: 'replace',
   [AccessOperation.ADD]: 'add',
   [AccessOperation.REMOVE]: 'remove',
@@ -93,9 +93,12 @@ export const clusterRoutes =
     router.service(Cluster, {
       status: () => replica.status(),
       async *watch({ periodMs }, { signal }) {
-        const period = periodMs === 0 ? WATCH_DEFAULT_MS : periodMs
-        if (period < MIN_WATCH_MS || period > MAX_WATCH_MS)
-          throw new ConnectError(`period_ms must be ${MIN_WATCH_MS} to ${MAX_WATCH_MS}`, Code.InvalidArgument)
+        const period = periodMs === 0 ? DEFAULT_WATCH_PERIOD_MS : periodMs
+        if (period < MIN_WATCH_PERIOD_MS || period > MAX_WATCH_PERIOD_MS)
+          throw new ConnectError(
+            `period_ms must be ${MIN_WATCH_PERIOD_MS} to ${MAX_WATCH_PERIOD_MS}`,
+            Code.InvalidArgument,
+          )
         while (!signal.aborted) {
           yield { status: await replica.status() }
           await wait(period, undefined, { signal, ref: false }).catch(() => {})
@@ -116,7 +119,7 @@ export const clusterRoutes =
       async changeAccess({ list, operation, entries, expectedRevision }) {
         const { changes } = requireMember()
         const number = listOf(list)
-        const named = OPERATIONS[operation]
+        const named = ACCESS_OPERATIONS[operation]
         if (named === undefined)
           throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
         if (entries.some((hash) => hash.length !== INFO_HASH_BYTES))

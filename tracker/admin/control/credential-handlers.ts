@@ -12,7 +12,7 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Credential } from '../../swarm/credentials/credentials.ts'
 import type { Role } from '../auth/roles.ts'
-import { type Credentials, notFound } from './credentials.ts'
+import { type Credentials, notFoundFailure } from './credentials.ts'
 import { assertChanged } from './errors.ts'
 
 type Handlers = Pick<
@@ -61,7 +61,7 @@ export function credentialHandlers(cluster: () => Credentials): Handlers {
     },
     getPasskey({ name }) {
       const passkey = cluster().findByName('passkey', name)
-      if (passkey === null) throw new ConnectError(notFound('passkey', name).reason, Code.NotFound)
+      if (passkey === null) throw new ConnectError(notFoundFailure('passkey', name).reason, Code.NotFound)
       const text = cluster().secretOf(passkey)
       if (text !== null) return { passkey: passkeyMessage(passkey), text }
       throw new ConnectError(

@@ -12,7 +12,7 @@ import {
   TokenRole,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { C_CREDENTIAL_KEYS } from '../../swarm/table/layout.ts'
-import { ROOT, startFixture } from './fixture.case.ts'
+import { ROOT_TOKEN, startFixture } from './fixture.case.ts'
 
 const HASH = Buffer.alloc(20, 7)
 
@@ -147,7 +147,7 @@ test('per-passkey metrics require a token', async (t) => {
   const fetchMetrics = (headers: Record<string, string>) =>
     fetch(`http://127.0.0.1:${port}/metrics/passkeys`, { headers })
   assert.equal((await fetchMetrics({})).status, 401)
-  const text = await (await fetchMetrics({ authorization: `Bearer ${ROOT}` })).text()
+  const text = await (await fetchMetrics({ authorization: `Bearer ${ROOT_TOKEN}` })).text()
   assert.match(text, /^skep_passkey_uploaded_bytes_total\{passkey="ada \\"the first\\""\} 0$/m)
 })
 

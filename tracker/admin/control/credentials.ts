@@ -119,7 +119,7 @@ export class Credentials {
       const problem =
         kind === 'token' && name === ROOT_TOKEN_NAME ? ROOT_NAME_RESERVED : validateCredential(candidate)
       if (problem !== null) return { kind: 'invalid', reason: problem }
-      if (this.findByName(kind, name) !== null) return nameTaken(kind, name)
+      if (this.findByName(kind, name) !== null) return nameTakenFailure(kind, name)
       if (kind === 'token' && this.list(kind).length >= MAX_TOKENS)
         return { kind: 'full', reason: `the limit of ${MAX_TOKENS} tokens is reached; revoke unused tokens` }
       const mark = randomBytes(4).readUInt32LE()
@@ -133,7 +133,7 @@ export class Credentials {
           kind: 'full',
           reason: `the limit of ${MAX_CREDENTIALS} credentials is reached; revoke unused credentials`,
         }
-      if (credential.mark !== mark) return nameTaken(kind, name)
+      if (credential.mark !== mark) return nameTakenFailure(kind, name)
       // Adding a credential generates the cluster's keys if there were none.
       return { kind: 'done', credential, text: token === '' ? this.secretOf(credential)! : token }
     })
@@ -143,7 +143,7 @@ export class Credentials {
     const { serialize, commit } = this.dependencies
     return serialize(async () =>
       this.findByName(kind, name) === null
-        ? notFound(kind, name)
+        ? notFoundFailure(kind, name)
         : await commit(revokeCredentialEntry({ kind, name: normalizeName(name) })),
     )
   }
@@ -168,7 +168,7 @@ export class Credentials {
     const { clusterVersion } = this.dependencies.store
     return clusterVersion >= CREDENTIALS_MIN_VERSION
       ? null
-      : { kind: 'refused', reason: clusterVersionTooLow(clusterVersion) }
+      : { kind: 'refused', reason: clusterVersionMessage(clusterVersion) }
   }
 }
 
@@ -185,17 +185,17 @@ const normalizeName = (name: string): string => name.normalize()
 
 const ROOT_NAME_RESERVED = `the name ${ROOT_TOKEN_NAME} is reserved for tokens derived from the network key; choose another name`
 
-const nameTaken = (kind: CredentialKind, name: string): ChangeFailure => ({
+const nameTakenFailure = (kind: CredentialKind, name: string): ChangeFailure => ({
   kind: 'conflict',
   reason: `a ${kind} named ${name} already exists; revoke it first or choose another name`,
 })
 
-export const notFound = (kind: CredentialKind, name: string): ChangeFailure => ({
+export const notFoundFailure = (kind: CredentialKind, name: string): ChangeFailure => ({
   kind: 'missing',
   reason: `there is no ${kind} named ${name}`,
 })
 
 /** Returns the error message for a feature that needs a higher cluster version. */
-export const clusterVersionTooLow = (level: number): string =>
+export const clusterVersionMessage = (level: number): string =>
   `cluster version ${level} does not support this operation; the cluster version is raised automatically ` +
   'some time after all replicas are upgraded (see skep ctl status)'

@@ -23,7 +23,7 @@ export const RUNNING_STUBS = {
   setup: { listOptions: () => [], change: () => '' },
 }
 
-export const ROOT = 'made-from-the-network-key'
+export const ROOT_TOKEN = 'made-from-the-network-key'
 
 type FixtureOptions = {
   readonly level?: number
@@ -48,7 +48,7 @@ export async function startFixture(
   const changes = createChanges(store, propose, async () => (isLeader ? '' : 'the leader is r1'))
   const audits: AuditRecord[] = []
   const tokens = new Tokens()
-  tokens.setRoot([ROOT])
+  tokens.setRoot([ROOT_TOKEN])
   tokens.setStoredLookup(changes.credentials.token)
   const talker = {
     kind: 4,
@@ -84,5 +84,5 @@ export async function startFixture(
   })
   t.after(() => server.stop())
   const client = (token: string) => clusterClient(`http://127.0.0.1:${server.port}`, [token])
-  return { audits, client, root: client(ROOT), port: server.port, store, tokens }
+  return { audits, client, root: client(ROOT_TOKEN), port: server.port, store, tokens }
 }

@@ -24,7 +24,7 @@ const MAX_DELAY_MS = 60_000
 
 const FAULTS_DISABLED_MESSAGE = 'fault injection is disabled; start this replica with --allow-faults'
 
-const CUTS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
+const CUT_DIRECTIONS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
 
 /** Returns the handlers. `replica` throws the client-facing error if the replica is not a member yet. */
 export function membershipHandlers(replica: () => MemberCalls): Handlers {
@@ -41,7 +41,9 @@ export function membershipHandlers(replica: () => MemberCalls): Handlers {
     async *events({ since, follow }, { signal }) {
       let seen = Number(since)
       do {
-        for (const { number, at, kind, term, member, name, memberNumber, detail } of await replica().events(seen)) {
+        for (const { number, at, kind, term, member, name, memberNumber, detail } of await replica().events(
+          seen,
+        )) {
           seen = number
           const ids = { number: BigInt(number), term: BigInt(term), memberId: BigInt(member) }
           yield { ...ids, at, kind, memberName: name, memberNumber, detail }
@@ -51,7 +53,7 @@ export function membershipHandlers(replica: () => MemberCalls): Handlers {
     },
     async injectFault({ member, cut, delayMs, loss, durationMs, own }) {
       const linkFault = {
-        ...(cut !== Cut.UNSPECIFIED && { cut: CUTS[cut] }),
+        ...(cut !== Cut.UNSPECIFIED && { cut: CUT_DIRECTIONS[cut] }),
         ...(delayMs > 0 && { delayMs }),
         ...(loss > 0 && { loss }),
         untilMs: monotonicMs() + durationMs,
@@ -70,7 +72,8 @@ export function membershipHandlers(replica: () => MemberCalls): Handlers {
           )
         const slow = { kind: 'slow disk', delayMs, forMs: durationMs } as const
         const request = own === OwnFault.PAUSE ? ({ kind: 'pause', forMs: durationMs } as const) : slow
-        if (!(await replica().injectLocalFault(request))) throw new ConnectError(FAULTS_DISABLED_MESSAGE, Code.FailedPrecondition)
+        if (!(await replica().injectLocalFault(request)))
+          throw new ConnectError(FAULTS_DISABLED_MESSAGE, Code.FailedPrecondition)
         return {}
       }
       if (durationMs > 0 && Object.keys(linkFault).length === 1)

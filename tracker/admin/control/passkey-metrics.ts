@@ -4,7 +4,7 @@
 import { setImmediate } from 'node:timers/promises'
 import type { Credential, CredentialPage } from '../../swarm/credentials/credentials.ts'
 
-type Series = {
+type PasskeyMetric = {
   readonly name: string
   readonly kind: 'gauge' | 'counter'
   readonly help: string
@@ -12,7 +12,7 @@ type Series = {
 }
 
 /** The per-passkey metrics. docs/reference/metrics.md is generated from this table. */
-export const PASSKEY_METRICS: readonly Series[] = [
+export const PASSKEY_METRICS: readonly PasskeyMetric[] = [
   {
     name: 'skep_passkey_uploaded_bytes_total',
     kind: 'counter',
@@ -49,11 +49,13 @@ export async function* passkeyMetrics(page: (slot: number) => CredentialPage): A
     let slot = 0
     do {
       const { found, next } = page(slot)
-      yield found.map((passkey) => `${name}{passkey="${escaped(passkey.name)}"} ${read(passkey)}\n`).join('')
+      yield found
+        .map((passkey) => `${name}{passkey="${escapeLabelValue(passkey.name)}"} ${read(passkey)}\n`)
+        .join('')
       slot = next
       await setImmediate()
     } while (slot !== 0)
   }
 }
 
-const escaped = (text: string): string => text.replaceAll(/[\\"]/g, '\\$&')
+const escapeLabelValue = (text: string): string => text.replaceAll(/[\\"]/g, '\\$&')

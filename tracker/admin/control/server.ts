@@ -35,7 +35,7 @@ import {
 /** Limits for unauthenticated connections: total, per network, and time until the headers are complete. */
 const UNAUTHENTICATED_LIMITS = { max: 64, maxPerNetwork: 32, timeoutMs: 10_000 }
 /** Maximum number of authenticated connections. */
-const MAX_AUTHENTICATED = 64
+const MAX_AUTHENTICATED_CONNECTIONS = 64
 /** Maximum request size. A list of 131,072 info hashes takes 3 MiB. */
 const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 /** Timeout for receiving a request body. For a streamed restore, it is an idle timeout instead. */
@@ -154,7 +154,7 @@ class ControlListener {
   /** The authenticated caller of each request. */
   private readonly callers = new WeakMap<object, CallerInfo>()
   private readonly authenticated = new Set<Connection>()
-  private readonly knownNetworks = new KnownNetworks(MAX_AUTHENTICATED)
+  private readonly knownNetworks = new KnownNetworks(MAX_AUTHENTICATED_CONNECTIONS)
   private readonly unauthenticated = new HandshakeLimiter<Connection>(
     UNAUTHENTICATED_LIMITS,
     ({ socket }, reason) => {
@@ -263,7 +263,7 @@ class ControlListener {
       request.destroy()
       return
     }
-    const direct = this.check(connection, request)
+    const direct = this.checkRequest(connection, request)
     if (direct !== null) {
       if (direct.delayMs === undefined) this.respond(connection, request, response, direct)
       else setTimeout(() => this.respond(connection, request, response, direct), direct.delayMs)
@@ -280,7 +280,7 @@ class ControlListener {
   }
 
   /** Checks a request. Returns the response to send directly, or null if the request may proceed. */
-  private check(connection: Connection, request: Request): DirectResponse | null {
+  private checkRequest(connection: Connection, request: Request): DirectResponse | null {
     if (this.options.tls?.mode === 'required' && !connection.secure && !LOOPBACK.test(connection.address)) {
       const message = 'this replica requires TLS (--tls required); connect with HTTPS'
       return { status: 403, body: { code: 'permission_denied', message } }
@@ -307,7 +307,7 @@ class ControlListener {
       this.callers.set(request, { caller: result.token.caller, address })
       return null
     }
-    const message = `the limit of ${MAX_AUTHENTICATED} authenticated connections is reached; close unused connections`
+    const message = `the limit of ${MAX_AUTHENTICATED_CONNECTIONS} authenticated connections is reached; close unused connections`
     return { status: 503, body: { code: 'unavailable', message } }
   }
 
@@ -334,7 +334,7 @@ class ControlListener {
    */
   private markAuthenticated(connection: Connection, token: PresentedToken): boolean {
     this.knownNetworks.add(connection.address)
-    if (connection.tokens.size === 0 && this.authenticated.size >= MAX_AUTHENTICATED) {
+    if (connection.tokens.size === 0 && this.authenticated.size >= MAX_AUTHENTICATED_CONNECTIONS) {
       const idle = [...this.authenticated].find((each) => each.requests === 0)
       if (idle === undefined) return false
       this.authenticated.delete(idle)

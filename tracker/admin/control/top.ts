@@ -11,9 +11,13 @@ import {
   type Talker,
 } from '../../ratelimit/top-talkers.ts'
 
-export type Top = ReturnType<typeof readTopTalkers> & { readonly named: NamedPeer[] }
+export type TopTalkersReport = ReturnType<typeof readTopTalkers> & { readonly named: NamedPeer[] }
 
-export const topOf = (talkers: readonly SharedArrayBuffer[], named: NamedPeers, nowMs: number): Top => ({
+export const topOf = (
+  talkers: readonly SharedArrayBuffer[],
+  named: NamedPeers,
+  nowMs: number,
+): TopTalkersReport => ({
   ...readTopTalkers(talkers, nowMs),
   named: named.list(nowMs),
 })
@@ -23,7 +27,11 @@ const ACTIONS: Readonly<Record<number, Action>> = {
   [DENIED]: Action.DENIED,
 }
 
-export function topMessage({ networks, torrents, named }: Top): MessageInitShape<typeof TopResponseSchema> {
+export function topMessage({
+  networks,
+  torrents,
+  named,
+}: TopTalkersReport): MessageInitShape<typeof TopResponseSchema> {
   const entryOf = (talker: Talker, name: string) => ({
     name,
     perSecond: talker.perSecond,

@@ -41,7 +41,7 @@ const MAX_CHECKED_PATHS = 10_000
  * Matches the entries of a data directory. A directory with any other entry is shared, so its own mode is not
  * changed.
  */
-const OWN_ENTRY =
+const SKEP_FILE_PATTERN =
   /^(replica|network\.key|push\.json(\.part)?|(allow|deny)-list\.seen|lost\+found|r\d|\.trial-\d+)$/
 
 /**
@@ -54,9 +54,9 @@ export function prepareDataDir(path: string): number {
     createDirectory(path)
     const names = readdirSync(path)
     const paths = names
-      .filter((name) => OWN_ENTRY.test(name) && !/^r\d$/.test(name))
+      .filter((name) => SKEP_FILE_PATTERN.test(name) && !/^r\d$/.test(name))
       .map((n) => join(path, n))
-    if (names.every((name) => OWN_ENTRY.test(name))) paths.push(path)
+    if (names.every((name) => SKEP_FILE_PATTERN.test(name))) paths.push(path)
     let fixed = 0
     for (let i = 0; i < paths.length && i < MAX_CHECKED_PATHS; i++) {
       at = paths[i]!
@@ -118,10 +118,10 @@ function createDirectory(path: string): void {
   }
 }
 
-const FULL = /ENOSPC|EDQUOT|No space left|quota exceeded/i
-const OUT_OF_RESOURCES = /EMFILE|ENFILE|ENOMEM|Too many open files|Cannot allocate memory/i
-const READ_ONLY = /EROFS|Read-only file system/i
-const FORBIDDEN = /EACCES|EPERM|Permission denied|Operation not permitted/i
+const DISK_FULL_PATTERN = /ENOSPC|EDQUOT|No space left|quota exceeded/i
+const OUT_OF_RESOURCES_PATTERN = /EMFILE|ENFILE|ENOMEM|Too many open files|Cannot allocate memory/i
+const READ_ONLY_PATTERN = /EROFS|Read-only file system/i
+const PERMISSION_DENIED_PATTERN = /EACCES|EPERM|Permission denied|Operation not permitted/i
 
 /**
  * Converts an error that occurred at `at`, inside the data directory `path`, into a DataDirError with advice.
@@ -130,22 +130,22 @@ export function describeDataDirError(path: string, at: string, error: unknown): 
   let text = ''
   for (let e = error; e instanceof Error; e = e.cause) text += `${e.message}\n`
   const subject = `data directory ${path}`
-  if (FULL.test(text))
+  if (DISK_FULL_PATTERN.test(text))
     return new DataDirError(
       `${subject}: the disk is full or a quota is exceeded (${describeFreeSpace(path)}). No data is lost: free some space and start the replica again`,
       TEMPORARY,
     )
-  if (OUT_OF_RESOURCES.test(text))
+  if (OUT_OF_RESOURCES_PATTERN.test(text))
     return new DataDirError(
       `${subject}: the system is out of file descriptors or memory: ${text.trim()}`,
       TEMPORARY,
     )
-  if (READ_ONLY.test(text))
+  if (READ_ONLY_PATTERN.test(text))
     return new DataDirError(
       `${subject} is on a read-only file system. Check the kernel log for disk errors and remount it read-write, or choose another directory with --data-dir`,
       NO_PERMISSION,
     )
-  if (FORBIDDEN.test(text))
+  if (PERMISSION_DENIED_PATTERN.test(text))
     return new DataDirError(
       `${subject}: user ${process.getuid?.() ?? ''} may not access ${at}${describeOwner(at)}. Change its owner (chown -R), run as its owner, or choose another directory with --data-dir`,
       NO_PERMISSION,

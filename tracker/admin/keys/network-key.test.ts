@@ -29,15 +29,15 @@ import {
   WatchedKeys,
 } from './network-key.ts'
 
-const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
+const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
 
-function folderOf(t: TestContext): string {
+function createTempFolder(t: TestContext): string {
   const folder = mkdtempSync(join(tmpdir(), 'skep-keys-'))
   t.after(() => rmSync(folder, { recursive: true }))
   return folder
 }
 
-async function watched(t: TestContext, path: string): Promise<WatchedKeys> {
+async function watchKeys(t: TestContext, path: string): Promise<WatchedKeys> {
   const keys = new WatchedKeys(await readNetworkKeys(path))
   t.after(() => keys.stop())
   return keys
@@ -51,7 +51,7 @@ test('derives the same tokens and key names as the operator', () => {
 })
 
 test('reloads a file with several keys without a restart and keeps the keys if it becomes invalid', async (t) => {
-  const folder = folderOf(t)
+  const folder = createTempFolder(t)
   const [old, fresh] = ['o'.repeat(32), 'f'.repeat(40)]
   // Mimic a mounted Kubernetes Secret: a symlink to a directory that is swapped.
   const write = (version: string, text: string): void => {
@@ -64,7 +64,7 @@ test('reloads a file with several keys without a restart and keeps the keys if i
   symlinkSync('data/key', join(folder, 'key'))
   const path = join(folder, 'key')
   assert.deepEqual((await readNetworkKeys(path)).keys, [old])
-  const keys = await watched(t, path)
+  const keys = await watchKeys(t, path)
   const updates: string[][] = []
   keys.subscribe((now) => updates.push([...now]))
   write('2', ` ${old}\r\n\n${fresh}\n${old}\n`)
@@ -84,10 +84,10 @@ test('reloads a file with several keys without a restart and keeps the keys if i
 })
 
 test('keeps all keys while the key file is being rewritten', async (t) => {
-  const path = join(folderOf(t), 'key')
+  const path = join(createTempFolder(t), 'key')
   const [first, second] = ['a'.repeat(40), 'b'.repeat(40)]
   writeFileSync(path, `${first}\n${second}\n`)
-  const keys = await watched(t, path)
+  const keys = await watchKeys(t, path)
   // Rewrite the file in place, line by line. Every intermediate state is a valid key file.
   const rotated = ['c'.repeat(40), second, first]
   for (let lines = 1; lines <= rotated.length; lines++) {
@@ -105,12 +105,12 @@ test('keeps all keys while the key file is being rewritten', async (t) => {
 
 test(
   'keeps the keys without blocking when the key file is replaced by a pipe, device, directory or huge file',
-  POSIX,
+  POSIX_ONLY,
   async (t) => {
-    const folder = folderOf(t)
+    const folder = createTempFolder(t)
     const path = join(folder, 'key')
     writeFileSync(path, `${'a'.repeat(40)}\n`)
-    const keys = await watched(t, path)
+    const keys = await watchKeys(t, path)
     for (const [make, expectedError] of [
       [() => execFileSync('mkfifo', [path]), /key: it is a named pipe, not a regular file/],
       [() => symlinkSync('/dev/zero', path), /key: it is a device/],
@@ -140,7 +140,7 @@ const createEmptyFile = (path: string): string => {
 }
 
 test('creates a key once with mode 0600, reads it back, and rejects short or missing key files', async (t) => {
-  const folder = folderOf(t)
+  const folder = createTempFolder(t)
   const first = await openNetworkKey(folder, null)
   assert.ok(first.created)
   assert.equal(statSync(first.path).mode & 0o777, 0o600)

@@ -53,7 +53,7 @@ export type NetworkKey = KeyFile & { readonly created: boolean }
 export async function openNetworkKey(
   dataDir: string,
   file: string | null,
-  signal: AbortSignal = NEVER,
+  signal: AbortSignal = NEVER_ABORTED,
 ): Promise<NetworkKey> {
   const path = networkKeyPath(dataDir, file)
   let created = false
@@ -72,10 +72,10 @@ export async function openNetworkKey(
   return { ...(await readNetworkKeys(path, signal)), created }
 }
 
-const NEVER = new AbortController().signal
+const NEVER_ABORTED = new AbortController().signal
 
 /** Reads the keys in `path`, one per line and trimmed. Rejects with a NetworkKeyError. */
-export async function readNetworkKeys(path: string, signal: AbortSignal = NEVER): Promise<KeyFile> {
+export async function readNetworkKeys(path: string, signal: AbortSignal = NEVER_ABORTED): Promise<KeyFile> {
   const read = await new SettledFile(path, MAX_KEY_FILE_BYTES).readNow(signal)
   if (read.kind === 'error') throw new NetworkKeyError(`network key ${path}: ${read.error}`, read.isTransient)
   if (read.kind !== 'text') return { path, keys: [], stats: { mode: 0, uid: 0 }, stamp: '' }

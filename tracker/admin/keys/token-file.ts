@@ -6,12 +6,12 @@ import { SettledFile } from '@skep/cli/files/settled-file.ts'
 
 /** Environment variable with a token to use instead of the one derived from the network key. */
 const TOKEN_VARIABLE = 'SKEP_TOKEN'
-const TOKEN = /^[\w.~+/=-]{16,4096}$/
+const TOKEN_PATTERN = /^[\w.~+/=-]{16,4096}$/
 const MAX_TOKEN_FILE_BYTES = 4200
-const NEVER = new AbortController().signal
+const NEVER_ABORTED = new AbortController().signal
 
 /** The option definition for commander. */
-export const TOKEN_FILE = [
+export const TOKEN_FILE_OPTION = [
   '--token-file <file>',
   `Read the token from this file instead of deriving it from the network key. [${TOKEN_VARIABLE}]`,
 ] as const
@@ -34,10 +34,10 @@ export function tokenSourceOf(path: string | undefined, environment: NodeJS.Proc
 }
 
 async function readToken(path: string | null, variable: string, source: string): Promise<string> {
-  const read = path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).readNow(NEVER)
+  const read = path === null ? null : await new SettledFile(path, MAX_TOKEN_FILE_BYTES).readNow(NEVER_ABORTED)
   if (read?.kind === 'error') throw new UsageError(`--token-file ${path}: ${read.error}`)
   const token = (read?.kind === 'text' ? read.text : variable).trim()
-  if (!TOKEN.test(token))
+  if (!TOKEN_PATTERN.test(token))
     throw new UsageError(`${source} does not contain a valid token; print one with skep ctl token`)
   return token
 }

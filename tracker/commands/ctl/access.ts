@@ -9,10 +9,10 @@ import { formatCount } from '@skep/wire/format.ts'
 import { formatNetwork } from '@skep/wire/net/network.ts'
 import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
-  INFO_HASH,
+  INFO_HASH_ENTRY_TYPE,
   infoHashes,
   type ListEntryType,
-  NETWORK,
+  NETWORK_ENTRY_TYPE,
   readInfoHashes,
 } from '../../admin/access/info-hash-list.ts'
 import { toJson } from './common/format.ts'
@@ -31,11 +31,11 @@ export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
       ],
     ],
     options: [['--revision <number>', 'Apply the change only if the list is at this revision.']],
-    run: access,
+    run: runAccess,
   },
 ]
 
-const LISTS: Readonly<Record<string, AccessList>> = {
+const ACCESS_LISTS_BY_NAME: Readonly<Record<string, AccessList>> = {
   allow: AccessList.ALLOW,
   deny: AccessList.DENY,
   networks: AccessList.NETWORKS,
@@ -47,16 +47,16 @@ const OPERATIONS: Readonly<Record<string, AccessOperation>> = {
   off: AccessOperation.OFF,
 }
 
-async function access(
+async function runAccess(
   { client, json, options, print }: CtlContext,
   listName: string,
   action: string,
   ...args: string[]
 ): Promise<undefined> {
-  const list = LISTS[listName]
+  const list = ACCESS_LISTS_BY_NAME[listName]
   if (list === undefined)
     throw new UsageError(
-      `access ${listName}: expected allow, deny or networks${formatSuggestion(listName, Object.keys(LISTS))}`,
+      `access ${listName}: expected allow, deny or networks${formatSuggestion(listName, Object.keys(ACCESS_LISTS_BY_NAME))}`,
     )
   if (action === 'list') {
     const response = await client.getAccess({ list })
@@ -88,7 +88,7 @@ async function access(
     throw new UsageError(
       `access ${listName} ${action}: expected list, add, remove, replace or off${formatSuggestion(action, ['list', ...Object.keys(OPERATIONS)])}`,
     )
-  const entryType = list === AccessList.NETWORKS ? NETWORK : INFO_HASH
+  const entryType = list === AccessList.NETWORKS ? NETWORK_ENTRY_TYPE : INFO_HASH_ENTRY_TYPE
   const hashes =
     action === 'replace'
       ? readEntryFile(args, entryType)
@@ -99,7 +99,7 @@ async function access(
     options.revision === undefined
       ? {}
       : { expectedRevision: parseWholeNumber('--revision', String(options.revision)) }
-  const response = await client.changeAccess({ list, operation, entries: split(hashes), ...revision })
+  const response = await client.changeAccess({ list, operation, entries: splitEntries(hashes), ...revision })
   if (json) print(toJson('access', response))
   else
     print(
@@ -113,7 +113,7 @@ function parseEntryArgs(action: string, args: readonly string[], entryType: List
     const hash = entryType.parse(arg)
     if (hash === null)
       throw new UsageError(
-        entryType === NETWORK
+        entryType === NETWORK_ENTRY_TYPE
           ? `${arg} is not ${entryType.description}`
           : `${arg} is not an info_hash: expected 40 hex digits, 32 base32 digits or a magnet link`,
       )
@@ -142,7 +142,7 @@ function expectNoArgs(args: readonly string[]): Uint8Array {
   return new Uint8Array(0)
 }
 
-const split = (bytes: Uint8Array): Uint8Array<ArrayBuffer>[] =>
+const splitEntries = (bytes: Uint8Array): Uint8Array<ArrayBuffer>[] =>
   Array.from({ length: bytes.length / 20 }, (_, i) => new Uint8Array(bytes.subarray(i * 20, i * 20 + 20)))
 
 function parseWholeNumber(flag: string, text: string): number {

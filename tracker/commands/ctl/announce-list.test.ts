@@ -4,8 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { create } from '@bufbuild/protobuf'
 import { StatusResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { parseAnnounceEndpoint, recordsOf } from './announce-list.ts'
-import { memberEndpoints, tiersOf } from './common/endpoints.ts'
+import { dnsRecordsOf, parseAnnounceEndpoint } from './announce-list.ts'
+import { announceTiersOf, memberEndpoints } from './common/endpoints.ts'
 import { statusTable } from './common/format.ts'
 
 const PORTS = { udp: 6969, http: 8168 }
@@ -16,7 +16,7 @@ test('each replica and protocol gets its own tier', () => {
     name: `r${i}`,
     address,
   }))
-  assert.deepEqual(tiersOf(memberEndpoints({ members, memberId: 1n }, PORTS)), [
+  assert.deepEqual(announceTiersOf(memberEndpoints({ members, memberId: 1n }, PORTS)), [
     ['udp://10.0.0.1:6969/announce'],
     ['udp://10.0.0.2:6969/announce'],
     ['udp://c.example:6969/announce'],
@@ -34,14 +34,14 @@ test('each host name gets one BEP 34 record with all of its ports', () => {
     (text) => parseAnnounceEndpoint(text, PORTS),
   )
   assert.deepEqual(
-    [...recordsOf(endpoints)],
+    [...dnsRecordsOf(endpoints)],
     [
       ['t.example', 'BITTORRENT UDP:6969 UDP:7000 TCP:8168'],
       ['u.example', 'BITTORRENT UDP:6969 TCP:8168'],
     ],
   )
-  assert.equal(recordsOf(endpoints, 'udp').get('u.example'), 'BITTORRENT UDP:6969')
-  assert.equal(recordsOf(endpoints, 'http').get('u.example'), 'BITTORRENT TCP:8168')
+  assert.equal(dnsRecordsOf(endpoints, 'udp').get('u.example'), 'BITTORRENT UDP:6969')
+  assert.equal(dnsRecordsOf(endpoints, 'http').get('u.example'), 'BITTORRENT TCP:8168')
 })
 
 test('replicas on one host get distinct ports, regardless of which one is queried', () => {
@@ -56,18 +56,18 @@ test('replicas on one host get distinct ports, regardless of which one is querie
     'udp://127.0.0.1:6989/announce',
   ]
   assert.deepEqual(
-    tiersOf(memberEndpoints({ members: members.toReversed(), memberId: 1n }, PORTS), 'udp').flat(),
+    announceTiersOf(memberEndpoints({ members: members.toReversed(), memberId: 1n }, PORTS), 'udp').flat(),
     udp,
   )
   assert.deepEqual(
-    tiersOf(memberEndpoints({ members, memberId: 2n }, { udp: 6979, http: 8178 }), 'udp').flat(),
+    announceTiersOf(memberEndpoints({ members, memberId: 2n }, { udp: 6979, http: 8178 }), 'udp').flat(),
     udp,
   )
 })
 
 test('URLs use https and wss when TLS is required', () => {
   const endpoint = parseAnnounceEndpoint('t0.example.org', { ...PORTS, secure: true })
-  assert.deepEqual(tiersOf([endpoint]).flat(), [
+  assert.deepEqual(announceTiersOf([endpoint]).flat(), [
     'udp://t0.example.org:6969/announce',
     'https://t0.example.org:8168/announce',
     'wss://t0.example.org:8168/announce',
@@ -75,7 +75,7 @@ test('URLs use https and wss when TLS is required', () => {
 })
 
 test('parses host names and IP addresses with optional ports, and rejects malformed ones', () => {
-  const url = (text: string): string => tiersOf([parseAnnounceEndpoint(text, PORTS)], 'udp')[0]![0]!
+  const url = (text: string): string => announceTiersOf([parseAnnounceEndpoint(text, PORTS)], 'udp')[0]![0]!
   assert.equal(url('t0.example.org'), 'udp://t0.example.org:6969/announce')
   assert.equal(url('192.0.2.1:7000:7001'), 'udp://192.0.2.1:7000/announce')
   assert.equal(url('2001:db8::1'), 'udp://[2001:db8::1]:6969/announce')

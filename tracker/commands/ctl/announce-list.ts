@@ -7,7 +7,7 @@ import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE } from '@skep/cli/exit-codes.ts'
 import { formatTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-records.ts'
 import type { AnnounceEndpoint, Ports, Protocol } from './common/endpoints.ts'
-import { memberEndpoints, PROTOCOLS, portsOf, tiersOf } from './common/endpoints.ts'
+import { announceTiersOf, memberEndpoints, PROTOCOLS, portsOf } from './common/endpoints.ts'
 import { CONNECTION_KEYS, type CtlContext, type CtlSubcommand } from './common/subcommand.ts'
 
 export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
@@ -29,14 +29,14 @@ export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
     ],
     keys: [...CONNECTION_KEYS, 'udpPort', 'httpPort'],
     offline: (args) => args.length > 0,
-    run: announceList,
+    run: runAnnounceList,
   },
 ]
 
 /** TTL of the printed DNS records. */
 const RECORD_TTL_SECONDS = 3600
 
-async function announceList(
+async function runAnnounceList(
   { client, configured, json, options, print, note }: CtlContext,
   ...hosts: string[]
 ): Promise<number | undefined> {
@@ -58,7 +58,7 @@ async function announceList(
     }
   }
   if (options.dns === true) {
-    const records = recordsOf(endpoints, only)
+    const records = dnsRecordsOf(endpoints, only)
     if (records.size === 0)
       throw new UsageError('--dns needs host names, because IP addresses have no TXT records')
     const lines = [...records].map(([host, record]) => `${host}. ${RECORD_TTL_SECONDS} IN TXT "${record}"`)
@@ -68,12 +68,12 @@ async function announceList(
     )
     return undefined
   }
-  const tiers = tiersOf(endpoints, only)
+  const tiers = announceTiersOf(endpoints, only)
   // Clients treat a blank line between URLs as a tier separator.
   print(
     json ? JSON.stringify({ announce: tiers[0]![0], 'announce-list': tiers }, null, 2) : tiers.join('\n\n'),
   )
-  for (const line of notes(endpoints)) note(line)
+  for (const line of endpointNotes(endpoints)) note(line)
   return undefined
 }
 
@@ -100,7 +100,7 @@ function hostOf(text: string): string | undefined {
 }
 
 /** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
-export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {
+export function dnsRecordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {
   const named = endpoints.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
   const ports = (protocol: TrackerPort['protocol'], entryType: readonly number[]): TrackerPort[] =>
     [...new Set(entryType)].map((port) => ({ protocol, port }))
@@ -128,7 +128,7 @@ export function recordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protoco
 const LOCAL_HOST =
   /^(localhost|127\.|10\.|192\.168\.|172\.(1[6-9]|2\d|3[01])\.|169\.254\.|.*\.(svc|local|internal)$|\[::1\]|\[f[cde])/
 
-function notes(endpoints: readonly AnnounceEndpoint[]): string[] {
+function endpointNotes(endpoints: readonly AnnounceEndpoint[]): string[] {
   const localEndpoint = endpoints.find(({ host }) => LOCAL_HOST.test(host) || !/[.:]/.test(host))
   return [
     ...(localEndpoint === undefined

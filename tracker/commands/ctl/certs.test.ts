@@ -10,7 +10,7 @@ import { openCertificate } from '@skep/cli/tls/certificates.ts'
 import { startControlServer } from '../../admin/control/server.ts'
 import { ctlCommand } from './main.ts'
 
-function folderOf(t: TestContext): string {
+function createTempFolder(t: TestContext): string {
   const folder = mkdtempSync(join(tmpdir(), 'skep-certs-'))
   t.after(() => rmSync(folder, { recursive: true }))
   return folder
@@ -27,7 +27,7 @@ async function ctl(...args: string[]): Promise<{ code: number; out: string; err:
 }
 
 test('the CA is created once and reused, and private keys have mode 0600', async (t) => {
-  const folder = folderOf(t)
+  const folder = createTempFolder(t)
   const { out } = await ctl('certs', '--out', folder, 'r0', 'localhost', '--json')
   const { ca, certificates } = JSON.parse(out)
   assert.deepEqual(certificates[1].names, ['localhost', '127.0.0.1', '::1'])
@@ -50,7 +50,7 @@ test('the CA is created once and reused, and private keys have mode 0600', async
 })
 
 test('HTTPS works with the right CA or a pinned certificate, and explains each TLS failure', async (t) => {
-  const folder = folderOf(t)
+  const folder = createTempFolder(t)
   await ctl('certs', '--out', folder, 'localhost', 'r0')
   await ctl('certs', '--out', join(folder, 'other'), 'localhost')
   const at = (name: string): string => join(folder, name)

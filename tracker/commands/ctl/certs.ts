@@ -5,14 +5,18 @@
 import { chmodSync, existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
-import { CertificateAuthority, createCertificateAuthority, type KeyPair } from '@skep/cli/tls/certificate-authority.ts'
 import { UsageError } from '@skep/cli/command.ts'
+import {
+  CertificateAuthority,
+  createCertificateAuthority,
+  type KeyPair,
+} from '@skep/cli/tls/certificate-authority.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
-const CA_DAYS = 3650
+const CA_VALIDITY_DAYS = 3650
 /** Certificate lifetime. Apple devices accept at most 825 days. */
-const DAYS = 397
-const NAME = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63})*$/i
+const CERTIFICATE_VALIDITY_DAYS = 397
+const DNS_NAME_PATTERN = /^(\*\.)?[a-z0-9_]([a-z0-9_-]{0,62})(\.[a-z0-9_-]{1,63})*$/i
 
 export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -24,13 +28,13 @@ export const CERTS_COMMANDS: readonly CtlSubcommand[] = [
     options: [['--out <folder>', 'Output directory. An existing CA in it is reused.']],
     keys: [],
     offline: () => true,
-    run: certs,
+    run: runCerts,
   },
 ]
 
-async function certs({ options, json, print }: CtlContext, ...args: string[]): Promise<undefined> {
+async function runCerts({ options, json, print }: CtlContext, ...args: string[]): Promise<undefined> {
   if (typeof options.out !== 'string') throw new UsageError('certs: --out FOLDER is required')
-  const requested = args.map(namesOf)
+  const requested = args.map(subjectNamesOf)
   const folder = options.out
   mkdirSync(folder, { recursive: true, mode: 0o700 })
   const ca = join(folder, 'ca.crt')
@@ -38,7 +42,7 @@ async function certs({ options, json, print }: CtlContext, ...args: string[]): P
   const written = requested.map((names) => {
     const path = join(folder, names[0]!.replace('*', '_').replaceAll(':', '-'))
     const files = { cert: `${path}.crt`, key: `${path}.key` }
-    write(files, certificateAuthority.issue({ names, days: DAYS }))
+    writeKeyPair(files, certificateAuthority.issue({ names, days: CERTIFICATE_VALIDITY_DAYS }))
     return { names, ...files }
   })
   if (json) {
@@ -46,7 +50,7 @@ async function certs({ options, json, print }: CtlContext, ...args: string[]): P
     return
   }
   const done = created ? 'Created a CA' : 'Used the existing CA'
-  print(`${done} in ${folder} and issued certificates that are valid for ${DAYS} days:`)
+  print(`${done} in ${folder} and issued certificates that are valid for ${CERTIFICATE_VALIDITY_DAYS} days:`)
   for (const { cert, key } of written) print(`  --tls-cert ${cert} --tls-key ${key}`)
   print(trustInstructions(ca))
 }
@@ -64,10 +68,10 @@ To trust these certificates, install ${ca}:
 Keep ca.key secret: anyone who has it can impersonate any site to these devices.`
 
 /** Parses the comma-separated names of one certificate. */
-function namesOf(arg: string): readonly string[] {
+function subjectNamesOf(arg: string): readonly string[] {
   const names = arg.split(',').filter((name) => name !== '')
   for (const name of names.length === 0 ? [''] : names)
-    if (isIP(name) === 0 && !NAME.test(name))
+    if (isIP(name) === 0 && !DNS_NAME_PATTERN.test(name))
       throw new UsageError(
         `certs ${JSON.stringify(arg)}: ${JSON.stringify(name)} is not a valid host name or IP address`,
       )
@@ -85,9 +89,9 @@ function loadOrCreateCa(folder: string): { authority: CertificateAuthority; crea
   if (existing.length === 0) {
     const certificateAuthority = createCertificateAuthority(
       `Skep development ${new Date().toISOString().slice(0, 10)}`,
-      CA_DAYS,
+      CA_VALIDITY_DAYS,
     )
-    write(files, certificateAuthority.pair)
+    writeKeyPair(files, certificateAuthority.pair)
     return { authority: certificateAuthority, created: true }
   }
   try {
@@ -99,7 +103,7 @@ function loadOrCreateCa(folder: string): { authority: CertificateAuthority; crea
 }
 
 /** Writes the key and then the certificate, each atomically, because a replica may be watching the files. */
-function write(files: KeyPair, pair: KeyPair): void {
+function writeKeyPair(files: KeyPair, pair: KeyPair): void {
   for (const part of ['key', 'cert'] as const) {
     const path = `${files[part]}.new`
     writeFileSync(path, pair[part], { mode: part === 'key' ? 0o600 : 0o644 })

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT, startFixture } from '../../admin/control/fixture.case.ts'
+import { ROOT_TOKEN, startFixture } from '../../admin/control/fixture.case.ts'
 import { ctlCommand } from './main.ts'
 
 const status = { udpPort: 6969, httpPort: 8168 }
@@ -11,7 +11,7 @@ const status = { udpPort: 6969, httpPort: 8168 }
 /** Returns a function that runs a command line and captures its stdout, stderr and exit code. */
 async function commandRunner(t: TestContext) {
   const { port } = await startFixture(t, { status })
-  return async (line: string, token = ROOT) => {
+  return async (line: string, token = ROOT_TOKEN) => {
     const result = { out: '', err: '', code: 0 }
     result.code = await ctlCommand([...line.split(' '), `--control-port=${port}`], {
       environment: { SKEP_TOKEN: token },

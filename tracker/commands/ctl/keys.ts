@@ -5,8 +5,8 @@ import { UsageError } from '@skep/cli/command.ts'
 import { formatSuggestion } from '@skep/cli/suggest.ts'
 import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { columns } from './common/format.ts'
-import { EXPIRES, formatExpiry, formatLastSeen, isoTime, lifetimeOf } from './common/lifetime.ts'
+import { formatColumns } from './common/format.ts'
+import { EXPIRES_OPTION, formatExpiry, formatLastSeen, isoTime, parseLifetime } from './common/lifetime.ts'
 import { allKeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { withNameSuggestion } from './common/suggestions.ts'
@@ -21,16 +21,16 @@ export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
       ['[action]', 'list, add NAME or revoke NAME', 'list'],
       ['[name]', 'name of the agent, at most 32 bytes'],
     ],
-    options: [EXPIRES],
+    options: [EXPIRES_OPTION],
     examples: [
       ['skep ctl keys add seedbox > seedbox.key', 'create a key for skep agent --client-key-file'],
       ['skep ctl keys revoke seedbox', 'reject the key from now on'],
     ],
-    run: keys,
+    run: runKeys,
   },
 ]
 
-async function keys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
+async function runKeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
   const { client, json, options, print, note } = context
   if (!(ACTIONS as readonly string[]).includes(action))
     throw new UsageError(`keys ${action}: expected list, add or revoke${formatSuggestion(action, ACTIONS)}`)
@@ -38,12 +38,15 @@ async function keys(context: CtlContext, action = 'list', name?: string): Promis
     throw new UsageError(action === 'list' ? 'keys list takes no name' : `keys ${action} needs a name`)
   if (action === 'list') {
     const all = await allKeys(client)
-    if (json) print(JSON.stringify(all.map(jsonOf), null, 2))
+    if (json) print(JSON.stringify(all.map(keyJson), null, 2))
     else if (all.length === 0) note('no client keys; create one with skep ctl keys add NAME')
-    else print(columns(['name', 'expires', 'last seen'], all.map(rowOf)))
+    else print(formatColumns(['name', 'expires', 'last seen'], all.map(keyTableRow)))
   } else if (action === 'add') {
-    const { key, text } = await client.addKey({ name: name!, lifetimeSeconds: lifetimeOf(options.expires) })
-    print(json ? JSON.stringify({ ...jsonOf(key!), key: text }, null, 2) : text)
+    const { key, text } = await client.addKey({
+      name: name!,
+      lifetimeSeconds: parseLifetime(options.expires),
+    })
+    print(json ? JSON.stringify({ ...keyJson(key!), key: text }, null, 2) : text)
     note('save this line to a file with mode 0600, and pass the file to skep agent --client-key-file')
   } else {
     await client.revokeKey({ name: name! }).catch(async (error: unknown) => {
@@ -54,13 +57,13 @@ async function keys(context: CtlContext, action = 'list', name?: string): Promis
   return
 }
 
-const rowOf = (key: Key): string[] => [
+const keyTableRow = (key: Key): string[] => [
   sanitizeForTerminal(key.name),
   formatExpiry(key.expiresAt),
   formatLastSeen(key),
 ]
 
-const jsonOf = ({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object => ({
+const keyJson = ({ name, expiresAt, createdAt, seenSecondsAgo }: Key): object => ({
   name,
   expiresAt: isoTime(expiresAt),
   createdAt: isoTime(createdAt),

@@ -6,7 +6,7 @@ import { type Command, newCommand } from '@skep/cli/command.ts'
 import { printErrorLines } from '@skep/cli/errors.ts'
 import { OK } from '@skep/cli/exit-codes.ts'
 import { ALIASES, addFlagAliases, flagWarnings, replaceDeprecatedCommand } from '@skep/cli/options/aliases.ts'
-import { TOKEN_FILE } from '../../admin/keys/token-file.ts'
+import { TOKEN_FILE_OPTION } from '../../admin/keys/token-file.ts'
 import { OPTIONS } from '../../config/options.ts'
 import { addConfigFlags } from '../../config/table.ts'
 import { exitIfReadsHang } from '../../server/startup/exit.ts'
@@ -50,13 +50,13 @@ export const CTL_COMPLETIONS: readonly string[] = [
   ...['--json', '--token-file', '--ca', ...CONNECTION_KEYS.map((key) => `--${OPTIONS[key].flag}`)],
 ]
 
-const PROCESS: CtlIo = {
+const PROCESS_IO: CtlIo = {
   environment: process.env,
   out: (text) => void process.stdout.write(text),
   err: (text) => void process.stderr.write(text),
 }
 
-export async function ctlCommand(args: string[], io: CtlIo = PROCESS): Promise<number> {
+export async function ctlCommand(args: string[], io: CtlIo = PROCESS_IO): Promise<number> {
   let code = OK
   const warn = (message: string): void => printErrorLines(message, io.err)
   const program = newCommand('skep ctl', 'Inspect and administer a running replica through its control API.')
@@ -84,16 +84,16 @@ function commandOf(program: Command, subcommand: CtlSubcommand): Command {
   for (const [flags, text] of subcommand.options ?? []) command.option(flags, text)
   if (subcommand.keys === undefined) command.option(...CA_OPTION)
   return addFlagAliases(command, ALIASES.ctl)
-    .option(...TOKEN_FILE)
+    .option(...TOKEN_FILE_OPTION)
     .option('--json', 'Print JSON instead of a table.')
-    .addHelpText('after', examplesOf(subcommand))
+    .addHelpText('after', formatExamples(subcommand))
     .exitOverride()
     .configureOutput({ outputError: () => {} })
     .showSuggestionAfterError(true)
     .allowExcessArguments(false)
 }
 
-function examplesOf({ examples = [] }: CtlSubcommand): string {
+function formatExamples({ examples = [] }: CtlSubcommand): string {
   const width = Math.max(...examples.map(([line]) => line.length))
   return examples
     .map(([line, text], i) => `${i === 0 ? '\nExamples:\n' : ''}  ${line.padEnd(width)}  # ${text}`)

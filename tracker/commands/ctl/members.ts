@@ -12,42 +12,42 @@ import { membersTable, toJson } from './common/format.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
-  { name: 'members', summary: 'List the members with their roles and replication lag.', run: members },
+  { name: 'members', summary: 'List the members with their roles and replication lag.', run: listMembers },
   {
     name: 'add',
     summary: 'Print the command that joins a new replica to the cluster.',
     positionals: [['[name]', 'name of the new replica', '']],
-    run: add,
+    run: addMember,
   },
   {
     name: 'promote',
     summary: 'Promote learners to voters.',
     positionals: [['<member...>', 'names or IDs; give two to keep the number of voters odd']],
-    run: promote,
+    run: promoteMembers,
   },
   {
     name: 'demote',
     summary: 'Demote voters to learners.',
     positionals: [['<member...>', 'names or IDs']],
-    run: demote,
+    run: demoteMembers,
   },
   {
     name: 'remove',
     summary: 'Permanently remove a member from the cluster.',
     positionals: [['<member>', 'name or ID']],
-    run: remove,
+    run: removeMember,
   },
   {
     name: 'transfer',
     summary: 'Transfer leadership to another voter.',
     positionals: [['[member]', 'name or ID; default: the best candidate']],
-    run: transfer,
+    run: transferLeadership,
   },
   {
     name: 'events',
     summary: 'List elections, transfers, joins and removals, oldest first.',
     options: [['--watch', 'Keep printing new events until Ctrl-C.']],
-    run: events,
+    run: printEvents,
   },
   {
     name: 'fault',
@@ -62,11 +62,11 @@ export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
       ['--for <duration>', 'Duration of the fault. Default: 10s, maximum: 10m.'],
       ['--heal', 'End the fault now.'],
     ],
-    run: fault,
+    run: injectFault,
   },
 ]
 
-async function members({ client, json, print }: CtlContext): Promise<undefined> {
+async function listMembers({ client, json, print }: CtlContext): Promise<undefined> {
   const response = await client.status({})
   if (json) print(response.raft === undefined ? '{}' : toJson('raft', response.raft))
   else
@@ -83,7 +83,10 @@ const KEY_FILE = 'network.key'
  * Prints the command for starting a new replica. It changes nothing: the new replica requests membership
  * itself, with its own ID.
  */
-async function add({ client, configured, json, print }: CtlContext, name = ''): Promise<number | undefined> {
+async function addMember(
+  { client, configured, json, print }: CtlContext,
+  name = '',
+): Promise<number | undefined> {
   const { raft, bootstrapPendingReason } = await client.status({})
   const members = raft?.members ?? []
   const join = members.map((m) => m.address).filter((address) => address !== '')
@@ -96,7 +99,7 @@ async function add({ client, configured, json, print }: CtlContext, name = ''): 
     return FAILURE
   }
   const existing = members.find((m) => m.name === name)
-  const label = name === '' ? freeName(members.map((m) => m.name)) : name
+  const label = name === '' ? unusedMemberName(members.map((m) => m.name)) : name
   const port = /:(\d+)$/.exec(join[0]!)![1]!
   const args = ['skep', 'tracker', '--name', label, '--join', join.join(',')]
   args.push('--replica-address', `HOST:${port}`, '--network-key-file', KEY_FILE)
@@ -118,7 +121,7 @@ async function add({ client, configured, json, print }: CtlContext, name = ''): 
 }
 
 /** Returns an unused name, such as r3 after r0, r1 and r2. */
-const freeName = (names: readonly string[]): string => {
+const unusedMemberName = (names: readonly string[]): string => {
   let i = names.length
   while (names.includes(`r${i}`)) i++
   return `r${i}`
@@ -127,29 +130,29 @@ const freeName = (names: readonly string[]): string => {
 const printMessage = ({ json, print }: CtlContext, { message }: { message: string }): void =>
   print(json ? JSON.stringify({ message }) : message)
 
-async function promote(context: CtlContext, ...names: string[]): Promise<undefined> {
+async function promoteMembers(context: CtlContext, ...names: string[]): Promise<undefined> {
   printMessage(context, await context.client.promoteMembers({ members: names }))
 }
 
-async function demote(context: CtlContext, ...names: string[]): Promise<undefined> {
+async function demoteMembers(context: CtlContext, ...names: string[]): Promise<undefined> {
   printMessage(context, await context.client.demoteMembers({ members: names }))
 }
 
-async function remove(context: CtlContext, name: string): Promise<undefined> {
+async function removeMember(context: CtlContext, name: string): Promise<undefined> {
   printMessage(context, await context.client.removeMember({ member: name }))
 }
 
-async function transfer(context: CtlContext, name = ''): Promise<undefined> {
+async function transferLeadership(context: CtlContext, name = ''): Promise<undefined> {
   printMessage(context, await context.client.transferLeadership({ member: name }))
 }
 
-async function events({ client, json, options, print }: CtlContext): Promise<undefined> {
+async function printEvents({ client, json, options, print }: CtlContext): Promise<undefined> {
   for await (const event of client.events({ follow: options.watch === true }))
-    print(json ? toJson('event', event, false) : eventLine(event))
+    print(json ? toJson('event', event, false) : formatEvent(event))
 }
 
 /** Formats an event as `2026-01-31 12:00:00.123  term 4  leader: r1, ID 2`. */
-const eventLine = ({
+const formatEvent = ({
   at,
   kind,
   term,
@@ -164,21 +167,21 @@ const eventLine = ({
   return `${time}  term ${String(term).padEnd(4)}  ${kind}${memberText}${detail === '' ? '' : ` (${detail})`}`
 }
 
-const CUTS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }
+const CUT_DIRECTIONS: Readonly<Record<string, Cut>> = { out: Cut.OUT, in: Cut.IN, both: Cut.BOTH }
 
 /**
  * Injects a fault. Examples: `fault r1 --cut both --for 10s`, `fault r1 --heal`, `fault --pause --for 10s`.
  */
-async function fault(context: CtlContext, member?: string): Promise<undefined> {
+async function injectFault(context: CtlContext, member?: string): Promise<undefined> {
   const { client, json, options, print } = context
   const isLocalFault = options.pause === true || options.slowDisk !== undefined
   if (isLocalFault === (member !== undefined))
     throw new UsageError('fault needs either a member, or --pause or --slow-disk for this replica')
   if (member === undefined) return await injectLocalFault(context)
-  const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUTS[String(options.cut)]
+  const cut = options.cut === undefined ? Cut.UNSPECIFIED : CUT_DIRECTIONS[String(options.cut)]
   if (cut === undefined)
     throw new UsageError(
-      `--cut ${options.cut}: expected out, in or both${formatSuggestion(String(options.cut), Object.keys(CUTS))}`,
+      `--cut ${options.cut}: expected out, in or both${formatSuggestion(String(options.cut), Object.keys(CUT_DIRECTIONS))}`,
     )
   const durationMs = options.heal === true ? 0 : parseDurationMs('--for', options.for ?? '10s')
   const delayMs = options.delay === undefined ? 0 : parseDurationMs('--delay', options.delay)

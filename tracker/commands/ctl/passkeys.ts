@@ -8,15 +8,15 @@ import { sanitizeForTerminal } from '@skep/cli/terminal/screen.ts'
 import { formatRounded, formatSize } from '@skep/wire/format.ts'
 import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
-import { memberEndpoints, portsOf, tiersOf } from './common/endpoints.ts'
-import { columns } from './common/format.ts'
-import { EXPIRES, formatExpiry, formatLastSeen, isoTime, lifetimeOf } from './common/lifetime.ts'
+import { announceTiersOf, memberEndpoints, portsOf } from './common/endpoints.ts'
+import { formatColumns } from './common/format.ts'
+import { EXPIRES_OPTION, formatExpiry, formatLastSeen, isoTime, parseLifetime } from './common/lifetime.ts'
 import { allPasskeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { withNameSuggestion } from './common/suggestions.ts'
 
 const ACTIONS = ['list', 'add', 'show', 'revoke', 'rotate'] as const
-const SORTS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
+const SORT_KEYS = ['name', 'peers', 'down', 'up', 'ratio', 'seen'] as const
 
 export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -28,9 +28,9 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
     ],
     options: [
       ['--info-hash <hash>', 'For add: limit the passkey to one torrent (hex, base32 or magnet link).'],
-      EXPIRES,
+      EXPIRES_OPTION,
       ['--peers <number>', 'For add: maximum number of simultaneous peers per torrent.'],
-      ['--sort <column>', `For list: sort by ${SORTS.join(', ')}. Default: name.`],
+      ['--sort <column>', `For list: sort by ${SORT_KEYS.join(', ')}. Default: name.`],
     ],
     examples: [
       ['skep ctl passkeys add ada --expires 30d', 'print new announce URLs for ada'],
@@ -38,11 +38,11 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
       ['skep ctl passkeys --sort ratio', 'list the lowest share ratios first'],
       ['skep ctl passkeys revoke ada', 'reject the passkey on all replicas'],
     ],
-    run: passkeys,
+    run: runPasskeys,
   },
 ]
 
-async function passkeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
+async function runPasskeys(context: CtlContext, action = 'list', name?: string): Promise<undefined> {
   if (!(ACTIONS as readonly string[]).includes(action))
     throw new UsageError(
       `passkeys ${action}: expected list, add, show, revoke or rotate${formatSuggestion(action, ACTIONS)}`,
@@ -50,23 +50,23 @@ async function passkeys(context: CtlContext, action = 'list', name?: string): Pr
   const takesNoName = action === 'list' || action === 'rotate'
   if (takesNoName && name !== undefined) throw new UsageError(`passkeys ${action} takes no name`)
   if (!takesNoName && name === undefined) throw new UsageError(`passkeys ${action} needs a user name`)
-  if (action === 'list') await list(context)
-  else if (action === 'rotate') await rotate(context)
-  else if (action === 'revoke') await revoke(context, name!)
+  if (action === 'list') await listPasskeys(context)
+  else if (action === 'rotate') await rotatePasskeys(context)
+  else if (action === 'revoke') await revokePasskey(context, name!)
   else await printUrls(context, name!, action === 'add')
 }
 
-async function list({ client, json, options, print, note }: CtlContext): Promise<void> {
+async function listPasskeys({ client, json, options, print, note }: CtlContext): Promise<void> {
   const sort = String(options.sort ?? 'name')
-  if (!(SORTS as readonly string[]).includes(sort))
+  if (!(SORT_KEYS as readonly string[]).includes(sort))
     throw new UsageError(
-      `--sort ${sort}: expected one of ${SORTS.join(', ')}${formatSuggestion(sort, SORTS)}`,
+      `--sort ${sort}: expected one of ${SORT_KEYS.join(', ')}${formatSuggestion(sort, SORT_KEYS)}`,
     )
   const all = await allPasskeys(client)
-  const sorted = all.toSorted(ORDERS[sort as keyof typeof ORDERS])
-  if (json) print(JSON.stringify(sorted.map(jsonOf), null, 2))
+  const sorted = all.toSorted(PASSKEY_COMPARATORS[sort as keyof typeof PASSKEY_COMPARATORS])
+  if (json) print(JSON.stringify(sorted.map(passkeyJson), null, 2))
   else if (all.length === 0) note('no passkeys; create one with skep ctl passkeys add NAME')
-  else print(columns(HEADER, sorted.map(rowOf)))
+  else print(formatColumns(PASSKEY_COLUMNS, sorted.map(passkeyTableRow)))
 }
 
 /** Returns the share ratio (uploaded over downloaded), or Infinity if nothing was downloaded. */
@@ -78,18 +78,19 @@ const secondsSinceSeen = ({ seenSecondsAgo }: Passkey): number =>
 const byName = (a: Passkey, b: Passkey): number => a.name.localeCompare(b.name, 'en', { numeric: true })
 
 /** Sort orders. Names, ratios and time since last seen ascend, while peer counts and byte totals descend. */
-const ORDERS: Readonly<Record<(typeof SORTS)[number], (a: Passkey, b: Passkey) => number>> = {
-  name: byName,
-  peers: (a, b) => b.peers - a.peers || byName(a, b),
-  down: (a, b) => Number(b.downloadedBytes - a.downloadedBytes) || byName(a, b),
-  up: (a, b) => Number(b.uploadedBytes - a.uploadedBytes) || byName(a, b),
-  ratio: (a, b) => (ratioOf(a) === ratioOf(b) ? byName(a, b) : ratioOf(a) - ratioOf(b)),
-  seen: (a, b) => secondsSinceSeen(a) - secondsSinceSeen(b) || byName(a, b),
-}
+const PASSKEY_COMPARATORS: Readonly<Record<(typeof SORT_KEYS)[number], (a: Passkey, b: Passkey) => number>> =
+  {
+    name: byName,
+    peers: (a, b) => b.peers - a.peers || byName(a, b),
+    down: (a, b) => Number(b.downloadedBytes - a.downloadedBytes) || byName(a, b),
+    up: (a, b) => Number(b.uploadedBytes - a.uploadedBytes) || byName(a, b),
+    ratio: (a, b) => (ratioOf(a) === ratioOf(b) ? byName(a, b) : ratioOf(a) - ratioOf(b)),
+    seen: (a, b) => secondsSinceSeen(a) - secondsSinceSeen(b) || byName(a, b),
+  }
 
-const HEADER = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
+const PASSKEY_COLUMNS = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
 
-const rowOf = (passkey: Passkey): string[] => [
+const passkeyTableRow = (passkey: Passkey): string[] => [
   sanitizeForTerminal(passkey.name),
   passkey.infoHash.length === 0 ? 'all' : hex(passkey.infoHash),
   formatExpiry(passkey.expiresAt),
@@ -102,7 +103,7 @@ const rowOf = (passkey: Passkey): string[] => [
 
 const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
-const jsonOf = (passkey: Passkey): object => ({
+const passkeyJson = (passkey: Passkey): object => ({
   name: passkey.name,
   infoHash: passkey.infoHash.length === 0 ? null : hex(passkey.infoHash),
   expiresAt: isoTime(passkey.expiresAt),
@@ -126,12 +127,12 @@ async function printUrls(context: CtlContext, name: string, isNew: boolean): Pro
   // A standalone replica has no advertised address, so fall back to loopback.
   const known = endpoints.length > 0 ? endpoints : [{ ...portsOf(status), host: '127.0.0.1' }]
   const tiers = ['http', 'udp'].flatMap((protocol) =>
-    tiersOf(known, protocol as 'http' | 'udp').map(([url]) => [withPasskey(url!, text)]),
+    announceTiersOf(known, protocol as 'http' | 'udp').map(([url]) => [withPasskey(url!, text)]),
   )
   if (json)
     print(
       JSON.stringify(
-        { ...jsonOf(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
+        { ...passkeyJson(passkey!), passkey: text, announce: tiers[0]![0], 'announce-list': tiers },
         null,
         2,
       ),
@@ -167,10 +168,15 @@ function addRequestOf(name: string, options: CtlContext['options']) {
   const maxPeers = peers === undefined ? 0 : Number(peers)
   if (!Number.isInteger(maxPeers) || maxPeers < 0 || maxPeers > 0x7fffffff || peers === '')
     throw new UsageError(`--peers ${peers}: expected a whole number`)
-  return { name, infoHash: Buffer.from(hash, 'hex'), lifetimeSeconds: lifetimeOf(options.expires), maxPeers }
+  return {
+    name,
+    infoHash: Buffer.from(hash, 'hex'),
+    lifetimeSeconds: parseLifetime(options.expires),
+    maxPeers,
+  }
 }
 
-async function revoke({ client, json, print }: CtlContext, name: string): Promise<void> {
+async function revokePasskey({ client, json, print }: CtlContext, name: string): Promise<void> {
   await client.revokePasskey({ name }).catch(async (error: unknown) => {
     throw await withNameSuggestion(error, name, () => allPasskeys(client))
   })
@@ -181,7 +187,7 @@ async function revoke({ client, json, print }: CtlContext, name: string): Promis
   )
 }
 
-async function rotate({ client, json, print, note }: CtlContext): Promise<void> {
+async function rotatePasskeys({ client, json, print, note }: CtlContext): Promise<void> {
   const { generation } = await client.rotatePasskeyKey({})
   print(json ? JSON.stringify({ generation }) : `passkeys are now signed with key generation ${generation}`)
   note(

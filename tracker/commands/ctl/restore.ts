@@ -64,17 +64,19 @@ export async function restore(context: CtlContext, file: string): Promise<number
   const header = await verifyBackup(file, note)
   if (typeof header === 'number') return header
   const running = options.dryRun === true || options.yesReplace !== undefined
-  if (running) return await replace(context, file, await client.status({}))
-  if (isEmpty(configured.config.dataDir)) return await restoreAsNewCluster(context, file)
+  if (running) return await restoreIntoRunningCluster(context, file, await client.status({}))
+  if (isEmptyOrMissing(configured.config.dataDir)) return await restoreAsNewCluster(context, file)
   // A non-empty directory may hold just the key of a running cluster, as with `skep start --replicas`. If no
   // replica responds, restore into the directory, which fails with an explanation if it has data.
   const status = await client.status({}).catch(() => null)
-  return status === null ? await restoreAsNewCluster(context, file) : await replace(context, file, status)
+  return status === null
+    ? await restoreAsNewCluster(context, file)
+    : await restoreIntoRunningCluster(context, file, status)
 }
 
-const isEmpty = (folder: string): boolean => !existsSync(folder) || readdirSync(folder).length === 0
+const isEmptyOrMissing = (folder: string): boolean => !existsSync(folder) || readdirSync(folder).length === 0
 
-async function replace(
+async function restoreIntoRunningCluster(
   context: CtlContext,
   file: string,
   status: StatusResponse,
@@ -99,7 +101,7 @@ async function replace(
   )
   const dry = options.dryRun === true || (id === undefined && (table?.torrents ?? 0n) > 0n)
   if (dry && json) print(JSON.stringify({ file, clusterId: raft?.clusterId, replaced: false, ...difference }))
-  else if (!json) print(describe(difference))
+  else if (!json) print(describeDifference(difference))
   if (options.dryRun === true) return
   if (dry) {
     note(
@@ -138,7 +140,7 @@ async function* requestsOf(store: Store, replaceClusterId: string) {
   yield { replaceClusterId, chunkCount }
 }
 
-function describe({ removed, added, kept, torrents, examples }: RestoreDifference): string {
+function describeDifference({ removed, added, kept, torrents, examples }: RestoreDifference): string {
   const lines = [
     `restoring this file removes ${formatCount(removed, 'peer')} until the next announce, keeps ${kept} and adds ${added}`,
     ...examples.map(({ infoHash, peers, addresses }) => {

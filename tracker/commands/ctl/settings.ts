@@ -13,7 +13,7 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { settingApiValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
-import { TABLE } from '../../config/table.ts'
+import { OPTION_TABLE } from '../../config/table.ts'
 import { settingsTable, toJson } from './common/format.ts'
 import { allKeys, allPasskeys } from './common/pagination.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
@@ -26,7 +26,7 @@ export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
       ['[action]', 'get or set', 'get'],
       ['[name=value...]', 'such as interval=20m numwant-max=100 passkeys=required'],
     ],
-    run: settings,
+    run: runSettings,
   },
 ]
 
@@ -44,7 +44,7 @@ const SETTINGS = {
 
 const SETTING_NAMES = Object.keys(SETTINGS) as readonly (keyof typeof SETTINGS)[]
 
-async function settings(
+async function runSettings(
   { client, json, print, note }: CtlContext,
   action = 'get',
   ...args: string[]
@@ -85,7 +85,7 @@ function parseSettings(
       )
     if (name !== provided) warn(deprecationWarning(`the setting ${provided}`, name))
     if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${OPTIONS[key].type.limits}`)
-    const value = parseOptionValue(TABLE, key, arg.slice(equals + 1))
+    const value = parseOptionValue(OPTION_TABLE, key, arg.slice(equals + 1))
     if (value === undefined) throw new UsageError(`${arg}: ${name} must be ${OPTIONS[key].type.limits}`)
     change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingApiValue(key, value)
   }

@@ -41,14 +41,14 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
     ],
     keys: [...CONNECTION_KEYS, 'name', 'replicaAddress'],
     offline: ([action]) => action === 'check' || action === 'restore',
-    run: snapshot,
+    run: runSnapshot,
   },
 ]
 
 const ACTIONS = ['take', 'save', 'check', 'restore']
 
 /** Dispatches on the action. All actions except `take` need a file. */
-async function snapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
+async function runSnapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
   if (!ACTIONS.includes(action))
     throw new UsageError(
       `snapshot ${action}: expected take, save, check or restore${formatSuggestion(action, ACTIONS)}`,
@@ -57,13 +57,13 @@ async function snapshot(context: CtlContext, action = 'take', file?: string): Pr
     throw new UsageError(
       'snapshot take writes to the data directory and takes no file; for a backup, use snapshot save FILE',
     )
-  if (action === 'take') return await take(context)
+  if (action === 'take') return await takeSnapshot(context)
   if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
-  if (action === 'save') return await save(context, file)
-  return action === 'check' ? await check(context, file) : await restore(context, file)
+  if (action === 'save') return await saveBackup(context, file)
+  return action === 'check' ? await checkBackup(context, file) : await restore(context, file)
 }
 
-async function take({ client, json, print }: CtlContext): Promise<undefined> {
+async function takeSnapshot({ client, json, print }: CtlContext): Promise<undefined> {
   const response = await client.snapshot({})
   print(
     json
@@ -72,7 +72,10 @@ async function take({ client, json, print }: CtlContext): Promise<undefined> {
   )
 }
 
-async function save({ client, json, print, note }: CtlContext, file: string): Promise<number | undefined> {
+async function saveBackup(
+  { client, json, print, note }: CtlContext,
+  file: string,
+): Promise<number | undefined> {
   const bytes = await writeBackup(file, anonymizeBackup(chunksOf(client.saveSnapshot({})))).catch(
     (error: unknown) => {
       if ((error as NodeJS.ErrnoException).syscall === undefined) throw error
@@ -85,7 +88,7 @@ async function save({ client, json, print, note }: CtlContext, file: string): Pr
   print(
     json
       ? JSON.stringify({ file, ...headerJson(header), bytes }, null, 2)
-      : `${file}: ${describe(header, bytes)}`,
+      : `${file}: ${describeBackup(header, bytes)}`,
   )
   return
 }
@@ -109,7 +112,7 @@ function anonymizeBackup(source: AsyncIterable<Uint8Array>): AsyncIterable<Uint8
 }
 
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
-function describe({ clusterId, index, birth: bootstrap }: BackupHeader, fileBytes: number): string {
+function describeBackup({ clusterId, index, birth: bootstrap }: BackupHeader, fileBytes: number): string {
   const { limits } = bootstrap as BootstrapRecord
   const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * UNITS_PER_PAGE, 'IPv4 peer')}`
   return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}`
@@ -118,13 +121,13 @@ function describe({ clusterId, index, birth: bootstrap }: BackupHeader, fileByte
 /** Returns a backup's header for `--json`. The file stores the bootstrap record under the key `birth`. */
 const headerJson = ({ birth: bootstrap, ...header }: BackupHeader): object => ({ ...header, bootstrap })
 
-async function check({ json, print, note }: CtlContext, file: string): Promise<number | undefined> {
+async function checkBackup({ json, print, note }: CtlContext, file: string): Promise<number | undefined> {
   const header = await verifyBackup(file, note)
   if (typeof header === 'number') return header
   print(
     json
       ? JSON.stringify({ file, ...headerJson(header) }, null, 2)
-      : `${file}: ${describe(header, statSync(file).size)}`,
+      : `${file}: ${describeBackup(header, statSync(file).size)}`,
   )
   return
 }

@@ -1,18 +1,18 @@
 // Implements `skep ctl status`, which prints the replica's status once or every second.
 
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { statusTable, toJson } from './common/format.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const STATUS_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'status',
     summary: 'Show the status of the replica.',
     options: [['--watch', 'Refresh every second until Ctrl-C.']],
-    run: status,
+    run: printStatus,
   },
 ]
 
-async function status({ client, json, options, print }: CtlContext): Promise<number | undefined> {
+async function printStatus({ client, json, options, print }: CtlContext): Promise<number | undefined> {
   if (options.watch !== true) {
     const response = await client.status({})
     print(json ? toJson('status', response) : statusTable(response))

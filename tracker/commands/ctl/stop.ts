@@ -15,7 +15,7 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
       ['--for <duration>', 'How long to wait before the command returns. Default: 5s.'],
       ['--undo', 'Cancel the drain.'],
     ],
-    run: drain,
+    run: drainReplica,
   },
   {
     name: 'stop',
@@ -29,12 +29,12 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
         'Keep the control API, probes and web UI running, so that skep ctl start can restart the replica.',
       ],
     ],
-    run: stop,
+    run: stopReplica,
   },
   {
     name: 'start',
     summary: 'Restart a replica that was stopped with --standby.',
-    run: start,
+    run: startReplica,
   },
 ]
 
@@ -42,34 +42,43 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
 const START_TIMEOUT_MS = 60_000
 const POLL_MS = 200
 /** Default drain duration. */
-const DEFAULT_DRAIN = '5s'
+const DEFAULT_DRAIN_DURATION = '5s'
 
 /**
  * Transfers leadership and fails readiness, then keeps serving for `--for`. The replica can then be stopped.
  */
-async function drain(context: CtlContext): Promise<undefined> {
+async function drainReplica(context: CtlContext): Promise<undefined> {
   const { client, json, options, print } = context
   const undo = options.undo === true
-  const { message } = await client.drain({ forMs: undo ? 0 : durationOf(options.for ?? DEFAULT_DRAIN), undo })
+  const { message } = await client.drain({
+    forMs: undo ? 0 : durationOf(options.for ?? DEFAULT_DRAIN_DURATION),
+    undo,
+  })
   print(json ? JSON.stringify({ message }) : message)
 }
 
 /** Stops the replica, optionally after a drain. */
-async function stop(context: CtlContext): Promise<undefined> {
+async function stopReplica(context: CtlContext): Promise<undefined> {
   const { client, json, options, print } = context
   if (options.drain !== true && options.for !== undefined) throw new UsageError('--for requires --drain')
   if (options.drain === true) {
-    const { message } = await client.drain({ forMs: durationOf(options.for ?? DEFAULT_DRAIN) })
+    const { message } = await client.drain({ forMs: durationOf(options.for ?? DEFAULT_DRAIN_DURATION) })
     if (!json) print(message)
   }
   const keepControl = options.standby === true
   if (keepControl && options.purge === true) throw new UsageError('--standby and --purge cannot be combined')
   await client.stop({ purge: options.purge === true, keepControl })
-  print(json ? '{}' : keepControl ? 'the replica is stopping; restart it with skep ctl start' : 'the replica is stopping')
+  print(
+    json
+      ? '{}'
+      : keepControl
+        ? 'the replica is stopping; restart it with skep ctl start'
+        : 'the replica is stopping',
+  )
 }
 
 /** Starts a stopped replica and waits until it serves, or prints why it does not. */
-async function start({ client, json, print }: CtlContext): Promise<number | undefined> {
+async function startReplica({ client, json, print }: CtlContext): Promise<number | undefined> {
   await client.start({})
   const deadline = performance.now() + START_TIMEOUT_MS
   for (;;) {

@@ -9,8 +9,8 @@ import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/clus
 import { ROLES, type Role } from '../../admin/auth/roles.ts'
 import { TOKEN_ROLES } from '../../admin/control/credential-handlers.ts'
 import { controlToken, listingToken, networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
-import { columns } from './common/format.ts'
-import { EXPIRES, formatExpiry, isoTime, lifetimeOf } from './common/lifetime.ts'
+import { formatColumns } from './common/format.ts'
+import { EXPIRES_OPTION, formatExpiry, isoTime, parseLifetime } from './common/lifetime.ts'
 import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { withNameSuggestion } from './common/suggestions.ts'
 
@@ -35,7 +35,7 @@ export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
     ],
     options: [
       ['--role <reader|operator|admin>', 'For add: the role of the token. Default: reader.'],
-      EXPIRES,
+      EXPIRES_OPTION,
     ],
     examples: [
       ['skep ctl token add grafana > grafana.token', 'create a read-only token'],
@@ -47,11 +47,11 @@ export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
       ['skep ctl token revoke ada', 'revoke a token and close its connections'],
     ],
     offline: ([action = 'read']) => action in DERIVED_TOKENS,
-    run: token,
+    run: runToken,
   },
 ]
 
-async function token(context: CtlContext, action = 'read', name?: string): Promise<undefined> {
+async function runToken(context: CtlContext, action = 'read', name?: string): Promise<undefined> {
   const { client, json, options, print, note } = context
   if (!ACTIONS.includes(action))
     throw new UsageError(
@@ -60,16 +60,20 @@ async function token(context: CtlContext, action = 'read', name?: string): Promi
   const named = action === 'add' || action === 'revoke'
   if (named !== (name !== undefined))
     throw new UsageError(named ? `token ${action} needs a name` : `token ${action} takes no name`)
-  if (action in DERIVED_TOKENS) await printDerived(context, DERIVED_TOKENS[action]!)
+  if (action in DERIVED_TOKENS) await printDerivedToken(context, DERIVED_TOKENS[action]!)
   else if (action === 'list') {
     const { tokens } = await client.listTokens({})
-    if (json) print(JSON.stringify(tokens.map(jsonOf), null, 2))
+    if (json) print(JSON.stringify(tokens.map(tokenJson), null, 2))
     else if (tokens.length === 0) note('no named tokens; create one with skep ctl token add NAME')
-    else print(columns(['name', 'role', 'expires', 'created'], tokens.map(rowOf)))
+    else print(formatColumns(['name', 'role', 'expires', 'created'], tokens.map(tokenTableRow)))
   } else if (action === 'add') {
-    const request = { name: name!, role: roleOf(options.role), lifetimeSeconds: lifetimeOf(options.expires) }
+    const request = {
+      name: name!,
+      role: parseRole(options.role),
+      lifetimeSeconds: parseLifetime(options.expires),
+    }
     const { token: added, text } = await client.addToken(request)
-    print(json ? JSON.stringify({ ...jsonOf(added!), token: text }, null, 2) : text)
+    print(json ? JSON.stringify({ ...tokenJson(added!), token: text }, null, 2) : text)
     note('this token is shown only once, because the cluster stores only its hash')
   } else {
     await client.revokeToken({ name: name! }).catch(async (error: unknown) => {
@@ -80,7 +84,7 @@ async function token(context: CtlContext, action = 'read', name?: string): Promi
   return
 }
 
-async function printDerived(
+async function printDerivedToken(
   { configured, json, print }: CtlContext,
   deriveToken: (networkKey: string) => string,
 ): Promise<void> {
@@ -89,7 +93,7 @@ async function printDerived(
   print(json ? JSON.stringify({ token: deriveToken(keys[0]!) }) : deriveToken(keys[0]!))
 }
 
-function roleOf(provided: unknown = 'reader'): TokenRole {
+function parseRole(provided: unknown = 'reader'): TokenRole {
   const role = ROLES.find((each) => each === provided)
   if (role !== undefined) return TOKEN_ROLES[role]
   throw new UsageError(
@@ -99,14 +103,14 @@ function roleOf(provided: unknown = 'reader'): TokenRole {
 
 const roleName = (role: TokenRole): Role | '?' => ROLES.find((each) => TOKEN_ROLES[each] === role) ?? '?'
 
-const rowOf = ({ name, role, expiresAt, createdAt }: Token): string[] => [
+const tokenTableRow = ({ name, role, expiresAt, createdAt }: Token): string[] => [
   sanitizeForTerminal(name),
   roleName(role),
   formatExpiry(expiresAt),
   isoTime(createdAt)!.slice(0, 10),
 ]
 
-const jsonOf = ({ name, role, expiresAt, createdAt }: Token): object => ({
+const tokenJson = ({ name, role, expiresAt, createdAt }: Token): object => ({
   name,
   role: roleName(role),
   expiresAt: isoTime(expiresAt),

@@ -3,15 +3,15 @@
 
 import { setTimeout as wait } from 'node:timers/promises'
 import { Action, type Talker, type TopResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 import { toJson } from './common/format.ts'
+import type { CtlContext, CtlSubcommand } from './common/subcommand.ts'
 
 export const TOP_COMMANDS: readonly CtlSubcommand[] = [
   {
     name: 'top',
     summary: 'Show the busiest networks and torrents, refreshed every second until Ctrl-C.',
     options: [['--once', 'Print once and exit.']],
-    run: top,
+    run: runTop,
   },
 ]
 
@@ -25,7 +25,7 @@ const ACTION_LABELS: Readonly<Record<Action, string>> = {
   [Action.DENIED]: 'denied',
 }
 
-async function top({ client, json, options, print }: CtlContext): Promise<undefined> {
+async function runTop({ client, json, options, print }: CtlContext): Promise<undefined> {
   for (;;) {
     const response = await client.top({})
     const clear = process.stdout.isTTY && options.once !== true ? '\u001b[H\u001b[2J' : ''
@@ -54,6 +54,8 @@ export function topTable({ networks, torrents, named }: TopResponse): string {
       .map(
         ({ address, ageSeconds, name }) => `${address.padEnd(40)}${String(ageSeconds).padStart(11)}  ${name}`,
       ),
-    ...(named.length > MAX_NAMED_PEERS ? [`and ${named.length - MAX_NAMED_PEERS} more; use --json to see all`] : []),
+    ...(named.length > MAX_NAMED_PEERS
+      ? [`and ${named.length - MAX_NAMED_PEERS} more; use --json to see all`]
+      : []),
   ].join('\n')
 }

@@ -7,7 +7,7 @@ import { type Client, Code, ConnectError, createClient } from '@connectrpc/conne
 import { createConnectTransport } from '@connectrpc/connect-node'
 import { FAILURE, TEMPORARY, UNAVAILABLE } from '@skep/cli/exit-codes.ts'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { bearer } from '../ctl/common/client.ts'
+import { bearerInterceptor } from '../ctl/common/client.ts'
 import { explainTlsError } from '../ctl/common/tls-options.ts'
 
 export type TrackerClient = Client<typeof Tracker>
@@ -47,7 +47,7 @@ export class FailoverClient {
    * empty, calls are unauthenticated.
    */
   constructor({ urls, secure = null }: ServiceTarget, tokens: readonly string[] = []) {
-    const interceptors = tokens.length === 0 ? [] : [bearer(tokens)]
+    const interceptors = tokens.length === 0 ? [] : [bearerInterceptor(tokens)]
     this.timeoutMs = urls.length > 1 ? FAILOVER_TIMEOUT_MS : TIMEOUT_MS
     const more = secure === null ? {} : { nodeOptions: secure }
     const common = { interceptors, httpVersion: '1.1', defaultTimeoutMs: this.timeoutMs, ...more } as const

@@ -12,7 +12,7 @@ import {
   networkKeyPath,
   readNetworkKeys,
 } from '../../admin/keys/network-key.ts'
-import { TOKEN_FILE, tokenSourceOf } from '../../admin/keys/token-file.ts'
+import { TOKEN_FILE_OPTION, tokenSourceOf } from '../../admin/keys/token-file.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
 import { CA_OPTION, secureOptions } from '../ctl/common/tls-options.ts'
 import { CallError, FailoverClient } from './api-client.ts'
@@ -28,7 +28,7 @@ export const addConnectionFlags = (command: Command): Command =>
       '--http <host:port,...>',
       'HTTP address of the tracker, or of several replicas to try in order. Default: the tracker on this machine.',
     )
-    .option(...TOKEN_FILE)
+    .option(...TOKEN_FILE_OPTION)
     .option(...CA_OPTION)
 
 export type ConnectionOptions = {

@@ -13,19 +13,19 @@ import { tableOf } from './rows.ts'
 import { drawSwarms } from './screen.ts'
 import { watch } from './watch.ts'
 
-export const ORDERS = ['seeders', 'leechers', 'name', 'age'] as const
+export const SORT_KEYS = ['seeders', 'leechers', 'name', 'age'] as const
 const MAX_PAGE_SIZE = 1000
 
-export type Listing = {
+export type ListOptions = {
   readonly filter?: string
-  readonly sort?: (typeof ORDERS)[number]
+  readonly sort?: (typeof SORT_KEYS)[number]
   readonly reverse?: true
   readonly limit?: number
   readonly json?: true
 }
 
 /** Prints the swarms as a table or a JSON array. Rejects with `CallError`, possibly after partial output. */
-export async function listSwarms(service: FailoverClient, options: Listing): Promise<number> {
+export async function listSwarms(service: FailoverClient, options: ListOptions): Promise<number> {
   const { filter = '', sort, reverse = false, limit = Number.POSITIVE_INFINITY, json } = options
   const order = sort === undefined ? ByOrder.ORDER_UNSPECIFIED : ByOrder[sort]
   const { head, row } = tableOf(process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY)
@@ -48,11 +48,13 @@ export async function listSwarms(service: FailoverClient, options: Listing): Pro
     total = page.totalCount
     pageToken = page.nextPageToken
   } while (pageToken !== '' && printedCount < limit)
-  await print(json ? `${printedCount === 0 ? '[' : '\n'}]\n` : `${countsOf(printedCount, total, filter)}\n`)
+  await print(
+    json ? `${printedCount === 0 ? '[' : '\n'}]\n` : `${formatListSummary(printedCount, total, filter)}\n`,
+  )
   return OK
 }
 
-const countsOf = (printedCount: number, total: number, filter: string): string =>
+const formatListSummary = (printedCount: number, total: number, filter: string): string =>
   `${printedCount < total ? `${printedCount.toLocaleString('en')} of ` : ''}${formatCount(total, 'swarm')}${filter === '' ? '' : ` with "${sanitizeForTerminal(filter)}"`}`
 
 /** Writes to standard output, respecting backpressure. */
@@ -78,7 +80,7 @@ export async function watchList(
       return [
         head,
         ...swarms.map(row),
-        truncateToColumns(countsOf(swarms.length, state.swarms.size, filter), columns),
+        truncateToColumns(formatListSummary(swarms.length, state.swarms.size, filter), columns),
       ]
     },
   )

@@ -8,7 +8,7 @@ import { OK } from '@skep/cli/exit-codes.ts'
 import { catchSignals } from '@skep/cli/signals.ts'
 import { CallError } from './api-client.ts'
 import { addConnectionFlags, authenticatedClient, connectionOptionsOf } from './connection-options.ts'
-import { type Listing, listSwarms, ORDERS, watchList } from './list.ts'
+import { type ListOptions, listSwarms, SORT_KEYS, watchList } from './list.ts'
 import { showSwarm } from './show.ts'
 
 /** Subcommands and flags for shell completion. */
@@ -33,12 +33,16 @@ export async function swarmsCommand(args: string[]): Promise<number> {
       '--filter <text>',
       'List only swarms whose name contains this text or whose info-hash starts with it.',
     )
-    .option('--sort <order>', `Sort by ${ORDERS.join(', ')}. Default: the total number of peers.`, orderOf)
+    .option(
+      '--sort <order>',
+      `Sort by ${SORT_KEYS.join(', ')}. Default: the total number of peers.`,
+      parseSortKey,
+    )
     .option('--reverse', 'Reverse the sort order.')
     .option('--limit <count>', 'Maximum number of swarms to list.', integerArgumentParser(1))
   list.action(async () => {
-    code = await run(list, (service, signal) => {
-      const options = list.opts<Listing & { watch?: true }>()
+    code = await runWithClient(list, (service, signal) => {
+      const options = list.opts<ListOptions & { watch?: true }>()
       return options.watch === true ? watchList(service, options, signal) : listSwarms(service, options)
     })
   })
@@ -48,7 +52,7 @@ export async function swarmsCommand(args: string[]): Promise<number> {
     'Show one swarm with its published metadata and its peers.',
   ).argument('<info-hash>', 'hex, base32, a magnet link or a unique hex prefix')
   show.action(async (infoHash: string) => {
-    code = await run(show, (service, signal) => showSwarm(service, infoHash, show.opts(), signal))
+    code = await runWithClient(show, (service, signal) => showSwarm(service, infoHash, show.opts(), signal))
   })
   await program.parseAsync(args.length === 0 ? ['--help'] : args, { from: 'user' })
   return code
@@ -63,9 +67,12 @@ const commandOf = (program: Command, name: string, summary: string): Command =>
     .showSuggestionAfterError(true)
     .allowExcessArguments(false)
 
-type Run = (service: Awaited<ReturnType<typeof authenticatedClient>>, signal: AbortSignal) => Promise<number>
+type SwarmsAction = (
+  service: Awaited<ReturnType<typeof authenticatedClient>>,
+  signal: AbortSignal,
+) => Promise<number>
 
-async function run(command: Command, call: Run): Promise<number> {
+async function runWithClient(command: Command, call: SwarmsAction): Promise<number> {
   const connection = connectionOptionsOf(command, process.env)
   try {
     // Only `--watch` needs to handle signals for a clean exit.
@@ -84,7 +91,7 @@ async function run(command: Command, call: Run): Promise<number> {
   }
 }
 
-function orderOf(text: string): string {
-  if (ORDERS.includes(text as (typeof ORDERS)[number])) return text
-  throw new UsageError(`--sort must be one of ${ORDERS.join(', ')}, not "${text}"`)
+function parseSortKey(text: string): string {
+  if (SORT_KEYS.includes(text as (typeof SORT_KEYS)[number])) return text
+  throw new UsageError(`--sort must be one of ${SORT_KEYS.join(', ')}, not "${text}"`)
 }

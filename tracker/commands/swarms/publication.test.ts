@@ -12,7 +12,7 @@ import {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { sanitizePublishedName } from '@skep/wire/tracker/published-name.ts'
 import fc from 'fast-check'
-import { publishedText, publishRequest } from './publication.ts'
+import { formatPublishResult, publishRequest } from './publication.ts'
 import { tableOf } from './rows.ts'
 
 const metainfo = {
@@ -45,7 +45,7 @@ test('any torrent name is sanitized into a valid Publish request', () => {
 test('the publish result distinguishes new, repeated and conflicting publications', () => {
   const sent = publishRequest(metainfo, metainfo.infoHashV1, 6881)
   const text = (name: string, known: boolean) =>
-    publishedText(
+    formatPublishResult(
       sent,
       create(PublishResponseSchema, { publication: { ...sent, name }, known, externalAddress: '192.0.2.1' }),
     ).summary

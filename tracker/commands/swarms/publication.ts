@@ -64,7 +64,7 @@ export const formatMetadata = (
   ].join(', ')
 
 /** Formats a Publish response: the registered metadata, the swarm's counts and the seeder's address. */
-export function publishedText(
+export function formatPublishResult(
   request: PublishInit,
   { publication, known, ...counts }: PublishResponse,
 ): { readonly summary: string; readonly swarm: string; readonly seeder: string } {

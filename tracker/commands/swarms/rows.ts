@@ -8,7 +8,7 @@ import { hex } from './json.ts'
 import { formatMetadata } from './publication.ts'
 
 /** In narrower terminals an info hash is abbreviated to a prefix, which `skep swarms show` also accepts. */
-const WIDE_COLUMNS = 100
+const WIDE_TERMINAL_COLUMNS = 100
 const SHORT_HASH_DIGITS = 12
 
 type Column = {
@@ -17,13 +17,17 @@ type Column = {
   readonly text: (swarm: ListedSwarm) => string
 }
 
-const number = (title: string, text: Column['text']): Column => ({ title, width: title.length + 1, text })
+const numberColumn = (title: string, text: Column['text']): Column => ({
+  title,
+  width: title.length + 1,
+  text,
+})
 
 /** Returns the fixed-width columns. The name follows them, so that it cannot break the alignment. */
 const columnsOf = (digits: number): readonly Column[] => [
-  number('seeders', ({ seeders }) => seeders.toLocaleString('en')),
-  number('leechers', ({ leechers }) => leechers.toLocaleString('en')),
-  number('completed', ({ completed }) => completed.toLocaleString('en')),
+  numberColumn('seeders', ({ seeders }) => seeders.toLocaleString('en')),
+  numberColumn('leechers', ({ leechers }) => leechers.toLocaleString('en')),
+  numberColumn('completed', ({ completed }) => completed.toLocaleString('en')),
   {
     title: 'size',
     width: 11,
@@ -40,7 +44,7 @@ export function tableOf(columns: number): {
   readonly head: string
   readonly row: (swarm: ListedSwarm) => string
 } {
-  const visibleColumns = columnsOf(columns < WIDE_COLUMNS ? SHORT_HASH_DIGITS : 40)
+  const visibleColumns = columnsOf(columns < WIDE_TERMINAL_COLUMNS ? SHORT_HASH_DIGITS : 40)
   const line = (cells: readonly string[], name: string): string =>
     truncateToColumns(
       `${cells.map((cell, i) => cell.padStart(visibleColumns[i]!.width)).join('')}  ${name}`,
@@ -60,39 +64,39 @@ export function tableOf(columns: number): {
 }
 
 /** Formats all details of one swarm. */
-export function swarmText(swarm: ListedSwarm, peers: SwarmPeers | undefined): string {
+export function formatSwarmDetails(swarm: ListedSwarm, peers: SwarmPeers | undefined): string {
   const { publication: metadata, infoHash, seeders, leechers, completed } = swarm
   const published =
     metadata === undefined
       ? ['Unpublished torrent (name unknown)']
       : [
           sanitizeForTerminal(metadata.name),
-          `  ${formatMetadata(metadata)}, published ${age(metadata.ageSeconds)} ago`,
+          `  ${formatMetadata(metadata)}, published ${formatAge(metadata.ageSeconds)} ago`,
         ]
   return [
     ...published,
     `  info-hash ${hex(infoHash)}`,
     `  ${formatCount(seeders, 'seeder')}, ${formatCount(leechers, 'leecher')}, completed ${formatCount(completed, 'time')}`,
-    ...(peers === undefined ? [] : peerLines(peers)),
+    ...(peers === undefined ? [] : formatPeerLines(peers)),
   ].join('\n')
 }
 
-function peerLines({ peers, moreCount }: SwarmPeers): string[] {
+function formatPeerLines({ peers, moreCount }: SwarmPeers): string[] {
   const endpoint = (address: string, port: number): string =>
     address === '' ? 'a browser' : address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
   const rows = peers.map((peer) => {
     const { peerId, address, port, seeder, downloadedBytes, leftBytes } = peer
-    const details = `downloaded ${formatSize(downloadedBytes)}, ${formatSize(leftBytes)} left, ${clientOf(peerId)}`
+    const details = `downloaded ${formatSize(downloadedBytes)}, ${formatSize(leftBytes)} left, ${clientNameOf(peerId)}`
     return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${peerId.length === 0 ? '' : details}`.trimEnd()
   })
   return moreCount === 0 ? rows : [...rows, `  and ${formatCount(moreCount, 'more peer')}`]
 }
 
 /** Returns the client prefix of a peer ID, such as `-TR4000-` (BEP 20). The remaining bytes are random. */
-const clientOf = (peerId: Uint8Array): string =>
+const clientNameOf = (peerId: Uint8Array): string =>
   String.fromCharCode(...peerId.subarray(0, 8)).replaceAll(/[^\x21-\x7e]/g, '.')
 
-const age = (seconds: bigint): string => {
+const formatAge = (seconds: bigint): string => {
   const s = Number(seconds)
   return formatMilliseconds(1000 * (s < 3600 ? s : s < 86_400 ? s - (s % 60) : s - (s % 3600)))
 }

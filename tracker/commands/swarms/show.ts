@@ -6,13 +6,13 @@ import { UsageError } from '@skep/cli/command.ts'
 import { FAILURE, OK } from '@skep/cli/exit-codes.ts'
 import { truncateToColumns } from '@skep/cli/terminal/screen.ts'
 import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
-import { printChanges } from './changes.ts'
-import { swarmText } from './rows.ts'
-import { drawSwarms } from './screen.ts'
 import { CallError, type FailoverClient } from './api-client.ts'
+import { printChanges } from './changes.ts'
 import { hex, peerJson, swarmJson } from './json.ts'
-import { watch } from './watch.ts'
+import { formatSwarmDetails } from './rows.ts'
+import { drawSwarms } from './screen.ts'
 import { SwarmState } from './swarm-state.ts'
+import { watch } from './watch.ts'
 
 /** Maximum number of matches examined when resolving a prefix. */
 const MAX_PREFIX_MATCHES = 100
@@ -37,7 +37,8 @@ export async function showSwarm(
       () => service.url,
       (state, columns) => {
         const swarm = state.swarms.get(digits)
-        const text = swarm === undefined ? `No swarm ${digits}` : swarmText(swarm, state.peers.get(digits))
+        const text =
+          swarm === undefined ? `No swarm ${digits}` : formatSwarmDetails(swarm, state.peers.get(digits))
         return text.split('\n').map((line) => truncateToColumns(line, columns))
       },
     )
@@ -49,8 +50,12 @@ export async function showSwarm(
   const swarm = state.swarms.get(digits)
   if (swarm === undefined) throw new CallError(`there is no swarm ${digits}`, FAILURE, Code.NotFound)
   const swarmPeers = state.peers.get(digits)
-  const details = { ...swarmJson(swarm), peers: swarmPeers?.peers.map(peerJson) ?? [], moreCount: swarmPeers?.moreCount ?? 0 }
-  process.stdout.write(`${json ? JSON.stringify(details, null, 2) : swarmText(swarm, swarmPeers)}\n`)
+  const details = {
+    ...swarmJson(swarm),
+    peers: swarmPeers?.peers.map(peerJson) ?? [],
+    moreCount: swarmPeers?.moreCount ?? 0,
+  }
+  process.stdout.write(`${json ? JSON.stringify(details, null, 2) : formatSwarmDetails(swarm, swarmPeers)}\n`)
   return OK
 }
 

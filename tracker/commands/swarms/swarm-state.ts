@@ -29,7 +29,7 @@ export class SwarmState {
   /** Returns the first `limit` swarms, sorted as in the tracker's listings. */
   top(order: Order, reverse: boolean, limit: number): ListedSwarm[] {
     const sign = reverse ? -1 : 1
-    const sorted = [...this.swarms.values()].sort((a, b) => sign * ORDERS[order](a, b))
+    const sorted = [...this.swarms.values()].sort((a, b) => sign * SWARM_COMPARATORS[order](a, b))
     return sorted.slice(0, Math.max(0, limit))
   }
 
@@ -39,14 +39,14 @@ export class SwarmState {
   }
 }
 
-const ORDERS: { readonly [order in Order]: (a: ListedSwarm, b: ListedSwarm) => number } = {
+const SWARM_COMPARATORS: { readonly [order in Order]: (a: ListedSwarm, b: ListedSwarm) => number } = {
   size: (a, b) => b.seeders + b.leechers - a.seeders - a.leechers,
   seeders: (a, b) => b.seeders - a.seeders,
   leechers: (a, b) => b.leechers - a.leechers,
-  name: (a, b) => (nameOf(a) < nameOf(b) ? -1 : nameOf(a) > nameOf(b) ? 1 : 0),
-  age: (a, b) => ageOf(a) - ageOf(b),
+  name: (a, b) => (nameSortKey(a) < nameSortKey(b) ? -1 : nameSortKey(a) > nameSortKey(b) ? 1 : 0),
+  age: (a, b) => ageSortKey(a) - ageSortKey(b),
 }
 
 // Unpublished swarms sort last.
-const nameOf = ({ publication }: ListedSwarm): string => publication?.name.toLowerCase() ?? '\u{10ffff}'
-const ageOf = ({ publication }: ListedSwarm): number => Number(publication?.ageSeconds ?? 2n ** 53n)
+const nameSortKey = ({ publication }: ListedSwarm): string => publication?.name.toLowerCase() ?? '\u{10ffff}'
+const ageSortKey = ({ publication }: ListedSwarm): number => Number(publication?.ageSeconds ?? 2n ** 53n)

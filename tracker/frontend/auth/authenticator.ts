@@ -16,11 +16,17 @@ import { HAS_PASSKEY, KIND_MASK, LEAVE, WORD_PASSKEY } from '../../swarm/table/c
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
 import { NO_CREDENTIAL, PASSKEY, type PresentedCredential } from './presented-credential.ts'
-import { ADMITTED, INVALID, MISSING, PASSKEY_PEER_LIMIT, WRONG_TORRENT } from './rejections.ts'
+import {
+  ADMITTED,
+  INVALID_CREDENTIAL,
+  MISSING_CREDENTIAL,
+  PASSKEY_PEER_LIMIT,
+  WRONG_TORRENT,
+} from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
 
 /** The low 16 bits of a credential number are its slot in the table. */
-const SLOTS = 0x10000
+const CREDENTIAL_SLOTS = 0x10000
 /**
  * Words per cache entry: revision, credential number, MAC under the current key (4), MAC under the previous
  * key (4).
@@ -63,8 +69,8 @@ export class Authenticator {
   }
 
   private allocateCache(): void {
-    this.macCache = new Int32Array((SLOTS + 1) * CACHE_ENTRY_WORDS)
-    randomFillSync(this.macCache, SLOTS * CACHE_ENTRY_WORDS)
+    this.macCache = new Int32Array((CREDENTIAL_SLOTS + 1) * CACHE_ENTRY_WORDS)
+    randomFillSync(this.macCache, CREDENTIAL_SLOTS * CACHE_ENTRY_WORDS)
   }
 
   /**
@@ -73,7 +79,8 @@ export class Authenticator {
    */
   authenticate(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
     this.credentialNumber = 0
-    if (credential.kind === NO_CREDENTIAL) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
+    if (credential.kind === NO_CREDENTIAL)
+      return this.mode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : ADMITTED
     if (credential.kind === PASSKEY) return this.checkPasskey(credential, words, at, count)
     const result = this.signatures.verify(credential, this.nowSeconds)
     if (result === ADMITTED) this.credentialNumber = credential.number
@@ -89,15 +96,15 @@ export class Authenticator {
     if (this.macCache.length === 0) this.allocateCache()
     const { lookup, macCache } = this
     const found = lookup.find(number) && lookup.kind === PASSKEY_RECORD
-    const k = found ? this.cacheOffset(number) : SLOTS * CACHE_ENTRY_WORDS
+    const k = found ? this.cacheOffset(number) : CREDENTIAL_SLOTS * CACHE_ENTRY_WORDS
     let now = 0
     let before = 0
     for (let i = 0; i < 4; i++) {
       now |= macCache[k + 2 + i]! ^ mac[i]!
       before |= macCache[k + 6 + i]! ^ mac[i]!
     }
-    if (now !== 0 && before !== 0) return INVALID
-    if (lookup.expirySeconds !== 0 && lookup.expirySeconds <= this.nowSeconds) return INVALID
+    if (now !== 0 && before !== 0) return INVALID_CREDENTIAL
+    if (lookup.expirySeconds !== 0 && lookup.expirySeconds <= this.nowSeconds) return INVALID_CREDENTIAL
     if (!lookup.allTorrents && !this.matchesTorrent(words, at, count)) return WRONG_TORRENT
     this.credentialNumber = number
     return ADMITTED
@@ -115,7 +122,7 @@ export class Authenticator {
    */
   private cacheOffset(number: number): number {
     const { macCache, store } = this
-    const k = (number % SLOTS) * CACHE_ENTRY_WORDS
+    const k = (number % CREDENTIAL_SLOTS) * CACHE_ENTRY_WORDS
     const revision = credentialsRevision(store)
     if (macCache[k] !== revision || macCache[k + 1] !== (number | 0)) this.cacheMacs(k, number, revision)
     return k
@@ -146,9 +153,9 @@ export class Authenticator {
   checkAfterCommit(words: Int32Array, at: number, known: boolean): number {
     const word0 = words[at]!
     if (known || (word0 & KIND_MASK) === LEAVE) return ADMITTED
-    if ((word0 & HAS_PASSKEY) === 0) return this.mode === PASSKEYS_REQUIRED ? MISSING : ADMITTED
+    if ((word0 & HAS_PASSKEY) === 0) return this.mode === PASSKEYS_REQUIRED ? MISSING_CREDENTIAL : ADMITTED
     const { lookup } = this
-    if (!lookup.find(words[at + WORD_PASSKEY]!)) return INVALID
+    if (!lookup.find(words[at + WORD_PASSKEY]!)) return INVALID_CREDENTIAL
     return lookup.maxPeers !== 0 && lookup.peers >= lookup.maxPeers ? PASSKEY_PEER_LIMIT : ADMITTED
   }
 }

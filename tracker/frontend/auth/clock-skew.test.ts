@@ -12,7 +12,7 @@ import { LocalReplica } from '../http/local-replica.case.ts'
 import { Authenticator } from './authenticator.ts'
 import { encodePasskey, keySecret } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
-import { ADMITTED, CLOCK_SKEW, INVALID } from './rejections.ts'
+import { ADMITTED, CLOCK_SKEW, INVALID_CREDENTIAL } from './rejections.ts'
 
 const NOW = 1_800_000_000
 const HOUR = 3600
@@ -58,6 +58,20 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
     signed.parseSignedQuery('/announce', query, 0, query.length)
     return [...Object.values(passkeys).map(checkPasskey), authenticator.authenticate(signed, HASH, 0)]
   }
-  assert.deepEqual(resultsAt(NOW), [ADMITTED, INVALID, INVALID, INVALID, INVALID, ADMITTED])
-  assert.deepEqual(resultsAt(NOW - HOUR), [ADMITTED, ADMITTED, INVALID, INVALID, INVALID, CLOCK_SKEW])
+  assert.deepEqual(resultsAt(NOW), [
+    ADMITTED,
+    INVALID_CREDENTIAL,
+    INVALID_CREDENTIAL,
+    INVALID_CREDENTIAL,
+    INVALID_CREDENTIAL,
+    ADMITTED,
+  ])
+  assert.deepEqual(resultsAt(NOW - HOUR), [
+    ADMITTED,
+    ADMITTED,
+    INVALID_CREDENTIAL,
+    INVALID_CREDENTIAL,
+    INVALID_CREDENTIAL,
+    CLOCK_SKEW,
+  ])
 })

@@ -5,18 +5,24 @@ import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { type ClientKey, type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
 import { encodePasskey, keySecret, passkeyMac } from './passkey.ts'
-import { MALFORMED_CREDENTIAL, NO_CREDENTIAL, PASSKEY, PresentedCredential, SIGNATURE } from './presented-credential.ts'
+import {
+  MALFORMED_CREDENTIAL,
+  NO_CREDENTIAL,
+  PASSKEY,
+  PresentedCredential,
+  SIGNATURE,
+} from './presented-credential.ts'
 
-const FIELDS = {
+const PASSKEY_FIELDS = {
   key: new Uint8Array(32).fill(1),
   generation: 3,
   number: 0xfffe_0007,
   expirySeconds: 0xffff_ffff,
   infoHash: new Uint8Array(20).fill(9),
 }
-const TEXT = encodePasskey(FIELDS)
+const PASSKEY_TEXT = encodePasskey(PASSKEY_FIELDS)
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
-const KEY: ClientKey = { name: 'a', number: 65_541, secret: keySecret(FIELDS.key, 65_541) }
+const KEY: ClientKey = { name: 'a', number: 65_541, secret: keySecret(PASSKEY_FIELDS.key, 65_541) }
 
 function readUrl(url: string, announce = new Uint8Array(98)): PresentedCredential {
   const credential = new PresentedCredential()
@@ -26,21 +32,26 @@ function readUrl(url: string, announce = new Uint8Array(98)): PresentedCredentia
 }
 
 test('a passkey has a stable encoding that depends on generation, number, expiry and info_hash', () => {
-  assert.equal(TEXT, '__4AB12HehRdzKVdNRDM5YZwr7Q')
-  const all = new Set([TEXT])
+  assert.equal(PASSKEY_TEXT, '__4AB12HehRdzKVdNRDM5YZwr7Q')
+  const all = new Set([PASSKEY_TEXT])
   for (const other of [{ generation: 4 }, { number: 7 }, { expirySeconds: 0 }, { infoHash: null }])
-    all.add(encodePasskey({ ...FIELDS, ...other }))
+    all.add(encodePasskey({ ...PASSKEY_FIELDS, ...other }))
   assert.equal(all.size, 5)
 })
 
 test('parses a passkey from the path or query in UDP URL data', () => {
   for (const url of [
-    ...[`/announce?t=${TEXT}`, `/t/${TEXT}/announce`, `/t/${TEXT}`, `/announce?x=1&t=${TEXT}&key=5`],
-    ...[`?t=${TEXT}`, `/announce?tt=1&t=${TEXT}`],
+    ...[
+      `/announce?t=${PASSKEY_TEXT}`,
+      `/t/${PASSKEY_TEXT}/announce`,
+      `/t/${PASSKEY_TEXT}`,
+      `/announce?x=1&t=${PASSKEY_TEXT}&key=5`,
+    ],
+    ...[`?t=${PASSKEY_TEXT}`, `/announce?tt=1&t=${PASSKEY_TEXT}`],
   ]) {
     const credential = readUrl(url)
-    assert.deepEqual([credential.kind, credential.number], [PASSKEY, FIELDS.number], url)
-    assert.deepEqual(Buffer.from(credential.mac.buffer), Buffer.from(passkeyMac(FIELDS)), url)
+    assert.deepEqual([credential.kind, credential.number], [PASSKEY, PASSKEY_FIELDS.number], url)
+    assert.deepEqual(Buffer.from(credential.mac.buffer), Buffer.from(passkeyMac(PASSKEY_FIELDS)), url)
   }
   for (const url of [
     '',
@@ -49,23 +60,32 @@ test('parses a passkey from the path or query in UDP URL data', () => {
     '/announce?x=y',
     '/announce?',
     '/announce?key=5',
-    `/${TEXT}`,
+    `/${PASSKEY_TEXT}`,
     '/t',
   ])
     assert.equal(readUrl(url).kind, NO_CREDENTIAL, url)
   for (const url of [
-    ...['/announce?t=', `/announce?t=${TEXT}A`, `/announce?t=${TEXT.slice(1)}`, '/t//announce'],
-    ...[`/announce?t=${TEXT.slice(0, 26)}+`, `/t/${TEXT.slice(0, 26)}`, `/announce?t=é${TEXT.slice(1)}`],
+    ...[
+      '/announce?t=',
+      `/announce?t=${PASSKEY_TEXT}A`,
+      `/announce?t=${PASSKEY_TEXT.slice(1)}`,
+      '/t//announce',
+    ],
+    ...[
+      `/announce?t=${PASSKEY_TEXT.slice(0, 26)}+`,
+      `/t/${PASSKEY_TEXT.slice(0, 26)}`,
+      `/announce?t=é${PASSKEY_TEXT.slice(1)}`,
+    ],
   ])
     assert.equal(readUrl(url).kind, MALFORMED_CREDENTIAL, url)
 })
 
 test('rejects a passkey whose two padding bits are not zero', () => {
   const digits = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_'
-  const last = digits.indexOf(TEXT.at(-1)!)
+  const last = digits.indexOf(PASSKEY_TEXT.at(-1)!)
   for (const spare of [1, 2, 3])
     assert.equal(
-      readUrl(`/announce?t=${TEXT.slice(0, 26)}${digits[last + spare]}`).kind,
+      readUrl(`/announce?t=${PASSKEY_TEXT.slice(0, 26)}${digits[last + spare]}`).kind,
       MALFORMED_CREDENTIAL,
     )
 })

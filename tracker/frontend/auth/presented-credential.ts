@@ -11,17 +11,17 @@ export const SIGNATURE = 2
 export const MALFORMED_CREDENTIAL = 3
 
 /** Value of each base64url digit by character code, and -1 for other characters. */
-const DIGITS = new Int8Array(256).fill(-1)
+const BASE64URL_VALUES = new Int8Array(256).fill(-1)
 for (const [value, digit] of [
   ...'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_',
 ].entries())
-  DIGITS[digit.charCodeAt(0)] = value
+  BASE64URL_VALUES[digit.charCodeAt(0)] = value
 
-const T = 0x74
-const K = 0x6b
+const LETTER_T = 0x74
+const LETTER_K = 0x6b
 const EQUALS = 0x3d
 const AMPERSAND = 0x26
-const QUESTION = 0x3f
+const QUESTION_MARK = 0x3f
 const SLASH = 0x2f
 const DOT = 0x2e
 
@@ -59,7 +59,7 @@ export class PresentedCredential {
   private parsePasskey(codes: Uint8Array, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
     const { bytes } = this
-    if (end - from !== PASSKEY_LENGTH || !decode(codes, from, bytes, bytes.length)) return
+    if (end - from !== PASSKEY_LENGTH || !decodeBase64Url(codes, from, bytes, bytes.length)) return
     this.number = ((bytes[0]! << 24) | (bytes[1]! << 16) | (bytes[2]! << 8) | bytes[3]!) >>> 0
     for (let i = 0; i < MAC_BYTES; i++) this.macBytes[i] = bytes[4 + i]!
     this.kind = PASSKEY
@@ -71,21 +71,21 @@ export class PresentedCredential {
    */
   parseUrlData(url: Uint8Array, end: number, announce: Uint8Array, from: number, length: number): void {
     this.kind = NO_CREDENTIAL
-    if (url[0] === SLASH && url[1] === T && url[2] === SLASH && end > 3) {
+    if (url[0] === SLASH && url[1] === LETTER_T && url[2] === SLASH && end > 3) {
       let slash = 3
       while (slash < end && url[slash] !== SLASH) slash++
       this.parsePasskey(url, 3, slash)
       return
     }
     let at = 0
-    while (at < end && url[at] !== QUESTION) at++
+    while (at < end && url[at] !== QUESTION_MARK) at++
     while (at < end) {
       const first = at + 1
       at = first
       while (at < end && url[at] !== AMPERSAND) at++
       if (at - first < 2 || url[first + 1] !== EQUALS) continue
-      if (url[first] === T) this.parsePasskey(url, first + 2, at)
-      else if (url[first] === K) {
+      if (url[first] === LETTER_T) this.parsePasskey(url, first + 2, at)
+      else if (url[first] === LETTER_K) {
         this.parseSignature(url, first + 2, at)
         if (this.kind === SIGNATURE) this.data = announce.subarray(from, from + length)
       } else continue
@@ -104,7 +104,7 @@ export class PresentedCredential {
       number = number * 10 + digit
     }
     if (end - at - 1 !== SIGNATURE_LENGTH || number > 0xffffffff) return
-    if (!decode(codes, at + 1, this.macBytes, SIGNATURE_BYTES)) return
+    if (!decodeBase64Url(codes, at + 1, this.macBytes, SIGNATURE_BYTES)) return
     this.setSignature(number, 0, '')
   }
 
@@ -117,7 +117,7 @@ export class PresentedCredential {
   parseSignedQuery(path: string, text: string, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
     const query = text.slice(from, end)
-    const [tail, number, at, nonce, mac] = SIGNED.exec(query) ?? []
+    const [tail, number, at, nonce, mac] = SIGNATURE_PATTERN.exec(query) ?? []
     if (tail === undefined || !VISIBLE_ASCII.test(query) || !this.readMac(mac!)) return
     this.setSignature(Number(number), Number(at), nonce!)
     this.data = Buffer.from(`${path}?${query.slice(0, -SIGNATURE_LENGTH - '&mac='.length)}`, 'latin1')
@@ -126,7 +126,12 @@ export class PresentedCredential {
   /** Parses a signed RPC from its raw header values and raw body. */
   parseSignedCall({ number, at, nonce, mac, path, body }: SignedCall): void {
     this.kind = MALFORMED_CREDENTIAL
-    if (!/^\d{1,10}$/.test(number) || !/^\d{1,11}$/.test(at) || !NONCE.test(nonce) || !this.readMac(mac))
+    if (
+      !/^\d{1,10}$/.test(number) ||
+      !/^\d{1,11}$/.test(at) ||
+      !NONCE_PATTERN.test(nonce) ||
+      !this.readMac(mac)
+    )
       return
     this.setSignature(Number(number), Number(at), nonce)
     this.data = signedCallData(path, Number(at), nonce, body)
@@ -135,7 +140,7 @@ export class PresentedCredential {
   private readMac(text: string): boolean {
     return (
       text.length === SIGNATURE_LENGTH &&
-      decode(Buffer.from(text, 'latin1'), 0, this.macBytes, SIGNATURE_BYTES)
+      decodeBase64Url(Buffer.from(text, 'latin1'), 0, this.macBytes, SIGNATURE_BYTES)
     )
   }
 
@@ -156,9 +161,9 @@ export type SignedCall = {
   readonly body: Uint8Array
 }
 
-const NONCE = new RegExp(`^[\\w-]{${NONCE_LENGTH}}$`)
+const NONCE_PATTERN = new RegExp(`^[\\w-]{${NONCE_LENGTH}}$`)
 const VISIBLE_ASCII = /^[\x21-\x7e]+$/
-const SIGNED = new RegExp(
+const SIGNATURE_PATTERN = new RegExp(
   `(?:^|&)k=(\\d{1,10})&at=(\\d{1,11})&nonce=([\\w-]{${NONCE_LENGTH}})&mac=([\\w-]{${SIGNATURE_LENGTH}})$`,
 )
 
@@ -166,13 +171,13 @@ const SIGNED = new RegExp(
  * Decodes `count` bytes of unpadded base64url. Returns false if a digit is invalid or the trailing bits are
  * not zero.
  */
-function decode(codes: Uint8Array, from: number, to: Uint8Array, count: number): boolean {
+function decodeBase64Url(codes: Uint8Array, from: number, to: Uint8Array, count: number): boolean {
   let bits = 0
   let bitCount = 0
   let bad = 0
   for (let i = 0, at = from; i < count; i++) {
     while (bitCount < 8) {
-      const digit = DIGITS[codes[at++]!]!
+      const digit = BASE64URL_VALUES[codes[at++]!]!
       bad |= digit
       bits = ((bits << 6) | digit) & 0x3fff
       bitCount += 6

@@ -1,14 +1,14 @@
 // Result codes of request authentication, and the failure messages that clients receive for them.
 
 export const ADMITTED = 0
-export const MISSING = 1
-export const INVALID = 2
+export const MISSING_CREDENTIAL = 1
+export const INVALID_CREDENTIAL = 2
 export const WRONG_TORRENT = 3
 export const PASSKEY_PEER_LIMIT = 4
 export const BAD_SIGNATURE = 5
 export const CLOCK_SKEW = 6
 export const REPLAYED = 7
-export const TOO_MANY_SIGNED = 8
+export const TOO_MANY_SIGNED_REQUESTS = 8
 /**
  * A UDP request has no passkey: the client does not send the tracker URL (BEP 41), or the request is a
  * scrape.

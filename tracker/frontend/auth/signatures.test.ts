@@ -31,10 +31,10 @@ import {
   AUTH_FAILURE_MESSAGES,
   BAD_SIGNATURE,
   CLOCK_SKEW,
-  MISSING,
+  MISSING_CREDENTIAL,
   MISSING_OVER_UDP,
   REPLAYED,
-  TOO_MANY_SIGNED,
+  TOO_MANY_SIGNED_REQUESTS,
 } from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
 
@@ -63,7 +63,7 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   }
   const target = `/announce?${ids}&port=7001&left=1`
   const signed = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(1) })
-  assert.equal(await byQuery(target), AUTH_FAILURE_MESSAGES[MISSING])
+  assert.equal(await byQuery(target), AUTH_FAILURE_MESSAGES[MISSING_CREDENTIAL])
   const refused = strictAnnounceReply((await get(port, target, { headers })).body)
   assert(
     refused.kind === 'failure' && refused.intervalSeconds === 300,
@@ -85,7 +85,7 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   }
   const sign = (n: number) =>
     signedHeaders(key, path, Buffer.from(body), { hmac, atSeconds, nonce: nonce(n) })
-  assert.equal(await call({}), AUTH_FAILURE_MESSAGES[MISSING])
+  assert.equal(await call({}), AUTH_FAILURE_MESSAGES[MISSING_CREDENTIAL])
   assert.equal(await call(sign(3)), '')
   assert.equal(await call(sign(3)), AUTH_FAILURE_MESSAGES[REPLAYED])
   assert.equal(await call(sign(4), body.replace('7001', '7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
@@ -156,7 +156,7 @@ test('one key cannot fill the nonce cache and lock out other keys', (t) => {
   const [greedy, modest] = keys as [ClientKey, ClientKey]
   assert.deepEqual(
     [greedy, greedy, greedy, modest, modest].map((key) => authenticate(key, now)),
-    [ADMITTED, ADMITTED, TOO_MANY_SIGNED, ADMITTED, ADMITTED],
+    [ADMITTED, ADMITTED, TOO_MANY_SIGNED_REQUESTS, ADMITTED, ADMITTED],
   )
   assert.equal(authenticate(greedy, now + 241), ADMITTED, 'the key is accepted again once its nonces expire')
 })

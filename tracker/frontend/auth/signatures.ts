@@ -14,7 +14,14 @@ import {
 import type { Store } from '../../swarm/table/store.ts'
 import { keySecret, MAC_BYTES } from './passkey.ts'
 import { type PresentedCredential, SIGNATURE } from './presented-credential.ts'
-import { ADMITTED, BAD_SIGNATURE, CLOCK_SKEW, INVALID, REPLAYED, TOO_MANY_SIGNED } from './rejections.ts'
+import {
+  ADMITTED,
+  BAD_SIGNATURE,
+  CLOCK_SKEW,
+  INVALID_CREDENTIAL,
+  REPLAYED,
+  TOO_MANY_SIGNED_REQUESTS,
+} from './rejections.ts'
 
 /** Maximum number of derived key secrets cached per thread. */
 const MAX_CACHED_SECRETS = 4096
@@ -33,7 +40,7 @@ export class SignatureVerifier {
   /** Maps each nonce to the Unix time after which it can be dropped, in order of arrival. */
   private readonly nonces = new Map<string, number>()
   /** Number of remembered nonces per key. */
-  private readonly counts = new Map<number, number>()
+  private readonly nonceCountsByKey = new Map<number, number>()
   private readonly maxNonces: number
 
   /** Every verification overwrites `lookup`. */
@@ -46,7 +53,7 @@ export class SignatureVerifier {
   /** Verifies a signature. Returns ADMITTED or a rejection code (rejections.ts). */
   verify({ kind, number, mac, data, atSeconds, nonce }: PresentedCredential, nowSeconds: number): number {
     const { lookup } = this
-    if (kind !== SIGNATURE) return INVALID
+    if (kind !== SIGNATURE) return INVALID_CREDENTIAL
     if (nonce !== '' && Math.abs(nowSeconds - atSeconds) > SIGNED_WINDOW_SECONDS) return CLOCK_SKEW
     if (!lookup.find(number) || lookup.kind !== KEY_RECORD) return BAD_SIGNATURE
     if (lookup.expirySeconds !== 0 && lookup.expirySeconds <= nowSeconds) return BAD_SIGNATURE
@@ -54,7 +61,7 @@ export class SignatureVerifier {
     if (secret === null) return BAD_SIGNATURE
     const code = createHmac('sha256', secret).update(data).digest().subarray(0, MAC_BYTES)
     if (!timingSafeEqual(code, new Uint8Array(mac.buffer))) return BAD_SIGNATURE
-    return nonce === '' ? ADMITTED : this.remember(number, nonce, nowSeconds)
+    return nonce === '' ? ADMITTED : this.rememberNonce(number, nonce, nowSeconds)
   }
 
   private secretOf(number: number): Buffer | null {
@@ -70,26 +77,27 @@ export class SignatureVerifier {
     return derived
   }
 
-  private remember(number: number, nonce: string, nowSeconds: number): number {
+  private rememberNonce(number: number, nonce: string, nowSeconds: number): number {
     const { nonces, maxNonces } = this
     for (const [old, untilSeconds] of nonces) {
       if (untilSeconds >= nowSeconds) break
       nonces.delete(old)
-      this.count(Number.parseInt(old, 10), -1)
+      this.adjustNonceCount(Number.parseInt(old, 10), -1)
     }
     const nonceKey = `${number}.${nonce}`
     if (nonces.has(nonceKey)) return REPLAYED
-    const usedByKey = this.counts.get(number) ?? 0
-    if (nonces.size >= maxNonces || usedByKey >= maxNonces / KEY_SHARE_DIVISOR) return TOO_MANY_SIGNED
+    const usedByKey = this.nonceCountsByKey.get(number) ?? 0
+    if (nonces.size >= maxNonces || usedByKey >= maxNonces / KEY_SHARE_DIVISOR)
+      return TOO_MANY_SIGNED_REQUESTS
     // A request with the furthest allowed future timestamp stays valid for twice the window.
     nonces.set(nonceKey, nowSeconds + 2 * SIGNED_WINDOW_SECONDS)
-    this.count(number, 1)
+    this.adjustNonceCount(number, 1)
     return ADMITTED
   }
 
-  private count(number: number, by: number): void {
-    const count = (this.counts.get(number) ?? 0) + by
-    if (count === 0) this.counts.delete(number)
-    else this.counts.set(number, count)
+  private adjustNonceCount(number: number, by: number): void {
+    const count = (this.nonceCountsByKey.get(number) ?? 0) + by
+    if (count === 0) this.nonceCountsByKey.delete(number)
+    else this.nonceCountsByKey.set(number, count)
   }
 }

@@ -16,7 +16,7 @@ import type { Settings } from '../../swarm/table/settings.ts'
 import { APPLIED } from '../../threads/outcome.ts'
 import { producerBuffers } from '../../threads/producer.ts'
 import { get, setUp } from '../http/client.case.ts'
-import { LocalReplica, MEMBER } from '../http/local-replica.case.ts'
+import { LocalReplica, MEMBER_ID } from '../http/local-replica.case.ts'
 import { packetBench } from '../udp/packet-bench.case.ts'
 import { startWebFrontEnd } from '../ws/front-end.ts'
 
@@ -37,25 +37,25 @@ export type TransportFixture = {
 export type OpenTransport = (t: TestContext) => Promise<TransportFixture>
 
 const peerId = (n: number): Uint8Array<ArrayBuffer> => new Uint8Array(20).fill(64 + n)
-const from = (n: number) => ({ 'x-forwarded-for': `8.8.8.${n}` })
-const front = (t: TestContext) => setUp(t, { trustedProxies: ['127.0.0.1'] })
-const setting = (replica: LocalReplica) => ({
+const forwardedForHeader = (n: number) => ({ 'x-forwarded-for': `8.8.8.${n}` })
+const setUpBehindProxy = (t: TestContext) => setUp(t, { trustedProxies: ['127.0.0.1'] })
+const baseFixture = (replica: LocalReplica) => ({
   replica,
   set: (settings: Partial<Settings>) => replica.propose(settingsEntry(settings)),
 })
 
 /** `urlPrefix` returns the path and the leading query parameters of a request. */
-const byHttp =
+const httpTransport =
   (
     urlPrefix: (name: string, passkey: string | null) => string,
     headers: Record<string, string> = {},
   ): OpenTransport =>
   async (t) => {
-    const { replica, port } = await front(t)
+    const { replica, port } = await setUpBehindProxy(t)
     const send = (name: string, { n, passkey }: TestClient, query: string) =>
-      get(port, `${urlPrefix(name, passkey)}${query}`, { headers: { ...from(n), ...headers } })
+      get(port, `${urlPrefix(name, passkey)}${query}`, { headers: { ...forwardedForHeader(n), ...headers } })
     return {
-      ...setting(replica),
+      ...baseFixture(replica),
       async announce(caller) {
         const { n, infoHash, event } = caller
         const ids = `info_hash=${percentEncode(infoHash)}&peer_id=${percentEncode(peerId(n))}`
@@ -71,18 +71,18 @@ const byHttp =
     }
   }
 
-const inQuery = (name: string, passkey: string | null): string =>
+const passkeyInQuery = (name: string, passkey: string | null): string =>
   passkey === null ? `/${name}?` : `/${name}?t=${passkey}&`
-const inPath = (name: string, passkey: string | null): string =>
+const passkeyInPath = (name: string, passkey: string | null): string =>
   passkey === null ? `/${name}?` : `/t/${passkey}/${name}?`
 
 /** `serialize` encodes the message as JSON. */
-const byJson =
+const jsonTransport =
   (serialize: (message: object) => string): OpenTransport =>
   async (t) => {
-    const { replica, port } = await front(t)
+    const { replica, port } = await setUpBehindProxy(t)
     const call = async (method: string, n: number, message: object): Promise<string> => {
-      const headers = { 'Content-Type': 'application/json', ...from(n) }
+      const headers = { 'Content-Type': 'application/json', ...forwardedForHeader(n) }
       const path = `/skep.tracker.v1.Tracker/${method}`
       const { status, body } = await get(port, path, { method: 'POST', headers, body: serialize(message) })
       const response = JSON.parse(body.toString())
@@ -93,7 +93,7 @@ const byJson =
     const hex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
     const passkeyField = (passkey: string | null) => (passkey === null ? {} : { passkey })
     return {
-      ...setting(replica),
+      ...baseFixture(replica),
       announce: ({ n, infoHash, passkey, event = 'none' }) => {
         const peer = { infoHash: hex(infoHash), peerId: hex(peerId(n)), port: 7000 + n, event }
         return call('Announce', n, { ...peer, ...passkeyField(passkey) })
@@ -103,8 +103,8 @@ const byJson =
     }
   }
 
-const byGrpc: OpenTransport = async (t) => {
-  const { replica, port } = await front(t)
+const grpcTransport: OpenTransport = async (t) => {
+  const { replica, port } = await setUpBehindProxy(t)
   const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
   const result = (response: Promise<unknown>): Promise<string> =>
     response.then(
@@ -112,41 +112,47 @@ const byGrpc: OpenTransport = async (t) => {
       (error) => ConnectError.from(error).rawMessage,
     )
   return {
-    ...setting(replica),
+    ...baseFixture(replica),
     announce: ({ n, infoHash, passkey, event }) => {
       const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: event === undefined ? 0 : 2 }
-      return result(client.announce({ ...peer, passkey: passkey ?? '' }, { headers: from(n) }))
+      return result(client.announce({ ...peer, passkey: passkey ?? '' }, { headers: forwardedForHeader(n) }))
     },
     scrape: ({ n, infoHash, passkey }) =>
-      result(client.scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: from(n) })),
+      result(
+        client.scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: forwardedForHeader(n) }),
+      ),
   }
 }
 
 /** Announces through the Publish RPC, which makes the caller a seeder. */
-const byPublish: OpenTransport = async (t) => {
-  const { replica, port } = await front(t)
+const publishTransport: OpenTransport = async (t) => {
+  const { replica, port } = await setUpBehindProxy(t)
   const client = createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
   const announce: TransportFixture['announce'] = async ({ n, infoHash, passkey, event }) => {
     if (event !== undefined) {
       const peer = { infoHash, peerId: peerId(n), port: 7000 + n, event: 2, leftBytes: 0n }
-      return client.announce({ ...peer, passkey: passkey ?? '' }, { headers: from(n) }).then(() => '')
+      return client
+        .announce({ ...peer, passkey: passkey ?? '' }, { headers: forwardedForHeader(n) })
+        .then(() => '')
     }
     const torrent = { infoHash, name: 'a film', sizeBytes: 1n, peerId: peerId(n), port: 7000 + n }
-    return client.publish({ ...torrent, passkey: passkey ?? '' }, { headers: from(n) }).then(
+    return client.publish({ ...torrent, passkey: passkey ?? '' }, { headers: forwardedForHeader(n) }).then(
       () => '',
       (error) => ConnectError.from(error).rawMessage,
     )
   }
   const scrape: TransportFixture['scrape'] = ({ n, infoHash, passkey }) =>
-    client.scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: from(n) }).then(
-      () => '',
-      (error) => ConnectError.from(error).rawMessage,
-    )
-  return { ...setting(replica), announce, scrape }
+    client
+      .scrape({ infoHashes: [infoHash], passkey: passkey ?? '' }, { headers: forwardedForHeader(n) })
+      .then(
+        () => '',
+        (error) => ConnectError.from(error).rawMessage,
+      )
+  return { ...baseFixture(replica), announce, scrape }
 }
 
 /** `url` returns the part of the tracker URL that the client appends to its announce (BEP 41). */
-const byUdp =
+const udpTransport =
   (url: (passkey: string) => string): OpenTransport =>
   async (t) => {
     const replica = new LocalReplica()
@@ -158,7 +164,7 @@ const byUdp =
       let response = bench.handle(encodeRequest(request), address, 7000 + n)
       if (response === null) {
         bench.ring.publish()
-        replica.turn()
+        replica.runIteration()
         response = bench.resolve(APPLIED)
       }
       const result = decodeUdpResponse(response!, 4)
@@ -170,7 +176,7 @@ const byUdp =
       return response.kind === 'connect' ? response.connectionId : 0n
     }
     return {
-      ...setting(replica),
+      ...baseFixture(replica),
       async announce({ n, infoHash, passkey, event }) {
         const peer = { infoHash, peerId: peerId(n), port: 7000 + n, key: n, ip: 0, numWant: -1 }
         const amounts = { downloaded: 0n, left: 1n, uploaded: 0n, event: event === undefined ? 0 : 3 }
@@ -187,14 +193,21 @@ const byUdp =
     }
   }
 
-const byWebSocket =
+const webSocketTransport =
   (urlPrefix: (name: string, passkey: string | null) => string): OpenTransport =>
   async (t) => {
     const replica = new LocalReplica()
     const { port1, port2 } = new MessageChannel()
-    port2.postMessage({ kind: 'self', id: MEMBER, incarnation: 1 })
+    port2.postMessage({ kind: 'self', id: MEMBER_ID, incarnation: 1 })
     const { controlBuffer: control, producer } = replica
-    const parts = { store: replica.buffers, control, producer, relays: port1, requestTimeoutMs: 3000, maxWaiting: 9 }
+    const parts = {
+      store: replica.buffers,
+      control,
+      producer,
+      relays: port1,
+      requestTimeoutMs: 3000,
+      maxWaiting: 9,
+    }
     const web = await startWebFrontEnd({ ...parts, relayAgents: 'nobody' })
     const http = { trustedProxies: ['127.0.0.1'], webSockets: web.upgrade, producer: producerBuffers(64, 64) }
     const { port } = await setUp(t, { ...http, store: replica.buffers, control })
@@ -208,7 +221,7 @@ const byWebSocket =
       let socket = sockets.get(n)
       if (socket === undefined) {
         socket = new WebSocket(`ws://127.0.0.1:${port}${urlPrefix('announce', passkey)}`, {
-          headers: from(n),
+          headers: forwardedForHeader(n),
         })
         sockets.set(n, socket)
         t.after(() => socket?.terminate())
@@ -220,7 +233,7 @@ const byWebSocket =
     }
     const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString('latin1')
     return {
-      ...setting(replica),
+      ...baseFixture(replica),
       announce: (caller) => {
         const ids = { info_hash: text(caller.infoHash), peer_id: text(peerId(caller.n)) }
         return exchange(caller, { action: 'announce', ...ids, left: 1, event: caller.event ?? 'started' })
@@ -230,17 +243,19 @@ const byWebSocket =
   }
 
 export const TEST_TRANSPORTS: { readonly [name: string]: OpenTransport } = {
-  'HTTP, in the query': byHttp(inQuery),
-  'HTTP, in the path': byHttp(inPath),
-  'HTTP, in the path, on the slow path': byHttp(inPath, { 'odd!name': 'x' }),
-  'RPC, in JSON': byJson((message) => JSON.stringify(message)),
-  'RPC, in JSON with escapes': byJson((message) => JSON.stringify(message).replace('"info', '"\\u0069nfo')),
-  'RPC, by gRPC': byGrpc,
-  'RPC, by Publish': byPublish,
-  'UDP, in the query': byUdp((passkey) => `/announce?x=1&t=${passkey}`),
-  'UDP, in the path': byUdp((passkey) => `/t/${passkey}/announce`),
-  'WebSocket, in the query': byWebSocket(inQuery),
-  'WebSocket, in the path': byWebSocket(inPath),
+  'HTTP, in the query': httpTransport(passkeyInQuery),
+  'HTTP, in the path': httpTransport(passkeyInPath),
+  'HTTP, in the path, on the slow path': httpTransport(passkeyInPath, { 'odd!name': 'x' }),
+  'RPC, in JSON': jsonTransport((message) => JSON.stringify(message)),
+  'RPC, in JSON with escapes': jsonTransport((message) =>
+    JSON.stringify(message).replace('"info', '"\\u0069nfo'),
+  ),
+  'RPC, by gRPC': grpcTransport,
+  'RPC, by Publish': publishTransport,
+  'UDP, in the query': udpTransport((passkey) => `/announce?x=1&t=${passkey}`),
+  'UDP, in the path': udpTransport((passkey) => `/t/${passkey}/announce`),
+  'WebSocket, in the query': webSocketTransport(passkeyInQuery),
+  'WebSocket, in the path': webSocketTransport(passkeyInPath),
 }
 /** True if the transport can send a passkey with a scrape. BEP 41 covers only announces, so UDP cannot. */
 export const scrapesWithPasskeys = (transport: string): boolean => !transport.startsWith('UDP')

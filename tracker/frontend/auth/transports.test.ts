@@ -12,8 +12,8 @@ import type { Store } from '../../swarm/table/store.ts'
 import { encodePasskey } from './passkey.ts'
 import {
   AUTH_FAILURE_MESSAGES,
-  INVALID,
-  MISSING,
+  INVALID_CREDENTIAL,
+  MISSING_CREDENTIAL,
   MISSING_OVER_UDP,
   PASSKEY_PEER_LIMIT,
   WRONG_TORRENT,
@@ -25,17 +25,17 @@ const OTHER_TORRENT = new Uint8Array(20).fill(2)
 
 /** Expected result code for each passkey, when passkeys are optional and when they are required. */
 const CASES: { readonly [passkey: string]: { optional: number; required: number } } = {
-  none: { optional: 0, required: MISSING },
+  none: { optional: 0, required: MISSING_CREDENTIAL },
   'for all torrents': { optional: 0, required: 0 },
   'for this torrent': { optional: 0, required: 0 },
   'for another torrent': { optional: WRONG_TORRENT, required: WRONG_TORRENT },
-  expired: { optional: INVALID, required: INVALID },
-  revoked: { optional: INVALID, required: INVALID },
-  'revoked, with its slot reused': { optional: INVALID, required: INVALID },
-  forged: { optional: INVALID, required: INVALID },
-  malformed: { optional: INVALID, required: INVALID },
+  expired: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
+  revoked: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
+  'revoked, with its slot reused': { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
+  forged: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
+  malformed: { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
   'signed with the previous key': { optional: 0, required: 0 },
-  'signed with a retired key': { optional: INVALID, required: INVALID },
+  'signed with a retired key': { optional: INVALID_CREDENTIAL, required: INVALID_CREDENTIAL },
 }
 
 const passkeyOf = (store: Store, name: string): string => {
@@ -45,7 +45,7 @@ const passkeyOf = (store: Store, name: string): string => {
 }
 
 /** Issues the passkeys named in `CASES`, and one that is limited to two peers. */
-function issue({ replica }: TransportFixture): { readonly [name: string]: string | null } {
+function issuePasskeys({ replica }: TransportFixture): { readonly [name: string]: string | null } {
   const { store } = replica
   const add = (name: string, more: object = {}): string => {
     const spare = new Uint8Array(64).map((_, i) => i * 7 + 1)
@@ -85,7 +85,7 @@ for (const [transport, open] of Object.entries(TEST_TRANSPORTS)) {
       // Use a new tracker per mode. A stricter mode would evict WebSocket peers of the previous mode at an
       // unpredictable time.
       const fixture = await open(t)
-      const passkeys = issue(fixture)
+      const passkeys = issuePasskeys(fixture)
       let stored = 0
       fixture.set({ passkeys: mode })
       for (const [name, expected] of Object.entries(CASES)) {
@@ -106,7 +106,7 @@ for (const [transport, open] of Object.entries(TEST_TRANSPORTS)) {
   test(`${transport}: enforces a passkey's peer limit and admits another peer after one stops`, async (t) => {
     const fixture = await open(t)
     fixture.set({ passkeys: 'required' })
-    const passkey = issue(fixture).two!
+    const passkey = issuePasskeys(fixture).two!
     const announce = (n: number, event?: 'stopped') =>
       fixture.announce({ n, infoHash: TORRENT, passkey, ...(event === undefined ? {} : { event }) })
     assert.deepEqual([await announce(1), await announce(2), await announce(1)], ['', '', ''])

@@ -130,7 +130,7 @@ export async function announce(
   return reply
 }
 
-export async function failure(
+export async function announceFailure(
   port: number,
   path: string,
   options: Parameters<typeof get>[2] = {},
@@ -150,7 +150,7 @@ export async function scrape(port: number, ...hashes: Uint8Array[]): Promise<Scr
 }
 
 /** Waits until `condition` returns true, checking once per event loop iteration. */
-export async function until(condition: () => boolean): Promise<void> {
+export async function waitUntil(condition: () => boolean): Promise<void> {
   while (!condition()) await new Promise((resolve) => setImmediate(resolve))
 }
 
@@ -160,13 +160,13 @@ export function sweepAfter(front: object, ms: number, nearLimit = false): void {
   for (const each of connections) each.sweep(monotonicMs() + ms, nearLimit)
 }
 
-export const ports = (reply: AnnounceReply) => reply.peers.map((peer) => peer.port).sort()
+export const peerPorts = (reply: AnnounceReply) => reply.peers.map((peer) => peer.port).sort()
 
 /**
  * Sends `text` on a raw socket and returns what is received until the server closes or `count` responses have
  * arrived.
  */
-export async function raw(
+export async function sendRaw(
   port: number,
   text: string | readonly string[],
   count = Number.POSITIVE_INFINITY,
@@ -188,6 +188,6 @@ export async function raw(
   return got
 }
 
-export const line = (path: string, rest = '') => `GET ${path} HTTP/1.1\r\nHost: t\r\n${rest}\r\n`
-export const statuses = (text: string) =>
+export const rawGetRequest = (path: string, rest = '') => `GET ${path} HTTP/1.1\r\nHost: t\r\n${rest}\r\n`
+export const statusCodesIn = (text: string) =>
   [...text.matchAll(/HTTP\/1\.1 (\d+)/g)].map((match) => Number(match[1]))

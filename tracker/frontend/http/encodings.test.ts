@@ -18,7 +18,7 @@ import { accessEntry, networksEntry } from '../../swarm/entries/entry.ts'
 import { DENY } from '../../swarm/table/access.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { WAITING } from '../../threads/state.ts'
-import { get, hash, line, raw, type Setup, setUp, until } from './client.case.ts'
+import { get, hash, rawGetRequest, type Setup, sendRaw, setUp, waitUntil } from './client.case.ts'
 
 type AnnounceParams = {
   readonly infoHash: Uint8Array<ArrayBuffer>
@@ -39,7 +39,7 @@ type Encoding = {
   scrape(port: number, hashes: Uint8Array<ArrayBuffer>[]): Promise<string[] | Result>
 }
 
-const sorted = (peers: readonly { address: string; port: number }[]) =>
+const sortedPeers = (peers: readonly { address: string; port: number }[]) =>
   peers.map(({ address, port }) => `${address} ${port}`).sort()
 /** BEP 3 failures have no error code. They distinguish only temporary from permanent failures. */
 const QUERY_CODES: { readonly [code: string]: string } = {
@@ -49,7 +49,7 @@ const QUERY_CODES: { readonly [code: string]: string } = {
   failed_precondition: 'lasting',
 }
 
-const byQuery: Encoding = {
+const queryEncoding: Encoding = {
   async announce(port, params, headers) {
     const { infoHash, peerId, left, event, numwant, key } = params
     const query = [`info_hash=${percentEncode(infoHash)}`, `peer_id=${percentEncode(peerId)}`]
@@ -65,7 +65,12 @@ const byQuery: Encoding = {
     const { complete, incomplete, downloaded, externalIp, intervalSeconds, minIntervalSeconds } = reply
     const counts = `${complete} ${incomplete} ${downloaded}`
     const intervals = { interval: intervalSeconds, min: minIntervalSeconds ?? 0 }
-    return { counts, peers: sorted(reply.peers), externalAddress: externalIpText(externalIp!), ...intervals }
+    return {
+      counts,
+      peers: sortedPeers(reply.peers),
+      externalAddress: externalIpText(externalIp!),
+      ...intervals,
+    }
   },
   async scrape(port, hashes) {
     const { status, body } = await get(port, `/scrape?${scrapeQuery(hashes)}`)
@@ -89,13 +94,13 @@ type Message = Counts & {
 const countsOf = ({ seeders, leechers, completed }: Counts) => `${seeders} ${leechers} ${completed}`
 const resultOf = (message: Message): Result => ({
   counts: countsOf(message),
-  peers: sorted(message.peers),
+  peers: sortedPeers(message.peers),
   externalAddress: message.externalAddress,
   interval: message.intervalSeconds,
   min: message.minIntervalSeconds,
 })
 
-const byJson = (): Encoding => {
+const jsonEncoding = (): Encoding => {
   const call = async (port: number, method: string, value: object, from: ForwardingHeaders = {}) => {
     const headers = { 'Content-Type': 'application/json', ...from }
     const path = `/skep.tracker.v1.Tracker/${method}`
@@ -122,16 +127,16 @@ const base64 = (bytes: Uint8Array) => Buffer.from(bytes).toString('base64')
 const EVENTS: { readonly [event: string]: number } = { started: 1, stopped: 2, completed: 3 }
 const clientOf = (port: number) =>
   createClient(Tracker, createGrpcTransport({ baseUrl: `http://127.0.0.1:${port}` }))
-const failedCall = (error: unknown): Result => {
+const resultOfError = (error: unknown): Result => {
   const { rawMessage, code } = ConnectError.from(error)
   return { reason: rawMessage, code: Code[code].replace(/(?<=[a-z])[A-Z]/g, (c) => `_${c}`).toLowerCase() }
 }
-const byGrpc: Encoding = {
+const grpcEncoding: Encoding = {
   async announce(port, { left, event = '', numwant, key = 0, ...rest }, headers) {
     const leftBytes = left === undefined ? {} : { leftBytes: BigInt(left) }
     const wanted = numwant === undefined ? {} : { numwant }
     const params = { ...rest, ...leftBytes, ...wanted, key, event: EVENTS[event] ?? 0 }
-    return clientOf(port).announce(params, { headers }).then(resultOf, failedCall)
+    return clientOf(port).announce(params, { headers }).then(resultOf, resultOfError)
   },
   async scrape(port, infoHashes) {
     const { swarms } = await clientOf(port).scrape({ infoHashes })
@@ -140,9 +145,9 @@ const byGrpc: Encoding = {
 }
 
 const ENCODINGS: { readonly [name: string]: Encoding } = {
-  'BEP 3 query': byQuery,
-  JSON: byJson(),
-  gRPC: byGrpc,
+  'BEP 3 query': queryEncoding,
+  JSON: jsonEncoding(),
+  gRPC: grpcEncoding,
 }
 
 const FORWARDED: ForwardingHeaders = { 'x-forwarded-for': '8.8.8.8' }
@@ -248,10 +253,10 @@ const CASES: readonly Case[] = [
       await client.announce(1)
       replica.outcome = null
       const pending = client.announce(2)
-      await until(() => front.counters().pendingNow === 1)
+      await waitUntil(() => front.counters().pendingNow === 1)
       replica.propose(accessEntry(DENY, 'add', 0, hash(1)))
       replica.outcome = APPLIED
-      replica.turn()
+      replica.runIteration()
       return pending
     },
     expected: FORBIDDEN,
@@ -350,7 +355,7 @@ const CASES: readonly Case[] = [
       await client.announce(1)
       replica.control.setLeaseUntil(0)
       const pending = [client.announce(2), client.scrape(hash(1))]
-      await until(() => front.counters().waitingNow === 2)
+      await waitUntil(() => front.counters().waitingNow === 2)
       replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
       return Promise.all(pending)
     },
@@ -364,9 +369,9 @@ const CASES: readonly Case[] = [
         const infoHash = new Uint8Array(20).fill(9)
         new DataView(infoHash.buffer).setUint32(0, n)
         const query = `info_hash=${percentEncode(infoHash)}&peer_id=${'a'.repeat(20)}&port=9&left=1`
-        return line(`/announce?${query}`, 'X-Forwarded-For: 8.8.8.9\r\n')
+        return rawGetRequest(`/announce?${query}`, 'X-Forwarded-For: 8.8.8.9\r\n')
       }
-      await raw(port, Array.from({ length: 1100 }, (_, n) => one(n)).join(''), 1100)
+      await sendRaw(port, Array.from({ length: 1100 }, (_, n) => one(n)).join(''), 1100)
       const full = replica.store.counter('torrents_refused_full')
       const result = await client.announce(1)
       return [result, await client.scrape(hash(1)), replica.store.counter('torrents_refused_full') - full]
@@ -379,12 +384,12 @@ const CASES: readonly Case[] = [
     run: async (client, { port, front }) => {
       const from = 'X-Forwarded-For: 8.8.8.9\r\n'
       const one = (n: number) =>
-        line(
+        rawGetRequest(
           `/announce?info_hash=${'b'.repeat(20)}&peer_id=${'a'.repeat(20)}&port=${n}&left=1&event=started`,
           from,
         )
       const hundred = Array.from({ length: 100 }, (_, n) => one(n + 1)).join('')
-      while (front.counters().notStored! < 100) await raw(port, hundred, 100)
+      while (front.counters().notStored! < 100) await sendRaw(port, hundred, 100)
       const result = await client.announce(1, {}, { 'x-forwarded-for': '8.8.8.9' })
       return [result, await client.announce(2, {}, { 'x-forwarded-for': '8.8.4.4' })]
     },
@@ -412,6 +417,6 @@ for (const [variant, encoding] of Object.entries(ENCODINGS))
       const expectedJson = JSON.stringify(expected)
       const byCode = (all: string, code: string) => all.replaceAll(`: ${code}"`, `: ${QUERY_CODES[code]}"`)
       const wanted =
-        encoding === byQuery ? Object.keys(QUERY_CODES).reduce(byCode, expectedJson) : expectedJson
+        encoding === queryEncoding ? Object.keys(QUERY_CODES).reduce(byCode, expectedJson) : expectedJson
       assert.deepEqual(JSON.parse(JSON.stringify(await run(client, setup))), JSON.parse(wanted))
     })

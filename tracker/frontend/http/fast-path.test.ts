@@ -40,7 +40,7 @@ test('joins multiple X-Forwarded-For headers and resets the value for the next r
   assert.equal(parser.forwardedFor, '')
 })
 
-const others: readonly (readonly [string, string])[] = [
+const slowPathRequests: readonly (readonly [string, string])[] = [
   ['an incomplete request', GET],
   ['an incomplete line ending', `${GET}\r`],
   ['another path', 'GET /announcement?a HTTP/1.1\r\nHost: t\r\n\r\n'],
@@ -63,7 +63,7 @@ const others: readonly (readonly [string, string])[] = [
   ['a target that is too long', `GET /announce?${'a'.repeat(MAX_TARGET_BYTES)} HTTP/1.1\r\nHost: t\r\n\r\n`],
   ['headers that are too long', `${GET}A: ${'a'.repeat(17_000)}\r\n\r\n`],
 ]
-for (const [name, text] of others)
+for (const [name, text] of slowPathRequests)
   test(`leaves a GET to node:http: ${name}`, () => {
     assert.equal(parser.read(text, 0), false)
   })

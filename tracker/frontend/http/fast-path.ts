@@ -48,7 +48,7 @@ export class FastPathParser {
     if (text.indexOf('\r', from) !== space + 9 || text.indexOf('\n', from) !== space + 10) return false
     this.queryEnd = space
     this.query = text
-    if (!this.headers(text, from, space + 11, http10)) return false
+    if (!this.parseHeaders(text, from, space + 11, http10)) return false
     if (text.charCodeAt(from + 5) === PASSKEY_PATH_MARK) this.movePasskeyToQuery(text, from)
     return true
   }
@@ -72,7 +72,7 @@ export class FastPathParser {
     this.queryEnd = this.query.length
   }
 
-  private headers(text: string, from: number, firstLine: number, http10: boolean): boolean {
+  private parseHeaders(text: string, from: number, firstLine: number, http10: boolean): boolean {
     this.close = http10
     this.forwardedFor = ''
     let host = false

@@ -12,7 +12,7 @@ import {
   AnnounceResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { APPLIED } from '../../threads/outcome.ts'
-import { announce, get, hash, setUp, until } from './client.case.ts'
+import { announce, get, hash, setUp, waitUntil } from './client.case.ts'
 
 const SESSIONS = 40
 const STREAMS = 100
@@ -62,18 +62,18 @@ test(`responds to ${SESSIONS * STREAMS} calls that await commit and serves other
   const calls = sessions.flatMap((session, i) =>
     Array.from({ length: STREAMS }, (_, n) => call(session, i * STREAMS + n)),
   )
-  await until(() => front.counters().pendingNow === calls.length)
+  await waitUntil(() => front.counters().pendingNow === calls.length)
   assert.equal((await get(port, '/livez')).status, 200)
   assert.equal((await announce({ port }, 1)).incomplete, 1)
   replica.outcome = APPLIED
   replica.control.wakeReplica()
-  replica.turn()
+  replica.runIteration()
   const leechers = await Promise.all(calls)
   assert.ok(leechers.every((count) => count > 1 && count <= calls.length + 1))
   assert.equal(replica.store.peerCount, calls.length + 1)
   assert.deepEqual([front.counters().pendingNow, front.counters().callsNow], [0, 0])
   for (const session of sessions) session.destroy()
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
 })
 
 test('stays near the connection limit under thousands of connections and releases them all', async (t) => {
@@ -93,10 +93,10 @@ test('stays near the connection limit under thousands of connections and release
       }),
     )
   })
-  await until(() => front.counters().connectionsRefused > 0)
+  await waitUntil(() => front.counters().connectionsRefused > 0)
   assert.ok(front.counters().connectionsNow <= limit + 64, `${front.counters().connectionsNow} are open`)
   for (const socket of open) socket.destroy()
   await Promise.all(flood)
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   assert.equal((await announce({ port }, 1)).incomplete, 1)
 })

@@ -11,7 +11,7 @@ const { port, front } = await setUp(null, { trustedProxies: ['127.0.0.0/8', '10.
 /** Headers that select the fast path or the slow path. */
 const PARSER_PATHS = { 'fast path': {}, 'slow path': { Upgrade: 'h2c' } } as const
 
-const unusable: readonly (readonly [string, Record<string, string | string[]>])[] = [
+const unusableHeaders: readonly (readonly [string, Record<string, string | string[]>])[] = [
   ['no header at all', {}],
   ['an empty header', { 'X-Forwarded-For': '' }],
   ['unknown', { 'X-Forwarded-For': 'unknown' }],
@@ -27,7 +27,7 @@ const unusable: readonly (readonly [string, Record<string, string | string[]>])[
   ['only unsupported forwarding headers', { Forwarded: 'for=8.8.8.8', 'X-Real-IP': '8.8.8.8' }],
 ]
 for (const [variant, headers] of Object.entries(PARSER_PATHS)) {
-  for (const [name, forwarded] of unusable)
+  for (const [name, forwarded] of unusableHeaders)
     test(`${variant}: rejects the announce with a reason and stores no peer: ${name}`, async () => {
       const infoHash = hash(40)
       for (const claim of ['', '&ip=9.9.9.9', '&ipv4=9.9.9.9', '&ipv6=2606:4700::9']) {
@@ -77,5 +77,8 @@ for (const [variant, headers] of Object.entries(PARSER_PATHS)) {
 }
 
 test('counts announces with an unusable X-Forwarded-For header', () => {
-  assert.equal(front.counters().refusedForwarded, Object.keys(PARSER_PATHS).length * unusable.length * 4)
+  assert.equal(
+    front.counters().refusedForwarded,
+    Object.keys(PARSER_PATHS).length * unusableHeaders.length * 4,
+  )
 })

@@ -7,24 +7,34 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
 import { APPLIED } from '../../threads/outcome.ts'
-import { failure, get, hash, line, query, raw, setUp, statuses, until } from './client.case.ts'
+import {
+  announceFailure,
+  get,
+  hash,
+  query,
+  rawGetRequest,
+  sendRaw,
+  setUp,
+  statusCodesIn,
+  waitUntil,
+} from './client.case.ts'
 
-const shared = await setUp(null)
+const sharedSetup = await setUp(null)
 
 test('responds in order to pipelined announces, scrapes and page requests', async () => {
   const overrides = { infoHash: hash(16) }
   const scraped = `/scrape?${scrapeQuery([hash(16)])}`
-  const text = await raw(
-    shared.port,
-    line(`/announce?${query(1, overrides)}`) +
-      line(scraped) +
-      line(`/announce?${query(2, overrides)}`) +
-      line(scraped) +
-      line('/livez') +
-      line(scraped) +
-      line(`/announce?${query(3, overrides)}`, 'Connection: close\r\n'),
+  const text = await sendRaw(
+    sharedSetup.port,
+    rawGetRequest(`/announce?${query(1, overrides)}`) +
+      rawGetRequest(scraped) +
+      rawGetRequest(`/announce?${query(2, overrides)}`) +
+      rawGetRequest(scraped) +
+      rawGetRequest('/livez') +
+      rawGetRequest(scraped) +
+      rawGetRequest(`/announce?${query(3, overrides)}`, 'Connection: close\r\n'),
   )
-  assert.deepEqual(statuses(text), [200, 200, 200, 200, 200, 200, 200])
+  assert.deepEqual(statusCodesIn(text), [200, 200, 200, 200, 200, 200, 200])
   assert.deepEqual(
     [...text.matchAll(/incompletei(\d)e/g)].map((match) => match[1]),
     ['1', '1', '2', '2', '2', '3'],
@@ -32,38 +42,50 @@ test('responds in order to pipelined announces, scrapes and page requests', asyn
 })
 
 test('handles a request that arrives in several fragments', async () => {
-  const whole = line(`/announce?${query(1, { infoHash: hash(17) })}`, 'Connection: close\r\n')
-  const text = await raw(shared.port, [whole.slice(0, 9), whole.slice(9, 70), whole.slice(70)])
-  assert.deepEqual(statuses(text), [200])
+  const whole = rawGetRequest(`/announce?${query(1, { infoHash: hash(17) })}`, 'Connection: close\r\n')
+  const text = await sendRaw(sharedSetup.port, [whole.slice(0, 9), whole.slice(9, 70), whole.slice(70)])
+  assert.deepEqual(statusCodesIn(text), [200])
   assert.match(text, /incompletei1e/)
 })
 
 test('closes the connection after the response for HTTP/1.0 and Connection: close', async () => {
   const path = `/scrape?${scrapeQuery([hash(1)])}`
-  assert.match(await raw(shared.port, `GET ${path} HTTP/1.0\r\n\r\n`), /200 OK[\s\S]*files/)
+  assert.match(await sendRaw(sharedSetup.port, `GET ${path} HTTP/1.0\r\n\r\n`), /200 OK[\s\S]*files/)
   assert.match(
-    await raw(shared.port, line(path, 'Connection: close\r\n')),
+    await sendRaw(sharedSetup.port, rawGetRequest(path, 'Connection: close\r\n')),
     /200 OK[\s\S]*Connection: close[\s\S]*files/,
   )
   assert.match(
-    await raw(shared.port, line(`/announce?${query(1, { infoHash: hash(18) })}`, 'Connection: close\r\n')),
+    await sendRaw(
+      sharedSetup.port,
+      rawGetRequest(`/announce?${query(1, { infoHash: hash(18) })}`, 'Connection: close\r\n'),
+    ),
     /Connection: close[\s\S]*incompletei1e/,
   )
 })
 
 test('returns the right status for oversized and malformed requests, wrong methods and unknown paths', async () => {
-  const long = await raw(shared.port, line(`/announce?${'a'.repeat(9000)}`, 'Connection: close\r\n'))
-  assert.deepEqual(statuses(long), [414])
-  assert.deepEqual(statuses(await raw(shared.port, line('/', `A: ${'a'.repeat(20_000)}\r\n`))), [431])
-  assert.deepEqual(statuses(await raw(shared.port, 'nonsense\r\n\r\n')), [400])
-  assert.deepEqual(statuses(await raw(shared.port, `GET /announce?${query(1)} HTTP/1.1\r\n\r\n`)), [400])
-  const post = await get(shared.port, `/announce?${query(1)}`, {
+  const long = await sendRaw(
+    sharedSetup.port,
+    rawGetRequest(`/announce?${'a'.repeat(9000)}`, 'Connection: close\r\n'),
+  )
+  assert.deepEqual(statusCodesIn(long), [414])
+  assert.deepEqual(
+    statusCodesIn(await sendRaw(sharedSetup.port, rawGetRequest('/', `A: ${'a'.repeat(20_000)}\r\n`))),
+    [431],
+  )
+  assert.deepEqual(statusCodesIn(await sendRaw(sharedSetup.port, 'nonsense\r\n\r\n')), [400])
+  assert.deepEqual(
+    statusCodesIn(await sendRaw(sharedSetup.port, `GET /announce?${query(1)} HTTP/1.1\r\n\r\n`)),
+    [400],
+  )
+  const post = await get(sharedSetup.port, `/announce?${query(1)}`, {
     method: 'POST',
     headers: { Connection: 'keep-alive' },
     body: 'x'.repeat(100_000),
   })
   assert.deepEqual([post.status, post.headers.allow, post.headers.connection], [405, 'GET', 'close'])
-  const unknown = await get(shared.port, '/annouce')
+  const unknown = await get(sharedSetup.port, '/annouce')
   assert.equal(unknown.status, 404)
   assert.match(unknown.body.toString(), /\/announce/)
 })
@@ -96,10 +118,10 @@ test('serves the index page, /stats, /robots.txt and probes, and returns 500 if 
 test('at the connection limit, refuses new connections instead of accepting and resetting them', async (t) => {
   const { port, front } = await setUp(t, { maxConnections: 2 })
   const open = [connect(port, '127.0.0.1'), connect(port, '127.0.0.1')]
-  await until(() => front.counters().connectionsRefused === 1)
+  await waitUntil(() => front.counters().connectionsRefused === 1)
   await assert.rejects(get(port, '/livez'), { code: 'ECONNREFUSED' })
   for (const socket of open) socket.destroy()
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   let status = 0
   while (status === 0)
     status = await get(port, '/livez').then(
@@ -113,8 +135,8 @@ test('at the connection limit, refuses new connections instead of accepting and 
 test('returns 503 to an address over its connection limit and serves other addresses', async (t) => {
   const { port, front } = await setUp(t, { hosts: ['127.0.0.1', '::1'], maxConnections: 40 })
   const open = Array.from({ length: 16 }, () => connect(port, '127.0.0.1'))
-  await until(() => front.counters().connectionsNow === 16)
-  const overLimit = await failure(port, `/announce?${query(1)}`, {}, 503)
+  await waitUntil(() => front.counters().connectionsNow === 16)
+  const overLimit = await announceFailure(port, `/announce?${query(1)}`, {}, 503)
   assert.match(overLimit.reason, /too many connections from your address/)
   assert.equal(front.counters().connectionsOverIpLimit, 1)
   assert.equal((await get(port, '/livez', { host: '::1' })).status, 200)
@@ -124,7 +146,7 @@ test('returns 503 to an address over its connection limit and serves other addre
 test('exempts a trusted proxy from the per-address connection limit', async (t) => {
   const { port, front } = await setUp(t, { maxConnections: 40, trustedProxies: ['127.0.0.1'] })
   const open = Array.from({ length: 30 }, () => connect(port, '127.0.0.1'))
-  await until(() => front.counters().connectionsNow === 30)
+  await waitUntil(() => front.counters().connectionsNow === 30)
   assert.equal((await get(port, '/livez')).status, 200)
   for (const socket of open) socket.destroy()
 })
@@ -132,14 +154,14 @@ test('exempts a trusted proxy from the per-address connection limit', async (t) 
 test('stops reading pipelined requests while an announce awaits commit, then responds to all', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.outcome = null
-  const flood = line(`/scrape?${scrapeQuery([hash(1)])}`).repeat(3000)
-  const last = line('/livez', 'Connection: close\r\n')
-  const responses = raw(port, [line(`/announce?${query(1)}`), flood + last])
-  await until(() => front.counters().pendingNow === 1)
+  const flood = rawGetRequest(`/scrape?${scrapeQuery([hash(1)])}`).repeat(3000)
+  const last = rawGetRequest('/livez', 'Connection: close\r\n')
+  const responses = sendRaw(port, [rawGetRequest(`/announce?${query(1)}`), flood + last])
+  await waitUntil(() => front.counters().pendingNow === 1)
   assert.equal(front.counters().responses, 0)
   replica.outcome = APPLIED
-  replica.turn()
-  assert.equal(statuses(await responses).length, 3002)
+  replica.runIteration()
+  assert.equal(statusCodesIn(await responses).length, 3002)
 })
 
 test('renders a page once for concurrent requests', async (t) => {
@@ -152,7 +174,7 @@ test('renders a page once for concurrent requests', async (t) => {
   }
   const { port, front } = await setUp(t, { stats })
   const pages = Array.from({ length: 5 }, () => get(port, '/stats'))
-  await until(() => front.counters().pages === 5)
+  await waitUntil(() => front.counters().pages === 5)
   gate.resolve()
   for (const page of pages) assert.equal((await page).status, 200)
   assert.equal(renders, 1)
@@ -178,9 +200,9 @@ function floodWithoutReading(port: number, count: number, request: string): { cl
   }
 }
 
-const many = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => hash(i)))}`
-const slowPathScrape = many.replace('/s', '/%73')
-for (const path of ['/', '/stats', '/metrics', slowPathScrape, `/announce?${query(1)}`, many])
+const largeScrapePath = `/scrape?${scrapeQuery(Array.from({ length: 74 }, (_, i) => hash(i)))}`
+const slowPathScrape = largeScrapePath.replace('/s', '/%73')
+for (const path of ['/', '/stats', '/metrics', slowPathScrape, `/announce?${query(1)}`, largeScrapePath])
   test(`clients that flood ${path.slice(0, 20)} without reading use bounded memory and block no other client`, async (t) => {
     // Large responses fill the kernel's socket buffers quickly.
     const filler = 'x'.repeat(100_000)
@@ -188,10 +210,10 @@ for (const path of ['/', '/stats', '/metrics', slowPathScrape, `/announce?${quer
       stats: () => ({ filler }),
       metricsText: async () => filler,
     })
-    const { close } = floodWithoutReading(port, 4, line(path))
+    const { close } = floodWithoutReading(port, 4, rawGetRequest(path))
     t.after(close)
     // Once a connection has an unread response, the server stops reading from it.
-    await until(() => (front.counters().backpressure ?? 0) >= 4)
+    await waitUntil(() => (front.counters().backpressure ?? 0) >= 4)
     const before = front.counters()
     for (let n = 0; n < 20; n++) assert.equal((await get(port, '/livez')).status, 200)
     const after = front.counters()
@@ -208,15 +230,15 @@ test('applies backpressure to a client that does not read, and delivers every re
   const socket = connect(port, '127.0.0.1')
   await once(socket, 'connect')
   socket.pause()
-  const path = many
+  const path = largeScrapePath
   const burst = 8
   let sent = 0
   while (front.counters().backpressure === 0) {
-    socket.write(line(path).repeat(burst))
+    socket.write(rawGetRequest(path).repeat(burst))
     sent += burst
-    await until(() => front.counters().responses === sent || front.counters().backpressure! > 0)
+    await waitUntil(() => front.counters().responses === sent || front.counters().backpressure! > 0)
   }
-  socket.write(line(path, 'Connection: close\r\n'))
+  socket.write(rawGetRequest(path, 'Connection: close\r\n'))
   assert.equal(front.counters().slowPath, 0)
   let got = 0
   socket.on('data', (chunk) => {
@@ -224,6 +246,6 @@ test('applies backpressure to a client that does not read, and delivers every re
   })
   socket.resume()
   await once(socket, 'close')
-  const one = await raw(port, line(path, 'Connection: close\r\n'))
+  const one = await sendRaw(port, rawGetRequest(path, 'Connection: close\r\n'))
   assert.equal(got, one.length * (sent + 1) - 'Connection: close\r\n'.length * sent)
 })

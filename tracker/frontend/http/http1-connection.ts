@@ -12,15 +12,15 @@ import type { ClientAddress } from './common/address.ts'
 import { errorCallResponse, type HttpResponse, MAX_CALL_BYTES, toHttpResponse } from './common/messages.ts'
 import {
   type AddressQuota,
-  CONNECTION_UNITS,
+  CONNECTION_WORK_UNITS,
   type ConnectionSource,
-  SLOW_PATH_UNITS,
+  SLOW_PATH_WORK_UNITS,
   workUnitsOf,
 } from './common/scheduling.ts'
 import type { ConnectionOwner, UpgradeTarget } from './connection-owner.ts'
 import { MAX_HEAD_BYTES } from './fast-path.ts'
 import { Http1Exchange, isIncompleteHead } from './http1-exchange.ts'
-import { UNSENT_BYTES } from './listeners.ts'
+import { MAX_UNSENT_BYTES } from './listeners.ts'
 import { isWebSocket } from './websocket-upgrade.ts'
 
 /** Responses to pipelined requests are flushed when they reach this many bytes. */
@@ -34,13 +34,13 @@ const MAX_LINGER_BYTES = 1024 * 1024
 /**
  * Time limit for a new connection to send something, and for a request to arrive completely, in milliseconds.
  */
-const FIRST_REQUEST_MS = 10_000
+const FIRST_REQUEST_TIMEOUT_MS = 10_000
 /** Idle timeout between requests, in milliseconds. */
 const KEEP_ALIVE_MS = 60_000
 /** Idle timeout when the server is near its connection limit, in milliseconds. */
 const NEAR_LIMIT_IDLE_MS = 5000
 /** Time limit for a client to read its responses, in milliseconds. */
-const UNREAD_MS = 30_000
+const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 /** Time limit for a client to close its side after the last response, in milliseconds. */
 const LINGER_MS = 2000
 
@@ -54,7 +54,7 @@ export class Http1Connection implements Responder, ConnectionSource {
   /** True if TLS is required and this connection does not use it. */
   private readonly needsTls: boolean
   /** Monotonic time of the last activity, in milliseconds. */
-  private activeMs: number
+  private lastActiveMs: number
   /** True once at least one response has been sent. */
   private hasResponded = false
   /** True while a response is pending. */
@@ -81,7 +81,7 @@ export class Http1Connection implements Responder, ConnectionSource {
   /** Resumes a slow-path response after backpressure. */
   private onDrained: (() => void) | null = null
   /** True if the connection closes after the pending response. */
-  private closeAfter = false
+  private closeAfterResponse = false
   private readonly socket: Socket
   private readonly owner: ConnectionOwner
 
@@ -93,7 +93,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     this.secure = source.secure
     this.needsTls = owner.tls === 'required' && !source.secure
     this.owner = owner
-    this.activeMs = nowMs
+    this.lastActiveMs = nowMs
     socket.on('data', this.onData)
     socket.on('end', this.onEnd)
     socket.on('drain', this.onDrain)
@@ -111,7 +111,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     if (this.busy || this.backpressured || this.queued) {
       this.setBuffered(this.input + text)
       this.pause()
-    } else this.process(this.input === '' ? text : this.input + text)
+    } else this.processInput(this.input === '' ? text : this.input + text)
   }
 
   private readonly onEnd = (): void => {
@@ -123,14 +123,14 @@ export class Http1Connection implements Responder, ConnectionSource {
   }
 
   private readonly onDrain = (): void => {
-    this.activeMs = monotonicMs()
-    if (!this.backpressured || this.socket.writableLength >= UNSENT_BYTES) return
+    this.lastActiveMs = monotonicMs()
+    if (!this.backpressured || this.socket.writableLength >= MAX_UNSENT_BYTES) return
     this.backpressured = false
     this.updateBufferedBytes()
     const { onDrained } = this
     this.onDrained = null
     onDrained?.()
-    this.continue()
+    this.processBufferedInput()
   }
 
   private readonly onError = (): void => void this.socket.destroy()
@@ -145,13 +145,13 @@ export class Http1Connection implements Responder, ConnectionSource {
   }
 
   /** Processes as many requests in `text` as the time slice allows, and buffers the rest. */
-  private process(text: string): void {
+  private processInput(text: string): void {
     const { owner, quota } = this
     const { tracker, fastPath, budget } = owner
     const now = monotonicMs()
-    this.activeMs = now
+    this.lastActiveMs = now
     if (this.input !== '') this.setBuffered('')
-    let units = CONNECTION_UNITS
+    let units = CONNECTION_WORK_UNITS
     let out = ''
     let at = 0
     while (at < text.length) {
@@ -175,7 +175,7 @@ export class Http1Connection implements Responder, ConnectionSource {
         break
       }
       const client = this.trusted ? owner.networks.client(fastPath.forwardedFor) : this.client
-      this.closeAfter = fastPath.close
+      this.closeAfterResponse = fastPath.close
       at = fastPath.next
       this.busy = !tracker.request(
         fastPath.kind,
@@ -186,7 +186,7 @@ export class Http1Connection implements Responder, ConnectionSource {
         this,
         now,
       )
-      const response = this.busy ? '' : httpResponse(tracker.status, tracker.body, this.closeAfter)
+      const response = this.busy ? '' : httpResponse(tracker.status, tracker.body, this.closeAfterResponse)
       const cost = workUnitsOf(at - from, response.length)
       units -= cost
       budget.charge(quota, cost)
@@ -194,8 +194,8 @@ export class Http1Connection implements Responder, ConnectionSource {
       this.requestStartMs = 0
       if (this.busy) break
       this.hasResponded = true
-      if (this.closeAfter) {
-        this.finish(out)
+      if (this.closeAfterResponse) {
+        this.finishConnection(out)
         return
       }
       if (out.length < BATCH_BYTES) continue
@@ -259,7 +259,7 @@ export class Http1Connection implements Responder, ConnectionSource {
       if (isIncompleteHead(text, at)) return at
       this.exchange = new Http1Exchange((bytes, done) => this.writeSlowPath(bytes, done))
       at = this.exchange.readHead(text, at)
-      owner.budget.charge(this.quota, SLOW_PATH_UNITS)
+      owner.budget.charge(this.quota, SLOW_PATH_WORK_UNITS)
     }
     const { exchange } = this
     const { head, signal } = exchange
@@ -296,7 +296,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     await exchange.send(response, (close) => {
       this.exchange = null
       this.streaming = false
-      this.closeAfter = close
+      this.closeAfterResponse = close
       this.completeRequest('')
     })
   }
@@ -304,14 +304,14 @@ export class Http1Connection implements Responder, ConnectionSource {
   /** Writes part of a slow-path response. Calls `done` once there is no backpressure. */
   private writeSlowPath(bytes: Buffer, done: () => void): void {
     if (this.disconnected) return
-    this.activeMs = monotonicMs()
+    this.lastActiveMs = monotonicMs()
     if (bytes.length > 0) this.write(bytes)
     if (this.backpressured) this.onDrained = done
     else done()
   }
 
   respond(status: number, body: string): void {
-    this.completeRequest(httpResponse(status, body, this.closeAfter))
+    this.completeRequest(httpResponse(status, body, this.closeAfterResponse))
   }
 
   /** Completes the pending request. `response` is the part of its response that has not been written yet. */
@@ -319,13 +319,13 @@ export class Http1Connection implements Responder, ConnectionSource {
     if (this.disconnected) return
     this.busy = false
     this.hasResponded = true
-    this.activeMs = monotonicMs()
-    if (this.closeAfter) {
-      this.finish(response)
+    this.lastActiveMs = monotonicMs()
+    if (this.closeAfterResponse) {
+      this.finishConnection(response)
       return
     }
     if (response !== '') this.write(response)
-    this.continue()
+    this.processBufferedInput()
   }
 
   /** Called when the connection's next time slice starts. */
@@ -336,14 +336,14 @@ export class Http1Connection implements Responder, ConnectionSource {
       return
     }
     this.queued = false
-    this.continue()
+    this.processBufferedInput()
   }
 
   /** Continues with buffered input. */
-  private continue(): void {
+  private processBufferedInput(): void {
     if (this.busy || this.backpressured || this.queued || this.closing) return
     if (this.input === '') this.updateFlow()
-    else this.process(this.input)
+    else this.processInput(this.input)
   }
 
   /**
@@ -357,7 +357,7 @@ export class Http1Connection implements Responder, ConnectionSource {
       return
     }
     const idle = this.input === '' && this.exchange === null
-    this.requestStartMs = idle ? 0 : this.requestStartMs || this.activeMs
+    this.requestStartMs = idle ? 0 : this.requestStartMs || this.lastActiveMs
     if (this.paused) {
       this.paused = false
       this.socket.resume()
@@ -371,7 +371,7 @@ export class Http1Connection implements Responder, ConnectionSource {
   private sendError(status: number): void {
     this.owner.counts.badRequests++
     this.exchange?.abort()
-    this.finish(httpResponse(status, `${ERROR_MESSAGES[status]}\n`, true))
+    this.finishConnection(httpResponse(status, `${ERROR_MESSAGES[status]}\n`, true))
   }
 
   private pause(): void {
@@ -387,7 +387,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     const out = this.secure ? this.onDrain : undefined
     if (typeof text === 'string') socket.write(text, 'latin1', out)
     else socket.write(text, out)
-    if (socket.writableLength < UNSENT_BYTES) return
+    if (socket.writableLength < MAX_UNSENT_BYTES) return
     this.backpressured = true
     this.owner.counts.backpressure++
     this.pause()
@@ -397,7 +397,7 @@ export class Http1Connection implements Responder, ConnectionSource {
   /**
    * Sends the last response. Further input is read and discarded, so that the response reaches the client.
    */
-  private finish(out: string): void {
+  private finishConnection(out: string): void {
     this.closing = true
     this.hasResponded = true
     this.socket.end(out, 'latin1')
@@ -428,12 +428,12 @@ export class Http1Connection implements Responder, ConnectionSource {
    */
   sweep(nowMs: number, nearLimit: boolean): void {
     const { owner, socket } = this
-    const idleMs = nowMs - this.activeMs
+    const idleMs = nowMs - this.lastActiveMs
     const unread = this.backpressured || socket.writableLength > 0
     if ((this.busy || this.queued) && !this.backpressured) return
     if (
       this.requestStartMs !== 0 &&
-      nowMs - this.requestStartMs > FIRST_REQUEST_MS &&
+      nowMs - this.requestStartMs > FIRST_REQUEST_TIMEOUT_MS &&
       !unread &&
       !this.closing
     ) {
@@ -442,11 +442,11 @@ export class Http1Connection implements Responder, ConnectionSource {
       return
     }
     const timeoutMs = unread
-      ? UNREAD_MS
+      ? UNREAD_RESPONSE_TIMEOUT_MS
       : this.closing
         ? LINGER_MS
         : Math.min(
-            this.hasResponded ? KEEP_ALIVE_MS : FIRST_REQUEST_MS,
+            this.hasResponded ? KEEP_ALIVE_MS : FIRST_REQUEST_TIMEOUT_MS,
             nearLimit ? NEAR_LIMIT_IDLE_MS : KEEP_ALIVE_MS,
           )
     if (idleMs < timeoutMs) return
@@ -472,7 +472,7 @@ const HTTP2_PREFACE = 'PRI * HTTP/2.0\r\n\r\n'
 
 const ERROR_MESSAGES: { readonly [status: number]: string } = {
   400: 'Malformed HTTP request',
-  408: `The request was not complete within ${FIRST_REQUEST_MS / 1000} s`,
+  408: `The request was not complete within ${FIRST_REQUEST_TIMEOUT_MS / 1000} s`,
   431: `The request headers exceed ${MAX_HEAD_BYTES} bytes`,
   505: 'Unsupported HTTP version',
 }

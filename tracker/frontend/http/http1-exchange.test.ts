@@ -7,7 +7,7 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { ANNOUNCE } from './announce/tracker.ts'
-import { hash, line, query, raw, setUp, statuses, sweepAfter } from './client.case.ts'
+import { hash, query, rawGetRequest, sendRaw, setUp, statusCodesIn, sweepAfter } from './client.case.ts'
 import { headerValue } from './common/messages.ts'
 import { FastPathParser } from './fast-path.ts'
 import { Http1Exchange } from './http1-exchange.ts'
@@ -55,7 +55,7 @@ const pieces = [
   'A.b!: c\r\n',
   'A: b\r\n',
 ]
-const GOOD = [
+const VALID_REQUESTS = [
   'GET /announce?a=b HTTP/1.0\r\n',
   'GET /announce?a=b HTTP/1.1\r\nHost: t\r\n',
   'GET /scrape?c=%61 HTTP/1.1\r\nHost: t\r\n',
@@ -65,7 +65,7 @@ test('node:http gives the same result for every request that the fast path accep
   const fastPath = new FastPathParser()
   let compared = 0
   const property = fc.asyncProperty(
-    fc.constantFrom('', ...GOOD),
+    fc.constantFrom('', ...VALID_REQUESTS),
     fc.array(fc.constantFrom(...pieces), { maxLength: 8 }),
     async (start, rest) => {
       const text = `${start}${rest.join('')}\r\n`
@@ -113,26 +113,26 @@ const SCRAPE =
 /** The blank line in this body is valid JSON whitespace, but looks like the end of a request. */
 const BODY = `{"infoHashes":\r\n\r\n["${Buffer.from(hash(1)).toString('hex')}"]}`
 const WITH_LENGTH = `Content-Length: ${BODY.length}\r\n\r\n${BODY}`
-const chunked = (...chunks: string[]): string =>
+const chunkedBody = (...chunks: string[]): string =>
   `Transfer-Encoding: chunked\r\n\r\n${chunks.map((chunk) => `${chunk.length.toString(16)}\r\n${chunk}\r\n`).join('')}0\r\n`
 
 for (const [name, request] of Object.entries({
-  'a page': line('/livez'),
+  'a page': rawGetRequest('/livez'),
   'persistent HTTP/1.0': 'GET /livez HTTP/1.0\r\nConnection: keep-alive\r\n\r\n',
-  'an unknown expectation': line('/livez', 'Expect: nothing\r\n'),
+  'an unknown expectation': rawGetRequest('/livez', 'Expect: nothing\r\n'),
   'a body with Content-Length': SCRAPE + WITH_LENGTH,
-  'a chunked body': `${SCRAPE}${chunked(BODY.slice(0, 16), BODY.slice(16))}\r\n`,
-  'a chunked body with a trailer': `${SCRAPE}${chunked(BODY)}A: b\r\n\r\n`,
+  'a chunked body': `${SCRAPE}${chunkedBody(BODY.slice(0, 16), BODY.slice(16))}\r\n`,
+  'a chunked body with a trailer': `${SCRAPE}${chunkedBody(BODY)}A: b\r\n\r\n`,
   'a body after 2,500 headers': SCRAPE + 'A: b\r\n'.repeat(2500) + WITH_LENGTH,
   'a body with an ignored upgrade': `${SCRAPE}Connection: Upgrade\r\nUpgrade: h2c\r\n${WITH_LENGTH}`,
 }))
   test(`returns to the fast path on the same connection after ${name}`, async () => {
-    const announce = (headers = '') => line(`/announce?${query(1)}`, headers)
+    const announce = (headers = '') => rawGetRequest(`/announce?${query(1)}`, headers)
     const text = announce() + request + announce() + request + announce('Connection: close\r\n')
     // Send everything at once, and then in fragments that split the blank lines.
     for (const fragments of [[text], text.split(/(?<=\r\n\r)/)]) {
       const before = front.counters()
-      assert.deepEqual(statuses(await raw(port, fragments)), [200, 200, 200, 200, 200])
+      assert.deepEqual(statusCodesIn(await sendRaw(port, fragments)), [200, 200, 200, 200, 200])
       const after = front.counters()
       assert.equal(after.announces! - before.announces!, 3)
       assert.equal(after.slowPath! + after.calls! - before.slowPath! - before.calls!, 2)
@@ -143,16 +143,18 @@ test('sends 100 Continue after earlier responses and before it has the body', as
   const socket = connect(port, '127.0.0.1').setEncoding('latin1')
   let received = ''
   socket.on('data', (text) => (received += text))
-  socket.write(`${line('/scrape?a')}${SCRAPE}Expect: 100-continue\r\nContent-Length: ${BODY.length}\r\n\r\n`)
+  socket.write(
+    `${rawGetRequest('/scrape?a')}${SCRAPE}Expect: 100-continue\r\nContent-Length: ${BODY.length}\r\n\r\n`,
+  )
   while (!received.includes('100 Continue')) await once(socket, 'data')
   socket.end(BODY)
   await once(socket, 'close')
-  assert.deepEqual(statuses(received), [200, 100, 200])
+  assert.deepEqual(statusCodesIn(received), [200, 100, 200])
 })
 
 test('rejects a chunked body whose data or framing is too large', async () => {
-  for (const body of [`${chunked(' '.repeat(20_000))}\r\n`, chunked(...' '.repeat(30_000))])
-    assert.deepEqual(statuses(await raw(port, SCRAPE + body)), [429])
+  for (const body of [`${chunkedBody(' '.repeat(20_000))}\r\n`, chunkedBody(...' '.repeat(30_000))])
+    assert.deepEqual(statusCodesIn(await sendRaw(port, SCRAPE + body)), [429])
 })
 
 test('rejects a request whose client closes its side within the body', async () => {

@@ -6,7 +6,7 @@ import { type ClientHttp2Session, connect as connectHttp2, constants } from 'nod
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { test } from 'node:test'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
-import { get, hash, query, setUp, sweepAfter, until } from './client.case.ts'
+import { get, hash, query, setUp, sweepAfter, waitUntil } from './client.case.ts'
 
 async function send(session: ClientHttp2Session, path: string, method = 'GET') {
   const stream = session.request({ ':method': method, ':path': path })
@@ -73,7 +73,7 @@ test('counts HTTP/2 connections against the limit and releases them on close', a
   }
   assert.equal(front.counters().connectionsNow, 15)
   for (const session of sessions) session.destroy()
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   assert.equal((await get(port, '/livez')).status, 200)
 })
 
@@ -84,9 +84,9 @@ test('advertises a limit of 100 streams and serves that many at once', async (t)
   const [settings] = await once(session, 'remoteSettings')
   assert.equal(settings.maxConcurrentStreams, 100)
   const pending = Array.from({ length: 100 }, (_, n) => send(session, `/announce?${query(n)}`))
-  await until(() => front.counters().pendingNow === 100)
+  await waitUntil(() => front.counters().pendingNow === 100)
   replica.outcome = 1
-  replica.turn()
+  replica.runIteration()
   for (const { status } of await Promise.all(pending)) assert.equal(status, 200)
   session.close()
 })
@@ -98,13 +98,13 @@ test('releases all state of streams that the client resets', async (t) => {
   for (let n = 0; n < 20; n++) {
     const stream = session.request({ ':path': `/announce?${query(n)}` })
     stream.on('error', () => {})
-    await until(() => front.counters().pendingNow === n + 1)
+    await waitUntil(() => front.counters().pendingNow === n + 1)
     stream.close(constants.NGHTTP2_CANCEL)
   }
   const last = send(session, `/announce?${query(99, { infoHash: hash(9) })}`)
-  await until(() => front.counters().pendingNow === 21)
+  await waitUntil(() => front.counters().pendingNow === 21)
   replica.outcome = 1
-  replica.turn()
+  replica.runIteration()
   assert.equal((await last).status, 200)
   assert.equal(front.counters().clientDisconnected, 20)
   session.close()
@@ -115,11 +115,11 @@ test('on shutdown, completes pending requests and then closes the connection', a
   replica.outcome = null
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const pending = send(session, `/announce?${query(1)}`)
-  await until(() => front.counters().pendingNow === 1)
+  await waitUntil(() => front.counters().pendingNow === 1)
   const closed = once(session, 'close')
   const stopped = front.stop()
   replica.outcome = 1
-  replica.turn()
+  replica.runIteration()
   assert.equal((await pending).status, 200)
   await stopped
   await closed
@@ -132,7 +132,7 @@ test('closes only the affected connection when malformed data follows the prefac
   socket.end(`PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n${'garbage '.repeat(100)}`)
   socket.resume()
   await once(socket, 'close')
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   assert.equal((await get(port, '/livez')).status, 200)
 })
 
@@ -146,7 +146,7 @@ for (const [name, requests, nearLimit, stays, ends] of [
     const session = connectHttp2(`http://127.0.0.1:${port}`)
     await once(session, 'remoteSettings')
     for (let n = 0; n < requests; n++) assert.equal((await send(session, '/livez')).status, 200)
-    await until(() => front.counters().sessions === 1)
+    await waitUntil(() => front.counters().sessions === 1)
     sweepAfter(front, stays, nearLimit)
     assert.equal(front.counters().sessionsTimedOut, 0)
     const away = once(session, 'goaway')
@@ -155,7 +155,7 @@ for (const [name, requests, nearLimit, stays, ends] of [
     assert.equal((await away)[0], constants.NGHTTP2_NO_ERROR)
     await closed
     assert.equal(front.counters().sessionsTimedOut, 1)
-    await until(() => front.counters().connectionsNow === 0)
+    await waitUntil(() => front.counters().connectionsNow === 0)
   })
 
 test('closes a connection that stays open after GOAWAY', async (t) => {
@@ -167,7 +167,7 @@ test('closes a connection that stays open after GOAWAY', async (t) => {
   sweepAfter(front, 11_000)
   assert.equal(front.counters().sessionsTimedOut, 1)
   sweepAfter(front, 14_000)
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   socket.destroy()
 })
 
@@ -179,7 +179,7 @@ test("resets a stream whose request times out and keeps serving the connection's
   incomplete.on('error', () => {})
   incomplete.write('{')
   const pending = send(session, `/announce?${query(1)}`)
-  await until(() => front.counters().pendingNow === 1)
+  await waitUntil(() => front.counters().pendingNow === 1)
   sweepAfter(front, 9000)
   assert.equal(front.counters().streamsTimedOut, 0)
   const closed = once(incomplete, 'close')
@@ -188,7 +188,7 @@ test("resets a stream whose request times out and keeps serving the connection's
   assert.equal(incomplete.rstCode, constants.NGHTTP2_CANCEL)
   assert.deepEqual([front.counters().streamsTimedOut, front.counters().sessionsTimedOut], [1, 0])
   replica.outcome = 1
-  replica.turn()
+  replica.runIteration()
   assert.equal((await pending).status, 200)
   session.close()
 })
@@ -208,7 +208,7 @@ test('disconnects a client that does not read its response and releases the buff
   const closed = once(session, 'close')
   sweepAfter(front, 31_000)
   await closed
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   assert.equal(front.counters().sessionsTimedOut, 1)
   assert.equal((front as unknown as { bufferedBytes: number }).bufferedBytes, 0)
 })
@@ -223,7 +223,7 @@ test('releases a connection at once when the client closes it without GOAWAY', a
     await once(socket, 'data')
     assert.equal(front.counters().connectionsNow, 1)
     socket[closeMethod]()
-    await until(() => front.counters().connectionsNow === 0)
+    await waitUntil(() => front.counters().connectionsNow === 0)
     socket.destroy()
   }
   assert.equal(front.counters().sessionsTimedOut, 0)
@@ -238,10 +238,10 @@ test('responds to a client that has half-closed its connection', async (t) => {
   await once(between.listen(0, '127.0.0.1'), 'listening')
   const session = connectHttp2(`http://127.0.0.1:${(between.address() as AddressInfo).port}`)
   const pending = send(session, `/announce?${query(1)}`)
-  await until(() => front.counters().pendingNow === 1)
+  await waitUntil(() => front.counters().pendingNow === 1)
   upstream.end()
   replica.outcome = 1
-  replica.turn()
+  replica.runIteration()
   assert.equal((await pending).status, 200)
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
 })

@@ -14,7 +14,7 @@ import { type HttpResponse, MAX_CALL_BYTES, type RequestHead } from './common/me
 import {
   type AddressQuota,
   type ConnectionSource,
-  SLOW_PATH_UNITS,
+  SLOW_PATH_WORK_UNITS,
   workUnitsOf,
 } from './common/scheduling.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
@@ -28,15 +28,15 @@ const MAX_HEADER_BYTES = 16 * 1024
 /** Maximum memory that Node may use for one connection, in MiB. */
 const MAX_SESSION_MIB = 2
 /** Time limit for the first request, and for any request to arrive completely, in milliseconds. */
-const FIRST_REQUEST_MS = 10_000
+const FIRST_REQUEST_TIMEOUT_MS = 10_000
 /** Idle time after which the server sends GOAWAY, in milliseconds. */
-const IDLE_MS = 60_000
+const IDLE_TIMEOUT_MS = 60_000
 /** Idle timeout when the server is near its connection limit, in milliseconds. */
 const NEAR_LIMIT_IDLE_MS = 5000
 /** Time limit for a client to read a response, in milliseconds. */
-const UNREAD_MS = 30_000
+const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 /** Time limit for a client to close the connection after GOAWAY, in milliseconds. */
-const CLOSING_MS = 2000
+const CLOSE_TIMEOUT_MS = 2000
 
 type Fields = { readonly [name: string]: string | string[] | undefined }
 type Exchange = {
@@ -60,13 +60,13 @@ export class Http2Connection {
   readonly trusted: boolean
   readonly secure: boolean
   private readonly owner: ConnectionOwner
-  private readonly open = new Set<Exchange>()
+  private readonly openExchanges = new Set<Exchange>()
   /** Complete requests that wait for their time slice, in order. */
-  private waiting: Exchange[] = []
+  private waitingExchanges: Exchange[] = []
   private queued = false
   private hasResponded = false
-  private activeMs: number
-  private closingMs = 0
+  private lastActiveMs: number
+  private closingSinceMs = 0
 
   /** `first` is the input already read from the socket, with one character per byte. */
   constructor(
@@ -81,13 +81,13 @@ export class Http2Connection {
     this.trusted = source.trusted
     this.secure = source.secure
     this.owner = owner
-    this.activeMs = nowMs
+    this.lastActiveMs = nowMs
     socket.unshift(Buffer.from(first, 'latin1'))
     socket.on('error', () => socket.destroy())
     this.socket = socket
-    socket.once('end', () => this.halfClosed())
+    socket.once('end', () => this.onHalfClosed())
     socket.once('close', () => {
-      for (const exchange of this.open) this.end(exchange)
+      for (const exchange of this.openExchanges) this.endExchange(exchange)
       owner.onClosed(this)
     })
     this.session = performServerHandshake(socket, {
@@ -104,16 +104,16 @@ export class Http2Connection {
    * Handles a half-close by the client. Complete requests still get responses, and then the connection
    * closes. Incomplete requests and streaming responses are canceled, because they would never end.
    */
-  private halfClosed(): void {
-    for (const { complete, streaming, stream } of this.open)
+  private onHalfClosed(): void {
+    for (const { complete, streaming, stream } of this.openExchanges)
       if (!complete || streaming) stream.close(constants.NGHTTP2_CANCEL)
-    this.closingMs ||= monotonicMs()
+    this.closingSinceMs ||= monotonicMs()
     this.session.close()
   }
 
   private onStream(stream: ServerHttp2Stream, fields: Fields): void {
     const now = monotonicMs()
-    this.activeMs = now
+    this.lastActiveMs = now
     const exchange: Exchange = {
       stream,
       fields,
@@ -125,12 +125,12 @@ export class Http2Connection {
       bufferedBytes: 0,
     }
     stream.on('error', () => {})
-    stream.once('close', () => this.end(exchange))
-    if (this.open.size >= MAX_STREAMS) {
+    stream.once('close', () => this.endExchange(exchange))
+    if (this.openExchanges.size >= MAX_STREAMS) {
       stream.close(constants.NGHTTP2_REFUSED_STREAM)
       return
     }
-    this.open.add(exchange)
+    this.openExchanges.add(exchange)
     stream.on('data', (chunk: Buffer<ArrayBuffer>) => {
       // Keep one byte over the limit to detect an oversized body, and discard the rest.
       if (exchange.body.length <= MAX_CALL_BYTES)
@@ -143,7 +143,7 @@ export class Http2Connection {
   private onRequestComplete(exchange: Exchange): void {
     if (exchange.complete) return
     exchange.complete = true
-    this.waiting.push(exchange)
+    this.waitingExchanges.push(exchange)
     if (!this.queued) this.runTimeSlice()
   }
 
@@ -151,14 +151,14 @@ export class Http2Connection {
   runTimeSlice(): void {
     this.queued = false
     const { owner, quota } = this
-    while (this.waiting.length > 0) {
+    while (this.waitingExchanges.length > 0) {
       if (!owner.budget.hasRoomFor(quota)) {
         this.queued = true
         owner.defer(this)
         break
       }
-      const exchange = this.waiting.shift()!
-      if (this.open.has(exchange)) this.serve(exchange)
+      const exchange = this.waitingExchanges.shift()!
+      if (this.openExchanges.has(exchange)) this.serve(exchange)
     }
     owner.scheduleFlush()
   }
@@ -166,16 +166,16 @@ export class Http2Connection {
   private serve(exchange: Exchange): void {
     const { stream, fields, body } = exchange
     this.hasResponded = true
-    const target = text(fields[':path'])
-    this.owner.budget.charge(this.quota, workUnitsOf(target.length + body.length, 0) + SLOW_PATH_UNITS)
+    const target = headerText(fields[':path'])
+    this.owner.budget.charge(this.quota, workUnitsOf(target.length + body.length, 0) + SLOW_PATH_WORK_UNITS)
     const { path, query } = parseTarget(target)
     const head: RequestHead = {
       httpVersion: '2.0',
-      method: text(fields[':method']),
+      method: headerText(fields[':method']),
       path,
       query,
-      host: text(fields[':authority'] ?? fields.host),
-      fields: Object.entries(fields).map(([name, value]) => [name, text(value)]),
+      host: headerText(fields[':authority'] ?? fields.host),
+      fields: Object.entries(fields).map(([name, value]) => [name, headerText(value)]),
     }
     const aborter = new AbortController()
     stream.once('close', () => aborter.abort())
@@ -184,12 +184,12 @@ export class Http2Connection {
       .then((response) =>
         response.body instanceof Uint8Array
           ? this.respond(exchange, response, response.body)
-          : this.stream(exchange, response, response.body),
+          : this.streamResponse(exchange, response, response.body),
       )
   }
 
   /** Sends a streaming response. The next chunk is produced only after the previous one has drained. */
-  private async stream(
+  private async streamResponse(
     exchange: Exchange,
     { status, headers, trailer = null }: HttpResponse,
     body: AsyncIterable<Uint8Array>,
@@ -197,16 +197,16 @@ export class Http2Connection {
     const { stream } = exchange
     exchange.streaming = true
     // The client half-closed the connection in the meantime.
-    if (this.closingMs !== 0) stream.close(constants.NGHTTP2_CANCEL)
+    if (this.closingSinceMs !== 0) stream.close(constants.NGHTTP2_CANCEL)
     const waitForTrailers = trailer !== null
     if (this.isOpen(exchange)) stream.respond({ ':status': status, ...headers }, { waitForTrailers })
     for await (const chunk of body) {
       if (!this.isOpen(exchange)) return
-      this.activeMs = monotonicMs()
+      this.lastActiveMs = monotonicMs()
       // Until it drains, the chunk counts as an unread response for the timeout.
-      exchange.respondedMs = this.activeMs
+      exchange.respondedMs = this.lastActiveMs
       if (!this.trackBuffered(exchange, chunk.length)) return
-      if (!stream.write(chunk)) await drained(stream)
+      if (!stream.write(chunk)) await whenDrained(stream)
       this.owner.trackBuffered(-exchange.bufferedBytes)
       exchange.bufferedBytes = 0
       exchange.respondedMs = 0
@@ -219,7 +219,7 @@ export class Http2Connection {
 
   private isOpen(exchange: Exchange): boolean {
     const { stream } = exchange
-    return !stream.destroyed && !stream.closed && !this.session.destroyed && this.open.has(exchange)
+    return !stream.destroyed && !stream.closed && !this.session.destroyed && this.openExchanges.has(exchange)
   }
 
   /**
@@ -241,8 +241,8 @@ export class Http2Connection {
   ): void {
     const { stream, fields } = exchange
     if (!this.isOpen(exchange)) return
-    this.activeMs = monotonicMs()
-    exchange.respondedMs = this.activeMs
+    this.lastActiveMs = monotonicMs()
+    exchange.respondedMs = this.lastActiveMs
     if (!this.trackBuffered(exchange, body.length)) return
     // Discard any request body that is still arriving.
     stream.resume()
@@ -255,8 +255,8 @@ export class Http2Connection {
     if (!bodiless) stream.end(body)
   }
 
-  private end(exchange: Exchange): void {
-    if (this.open.delete(exchange)) this.owner.trackBuffered(-exchange.bufferedBytes)
+  private endExchange(exchange: Exchange): void {
+    if (this.openExchanges.delete(exchange)) this.owner.trackBuffered(-exchange.bufferedBytes)
     exchange.bufferedBytes = 0
   }
 
@@ -266,28 +266,28 @@ export class Http2Connection {
    */
   sweep(nowMs: number, nearLimit: boolean): void {
     const { owner, session, socket } = this
-    if (this.closingMs !== 0) {
-      if (nowMs - this.closingMs > CLOSING_MS && this.open.size === 0) socket.destroy()
+    if (this.closingSinceMs !== 0) {
+      if (nowMs - this.closingSinceMs > CLOSE_TIMEOUT_MS && this.openExchanges.size === 0) socket.destroy()
     }
-    for (const exchange of this.open) {
+    for (const exchange of this.openExchanges) {
       if (exchange.respondedMs !== 0) {
-        if (nowMs - exchange.respondedMs < UNREAD_MS) continue
+        if (nowMs - exchange.respondedMs < UNREAD_RESPONSE_TIMEOUT_MS) continue
         owner.counts.sessionsTimedOut++
         socket.destroy()
         return
       }
-      if (exchange.complete || nowMs - exchange.sinceMs < FIRST_REQUEST_MS) continue
+      if (exchange.complete || nowMs - exchange.sinceMs < FIRST_REQUEST_TIMEOUT_MS) continue
       owner.counts.streamsTimedOut++
       exchange.stream.close(constants.NGHTTP2_CANCEL)
     }
-    if (this.open.size > 0 || this.closingMs !== 0) return
+    if (this.openExchanges.size > 0 || this.closingSinceMs !== 0) return
     const timeoutMs = Math.min(
-      this.hasResponded ? IDLE_MS : FIRST_REQUEST_MS,
-      nearLimit ? NEAR_LIMIT_IDLE_MS : IDLE_MS,
+      this.hasResponded ? IDLE_TIMEOUT_MS : FIRST_REQUEST_TIMEOUT_MS,
+      nearLimit ? NEAR_LIMIT_IDLE_MS : IDLE_TIMEOUT_MS,
     )
-    if (nowMs - this.activeMs < timeoutMs) return
+    if (nowMs - this.lastActiveMs < timeoutMs) return
     owner.counts.sessionsTimedOut++
-    this.closingMs = nowMs
+    this.closingSinceMs = nowMs
     session.close()
   }
 
@@ -301,11 +301,11 @@ export class Http2Connection {
   }
 }
 
-const text = (value: string | string[] | undefined): string =>
+const headerText = (value: string | string[] | undefined): string =>
   value === undefined ? '' : typeof value === 'string' ? value : value.join(',')
 
 /** Resolves when the stream has drained or closed. */
-const drained = (stream: ServerHttp2Stream): Promise<void> =>
+const whenDrained = (stream: ServerHttp2Stream): Promise<void> =>
   new Promise((resolve) => {
     const done = (): void => {
       stream.off('drain', done)

@@ -8,7 +8,7 @@ import { ListenError } from './common/listen-error.ts'
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
 const BACKLOG = 1024
 /** Number of response bytes that Node buffers for a client before backpressure applies. */
-export const UNSENT_BYTES = 4096
+export const MAX_UNSENT_BYTES = 4096
 
 export class Listeners {
   /** The hosts actually listened on. An address family that the machine lacks is skipped. */
@@ -31,7 +31,7 @@ export class Listeners {
   async open(failed: (error: Error) => void): Promise<void> {
     for (const host of this.requestedHosts) {
       const server = createServer(
-        { allowHalfOpen: true, noDelay: true, highWaterMark: UNSENT_BYTES },
+        { allowHalfOpen: true, noDelay: true, highWaterMark: MAX_UNSENT_BYTES },
         this.onConnection,
       )
       try {

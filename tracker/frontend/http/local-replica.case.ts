@@ -14,7 +14,7 @@ import { type ProducerBuffers, producerBuffers } from '../../threads/producer.ts
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { Control, controlBuffer, SERVING } from '../../threads/state.ts'
 
-export const MEMBER = 7
+export const MEMBER_ID = 7
 
 export type LocalReplicaOptions = {
   readonly memoryBytes?: number
@@ -37,10 +37,10 @@ export class LocalReplica {
   private readonly changes: ChangeRing
   private readonly refreshes: WordRing
   private readonly outcomes: OutcomeRing
-  private readonly log: EntryApplier
+  private readonly applier: EntryApplier
   private readonly writer = new BatchWriter(1 << 20)
   private readonly words = new Int32Array(4096)
-  private batch = 0
+  private batchNumber = 0
   private timeMs = 1000
   private running = true
   /** Resolves when the loop has ended. */
@@ -54,7 +54,7 @@ export class LocalReplica {
     this.changes = new ChangeRing(this.producer.changes)
     this.refreshes = new WordRing(this.producer.refreshes)
     this.outcomes = new OutcomeRing(this.producer.outcomes)
-    this.log = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
+    this.applier = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
     this.propose(
       bootstrapEntry({
         clusterId: '00112233445566778899aabbccddeeff',
@@ -77,14 +77,14 @@ export class LocalReplica {
     if (this.store.clusterVersion < PUBLICATIONS_MIN_VERSION) return 'early'
     if (this.outcome === REFUSED) return 'refused'
     if (this.outcome !== APPLIED) return 'unknown'
-    this.writer.begin(MEMBER, 1, ++this.batch)
+    this.writer.begin(MEMBER_ID, 1, ++this.batchNumber)
     this.writer.addPublications(0, [record], 1)
     this.propose(batchEntry(++this.timeMs, [this.writer.bytes()]))
     return 'applied'
   }
 
   propose(entry: Uint8Array): void {
-    this.log.apply(entry)
+    this.applier.apply(entry)
   }
 
   /** Advances cluster time, in entries of at most 2 s each. */
@@ -96,11 +96,11 @@ export class LocalReplica {
   }
 
   /** Drains the rings once. */
-  turn(): void {
+  runIteration(): void {
     const refreshes = this.refreshes.drain(this.words, 0, this.words.length)
     const count = this.outcome === null ? 0 : this.changes.available()
     if (refreshes + count === 0) return
-    this.writer.begin(MEMBER, 1, ++this.batch)
+    this.writer.begin(MEMBER_ID, 1, ++this.batchNumber)
     if (refreshes > 0) this.writer.addRefreshes(0, this.words, refreshes)
     const first = this.changes.head
     const taken = this.outcome === APPLIED ? this.writer.addChanges(0, this.changes, first, count) : count
@@ -115,7 +115,7 @@ export class LocalReplica {
   private async run(): Promise<void> {
     while (this.running) {
       const sleep = this.control.sleepReplica(1000)
-      this.turn()
+      this.runIteration()
       if (sleep.async) await sleep.value
       this.control.clearReplicaSleepFlag()
     }

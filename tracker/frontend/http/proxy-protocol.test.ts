@@ -7,9 +7,9 @@ import { parseProxyPreamble } from './proxy-protocol.ts'
 
 const REQUEST = 'GET / HTTP/1.1\r\n'
 const SIGNATURE = '0d0a0d0a000d0a515549540a'
-const v2 = (hex: string): string =>
+const v2Header = (hex: string): string =>
   Buffer.from(`${SIGNATURE}${hex}`.replaceAll(' ', ''), 'hex').toString('latin1')
-const V6 = '20010db8000000000000000000000001 20010db8000000000000000000000002 1ae1 15b4'
+const IPV6_ADDRESSES_HEX = '20010db8000000000000000000000001 20010db8000000000000000000000002 1ae1 15b4'
 
 /** Returns 'partial', 'broken', or the client address followed by the remaining bytes. */
 function read(text: string): string {
@@ -18,17 +18,17 @@ function read(text: string): string {
   return `${result.client === null ? 'none' : addressText(result.client)}: ${result.rest.toString('latin1')}`
 }
 
-const GOOD: readonly (readonly [string, string])[] = [
+const VALID_HEADERS: readonly (readonly [string, string])[] = [
   ['PROXY TCP4 192.0.2.1 203.0.113.5 6881 8168\r\n', '192.0.2.1'],
   ['PROXY TCP6 2001:db8::1 2001:db8::2 6881 8168\r\n', '2001:db8::1'],
   ['PROXY UNKNOWN\r\n', 'none'],
-  [v2('21 11 000c c0000201 cb007105 1ae1 15b4'), '192.0.2.1'],
-  [v2(`21 21 0024 ${V6}`), '2001:db8::1'],
-  [v2('20 00 0000'), 'none'],
+  [v2Header('21 11 000c c0000201 cb007105 1ae1 15b4'), '192.0.2.1'],
+  [v2Header(`21 21 0024 ${IPV6_ADDRESSES_HEX}`), '2001:db8::1'],
+  [v2Header('20 00 0000'), 'none'],
 ]
 
 test('parses v1 and v2 headers and reports every prefix of them as partial', () => {
-  for (const [text, client] of GOOD) {
+  for (const [text, client] of VALID_HEADERS) {
     assert.equal(read(text + REQUEST), `${client}: ${REQUEST}`)
     for (let cut = 1; cut < text.length; cut++) assert.equal(read(text.slice(0, cut)), 'partial')
   }
@@ -43,10 +43,10 @@ test('reports malformed headers instead of treating them as a request', () => {
     'PROXY \n',
     `PROXY ${'x'.repeat(120)}`,
     // A datagram header, an unknown command, an excessive length, and a length too short for the addresses.
-    v2('21 12 000c c0000201 cb007105 1ae1 15b4'),
-    v2('22 11 000c c0000201 cb007105 1ae1 15b4'),
-    v2('21 11 ffff'),
-    v2('21 11 0004 c0000201'),
+    v2Header('21 12 000c c0000201 cb007105 1ae1 15b4'),
+    v2Header('22 11 000c c0000201 cb007105 1ae1 15b4'),
+    v2Header('21 11 ffff'),
+    v2Header('21 11 0004 c0000201'),
   ]
   for (const text of broken) assert.notEqual(read(text).split(':')[0], '192.0.2.1', text)
   assert.deepEqual(

@@ -7,11 +7,11 @@ import { PROXY, ProxyHeader } from '@skep/wire/net/proxy-header.ts'
 import { type ClientAddress, clientAddressFromBytes, parseAddress } from './common/address.ts'
 
 /** Version 1 is one text line, such as `PROXY TCP4 192.0.2.1 203.0.113.5 6881 8168`. */
-const V1 = 'PROXY '
+const V1_PREFIX = 'PROXY '
 const V1_MAX_BYTES = 107
 const V1_LINE = /^PROXY (?:TCP[46] (\S+) \S+ \d{1,5} \d{1,5}|UNKNOWN[^\r]*)\r\n/
 /** The version 2 signature. Bytes 14 and 15 of the header hold the length of the remainder. */
-const V2 = '\r\n\r\n\0\r\nQUIT\n'
+const V2_SIGNATURE = '\r\n\r\n\0\r\nQUIT\n'
 const V2_HEAD_BYTES = 16
 const V2_MAX_BYTES = 4096
 
@@ -27,7 +27,7 @@ const header = new ProxyHeader('stream')
  */
 export function parseProxyPreamble(bytes: Buffer): ParseResult {
   const text = bytes.toString('latin1', 0, V1_MAX_BYTES)
-  if (text.startsWith(V1)) {
+  if (text.startsWith(V1_PREFIX)) {
     const [line, address] = V1_LINE.exec(text) ?? []
     if (line === undefined)
       return text.includes('\n') || text.length === V1_MAX_BYTES ? 'malformed' : 'partial'
@@ -36,7 +36,7 @@ export function parseProxyPreamble(bytes: Buffer): ParseResult {
       ? 'malformed'
       : { client, rest: bytes.subarray(line.length) }
   }
-  if (text.startsWith(V2)) {
+  if (text.startsWith(V2_SIGNATURE)) {
     if (bytes.length < V2_HEAD_BYTES) return 'partial'
     const length = V2_HEAD_BYTES + bytes.readUInt16BE(14)
     if (length > V2_MAX_BYTES) return 'malformed'
@@ -45,7 +45,7 @@ export function parseProxyPreamble(bytes: Buffer): ParseResult {
     const client = header.kind === PROXY ? clientAddressFromBytes(header.addresses.slice(0, 16)) : null
     return { client, rest: bytes.subarray(length) }
   }
-  if (V1.startsWith(text) || V2.startsWith(text)) return 'partial'
+  if (V1_PREFIX.startsWith(text) || V2_SIGNATURE.startsWith(text)) return 'partial'
   return { client: null, rest: bytes }
 }
 

@@ -16,12 +16,12 @@ type Variant = {
   readonly halfClosed?: boolean
   readonly pieces?: number
 }
-const close = 'Host: t\r\nConnection: close\r\n\r\n'
+const closingHeaders = 'Host: t\r\nConnection: close\r\n\r\n'
 const VARIANTS: { readonly [name: string]: Variant } = {
-  fastPath: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}` },
-  fragmented: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}`, pieces: 7 },
+  fastPath: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${closingHeaders}` },
+  fragmented: { request: (method, target) => `${method} ${target} HTTP/1.1\r\n${closingHeaders}`, pieces: 7 },
   'half-closed': {
-    request: (method, target) => `${method} ${target} HTTP/1.1\r\n${close}`,
+    request: (method, target) => `${method} ${target} HTTP/1.1\r\n${closingHeaders}`,
     halfClosed: true,
   },
   'half-closed, without Connection: close': {
@@ -29,25 +29,30 @@ const VARIANTS: { readonly [name: string]: Variant } = {
     halfClosed: true,
   },
   'with uncommon headers': {
-    request: (method, target) => `${method} ${target} HTTP/1.1\r\nX.Y!: z\r\nUpgrade: h2c\r\n${close}`,
+    request: (method, target) =>
+      `${method} ${target} HTTP/1.1\r\nX.Y!: z\r\nUpgrade: h2c\r\n${closingHeaders}`,
   },
   'HTTP/1.0': { request: (method, target) => `${method} ${target} HTTP/1.0\r\n\r\n` },
   'HTTP/1.0, half-closed': {
     request: (method, target) => `${method} ${target} HTTP/1.0\r\n\r\n`,
     halfClosed: true,
   },
-  'absolute form': { request: (method, target) => `${method} http://t:1${target} HTTP/1.1\r\n${close}` },
+  'absolute form': {
+    request: (method, target) => `${method} http://t:1${target} HTTP/1.1\r\n${closingHeaders}`,
+  },
   'uppercase absolute form, HTTP/1.0': {
     request: (method, target) => `${method} HTTPS://t${target} HTTP/1.0\r\nHost: other\r\n\r\n`,
   },
-  'after an empty line': { request: (method, target) => `\r\n${method} ${target} HTTP/1.1\r\n${close}` },
+  'after an empty line': {
+    request: (method, target) => `\r\n${method} ${target} HTTP/1.1\r\n${closingHeaders}`,
+  },
   'needlessly percent-encoded path': {
     request: (method, target) =>
-      `${method} ${target.replace(/^\/([a-z])/, (_, c: string) => `/%${c.charCodeAt(0).toString(16)}`)} HTTP/1.1\r\n${close}`,
+      `${method} ${target.replace(/^\/([a-z])/, (_, c: string) => `/%${c.charCodeAt(0).toString(16)}`)} HTTP/1.1\r\n${closingHeaders}`,
   },
   'pipelined after another request': {
     request: (method, target) =>
-      `GET /livez HTTP/1.1\r\nHost: t\r\n\r\n${method} ${target} HTTP/1.1\r\n${close}`,
+      `GET /livez HTTP/1.1\r\nHost: t\r\n\r\n${method} ${target} HTTP/1.1\r\n${closingHeaders}`,
   },
 }
 
@@ -75,17 +80,17 @@ async function send({ request, halfClosed, pieces = 1 }: Variant, method: string
 }
 
 const announce = (n: number, more = '') => `/announce?${query(n, { infoHash: hash(50) })}${more}`
-const bare = `/announce?info_hash=${'%33'.repeat(20)}&peer_id=${'a'.repeat(20)}&port=7001`
+const minimalAnnounce = `/announce?info_hash=${'%33'.repeat(20)}&peer_id=${'a'.repeat(20)}&port=7001`
 const scrape = (count: number) => `/scrape?${scrapeQuery(Array.from({ length: count }, (_, i) => hash(i)))}`
-const last = announce(9, '&event=%73topped')
+const stoppedAnnounce = announce(9, '&event=%73topped')
 
 /** Each case has a name, a method, a target, the expected status and a pattern for the body. */
 const CASES: readonly (readonly [string, string, string, number, RegExp])[] = [
   ['a join', 'GET', announce(1), 200, /10:incompletei[1-9]\d*e/],
-  ['a percent-encoded event=stopped', 'GET', last, 200, /5:peers0:/],
-  ['an empty left', 'GET', `${bare}&left=`, 200, /8:completei0e.*10:incompletei1e/],
-  ['a non-numeric left', 'GET', `${bare}&left=all`, 200, /8:completei0e.*10:incompletei1e/],
-  ['no left', 'GET', bare, 200, /8:completei0e.*10:incompletei1e/],
+  ['a percent-encoded event=stopped', 'GET', stoppedAnnounce, 200, /5:peers0:/],
+  ['an empty left', 'GET', `${minimalAnnounce}&left=`, 200, /8:completei0e.*10:incompletei1e/],
+  ['a non-numeric left', 'GET', `${minimalAnnounce}&left=all`, 200, /8:completei0e.*10:incompletei1e/],
+  ['no left', 'GET', minimalAnnounce, 200, /8:completei0e.*10:incompletei1e/],
   ['port 0', 'GET', announce(0, '&port=0'), 200, /8:intervali/],
   ['an invalid port', 'GET', announce(1, '&port=x'), 200, /failure reason.*port must be/],
   ['no query', 'GET', '/announce', 200, /failure reason.*info_hash is missing/],
@@ -146,7 +151,7 @@ test('a half-closed client gets the response to an announce that awaited commit'
   const pending = send(VARIANTS['half-closed']!, 'GET', announce(8))
   while (front.counters().pendingNow === 0) await new Promise((resolve) => setImmediate(resolve))
   replica.outcome = 1
-  replica.turn()
+  replica.runIteration()
   assert.equal((await pending).status, 200)
 })
 

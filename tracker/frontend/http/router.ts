@@ -16,8 +16,8 @@ import {
   type RpcHandler,
   toHttpResponse,
 } from './common/messages.ts'
-import { type ConnectionSource, type IterationBudget, PAGE_UNITS } from './common/scheduling.ts'
-import { PAGE_FIELDS, type Page, type PageSources, renderPage, textPage } from './pages/pages.ts'
+import { type ConnectionSource, type IterationBudget, PAGE_WORK_UNITS } from './common/scheduling.ts'
+import { PAGE_HEADERS, type Page, type PageSources, renderPage, textPage } from './pages/pages.ts'
 import { matchTrackerRoute, withPasskey } from './routes.ts'
 
 /** HTTP Strict Transport Security (RFC 6797) for 180 days. */
@@ -141,7 +141,7 @@ export class Router {
   private async routeToPage({ head, source }: HttpRequest): Promise<HttpResponse> {
     const { counts, budget, pages, onError } = this.options
     counts.pages++
-    budget.charge(source.quota, PAGE_UNITS)
+    budget.charge(source.quota, PAGE_WORK_UNITS)
     const page = await renderPage(head, source.secure, pages).catch((error: unknown) => {
       onError(error)
       return textPage(500, 'Internal error; see the tracker log')
@@ -169,7 +169,7 @@ function pageResponse({ status, type, body, fields, omitDefaultFields }: Page): 
   const bytes = typeof body === 'string' ? Buffer.from(body) : (body as Buffer<ArrayBuffer>)
   const headers = {
     ...contentHeaders(status, type, bytes),
-    ...(!omitDefaultFields && PAGE_FIELDS),
+    ...(!omitDefaultFields && PAGE_HEADERS),
     ...fields,
   }
   return { status, headers, body: bytes }

@@ -15,51 +15,66 @@ import { accessEntry } from '../../swarm/entries/entry.ts'
 import { DENY } from '../../swarm/table/access.ts'
 import { APPLIED, REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { SERVING, WAITING } from '../../threads/state.ts'
-import { announce, failure, get, hash, ports, query, scrape, setUp, until } from './client.case.ts'
+import {
+  announce,
+  announceFailure,
+  get,
+  hash,
+  peerPorts,
+  query,
+  scrape,
+  setUp,
+  waitUntil,
+} from './client.case.ts'
 
 // The package has no type declarations.
-const oracle: { decode(bytes: Uint8Array): Record<string, unknown> } = (await import('bencode' as string))
-  .default
+const referenceBencode: { decode(bytes: Uint8Array): Record<string, unknown> } = (
+  await import('bencode' as string)
+).default
 
-const shared = await setUp(null)
+const sharedSetup = await setUp(null)
 
 test('counts a new peer in its own response but omits it from the peer list', async () => {
   const overrides = { infoHash: hash(11) }
-  const first = await announce(shared, 1, overrides)
+  const first = await announce(sharedSetup, 1, overrides)
   assert.deepEqual([first.complete, first.incomplete, first.peers.length], [0, 1, 0])
-  const second = await announce(shared, 2, { ...overrides, left: 0 })
+  const second = await announce(sharedSetup, 2, { ...overrides, left: 0 })
   assert.deepEqual([second.complete, second.incomplete, second.downloaded], [1, 1, 0])
   assert.deepEqual(second.peers, [{ address: '127.0.0.1', port: 7001 }])
   assert.equal(externalIpText(second.externalIp!), '127.0.0.1')
   assert(second.intervalSeconds > 1600 && second.intervalSeconds <= 1800)
   assert.equal(second.minIntervalSeconds, 60)
-  assert.deepEqual(ports(await announce(shared, 1, overrides)), [7002])
+  assert.deepEqual(peerPorts(await announce(sharedSetup, 1, overrides)), [7002])
 })
 
 test('completed and stopped update the counts, and a stopping peer gets no peers', async () => {
   const overrides = { infoHash: hash(12) }
-  await announce(shared, 1, overrides)
-  await announce(shared, 2, overrides)
-  const done = await announce(shared, 1, { ...overrides, left: 0, event: 'completed' })
+  await announce(sharedSetup, 1, overrides)
+  await announce(sharedSetup, 2, overrides)
+  const done = await announce(sharedSetup, 1, { ...overrides, left: 0, event: 'completed' })
   assert.deepEqual([done.complete, done.incomplete, done.downloaded], [1, 1, 1])
-  const gone = await announce(shared, 2, { ...overrides, event: 'stopped' })
+  const gone = await announce(sharedSetup, 2, { ...overrides, event: 'stopped' })
   assert.deepEqual([gone.complete, gone.incomplete, gone.peers.length], [1, 0, 0])
-  const { files } = await scrape(shared.port, hash(12), hash(13))
+  const { files } = await scrape(sharedSetup.port, hash(12), hash(13))
   assert.deepEqual(files.get('0c'.repeat(20)), { complete: 1, downloaded: 1, incomplete: 0 })
   assert.deepEqual(files.get('0d'.repeat(20)), { complete: 0, downloaded: 0, incomplete: 0 })
 })
 
 test('an independent bencode decoder reads announce and scrape responses', async () => {
   const overrides = { infoHash: hash(14) }
-  await announce(shared, 1, overrides)
-  const compact = oracle.decode((await get(shared.port, `/announce?${query(2, overrides)}`)).body)
+  await announce(sharedSetup, 1, overrides)
+  const compact = referenceBencode.decode(
+    (await get(sharedSetup.port, `/announce?${query(2, overrides)}`)).body,
+  )
   assert.deepEqual([...(compact.peers as Uint8Array)], [127, 0, 0, 1, 7001 >> 8, 7001 & 255])
-  const list = oracle.decode(
-    (await get(shared.port, `/announce?${query(2, { ...overrides, compact: false })}`)).body,
+  const list = referenceBencode.decode(
+    (await get(sharedSetup.port, `/announce?${query(2, { ...overrides, compact: false })}`)).body,
   )
   const [peer] = list.peers as { ip: Uint8Array; port: number }[]
   assert.deepEqual([Buffer.from(peer!.ip).toString(), peer!.port], ['127.0.0.1', 7001])
-  const counts = oracle.decode((await get(shared.port, `/scrape?${scrapeQuery([hash(14)])}`)).body)
+  const counts = referenceBencode.decode(
+    (await get(sharedSetup.port, `/scrape?${scrapeQuery([hash(14)])}`)).body,
+  )
   assert.deepEqual(Object.values(counts.files as object), [{ complete: 0, downloaded: 0, incomplete: 2 }])
 })
 
@@ -107,10 +122,13 @@ test('listens on both wildcard addresses with one port', async (t) => {
 })
 
 test('responds to malformed requests with a failure reason', async () => {
-  assert.match((await failure(shared.port, '/announce')).reason, /info_hash is missing/)
-  assert.match((await failure(shared.port, `/announce?${query(1, { port: 65536 })}`)).reason, /port/)
-  assert.match((await failure(shared.port, '/scrape')).reason, /full scrape is disabled/)
-  const reply = await failure(shared.port, '/announce?info_hash=abc')
+  assert.match((await announceFailure(sharedSetup.port, '/announce')).reason, /info_hash is missing/)
+  assert.match(
+    (await announceFailure(sharedSetup.port, `/announce?${query(1, { port: 65536 })}`)).reason,
+    /port/,
+  )
+  assert.match((await announceFailure(sharedSetup.port, '/scrape')).reason, /full scrape is disabled/)
+  const reply = await announceFailure(sharedSetup.port, '/announce?info_hash=abc')
   assert.match(reply.reason, /20 bytes/)
   assert.equal(reply.intervalSeconds, 1800)
 })
@@ -118,7 +136,7 @@ test('responds to malformed requests with a failure reason', async () => {
 test('rejects a denied torrent and sets a retry time', async (t) => {
   const setup = await setUp(t)
   setup.replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
-  const reply = await failure(setup.port, `/announce?${query(1, { infoHash: hash(5) })}`)
+  const reply = await announceFailure(setup.port, `/announce?${query(1, { infoHash: hash(5) })}`)
   assert.equal(reply.reason, 'info_hash not allowed')
   assert.equal(reply.retryIn, 60)
   await announce(setup, 1, { infoHash: hash(6) })
@@ -130,13 +148,13 @@ test('rejects a pending announce whose torrent gets denied, but still removes a 
   const overrides = { infoHash: hash(5) }
   await announce(setup, 1, overrides)
   replica.outcome = null
-  const pending = failure(port, `/announce?${query(2, overrides)}`)
-  await until(() => front.counters().pendingNow === 1)
+  const pending = announceFailure(port, `/announce?${query(2, overrides)}`)
+  await waitUntil(() => front.counters().pendingNow === 1)
   replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
   replica.outcome = APPLIED
-  replica.turn()
+  replica.runIteration()
   assert.equal((await pending).reason, 'info_hash not allowed')
-  const left = await failure(port, `/announce?${query(1, { ...overrides, event: 'stopped' })}`)
+  const left = await announceFailure(port, `/announce?${query(1, { ...overrides, event: 'stopped' })}`)
   assert.equal(left.reason, 'info_hash not allowed')
   assert.equal(replica.store.counter('leaves'), 1)
 })
@@ -152,7 +170,7 @@ test('commits every announce with an event, because the local table may be behin
 
 test('rejects private addresses when they are disabled', async (t) => {
   const setup = await setUp(t, {}, { settings: { allowPrivate: 'off' } })
-  const { reason } = await failure(setup.port, `/announce?${query(1)}`)
+  const { reason } = await announceFailure(setup.port, `/announce?${query(1)}`)
   assert.equal(reason, '127.0.0.1 is a private IP address, which this tracker does not accept')
   assert.equal(setup.front.counters().refusedAddress, 1)
 })
@@ -160,14 +178,14 @@ test('rejects private addresses when they are disabled', async (t) => {
 test('uses X-Forwarded-For from a trusted proxy and ignores it from other clients', async (t) => {
   const setup = await setUp(t, { trustedProxies: ['127.0.0.0/8'] })
   const via = (address: string) => ({ headers: { 'X-Forwarded-For': address } })
-  const direct = await announce(shared, 1, { infoHash: hash(15) }, via('198.18.0.1'))
+  const direct = await announce(sharedSetup, 1, { infoHash: hash(15) }, via('198.18.0.1'))
   assert.equal(externalIpText(direct.externalIp!), '127.0.0.1')
-  const claimed = await get(shared.port, `/announce?${query(2)}&ip=8.8.8.8`)
+  const claimed = await get(sharedSetup.port, `/announce?${query(2)}&ip=8.8.8.8`)
   assert.equal(externalIpText((strictAnnounceReply(claimed.body) as AnnounceReply).externalIp!), '127.0.0.1')
   const client = await announce(setup, 1, {}, via('1.1.1.1, 8.8.4.4, 127.0.0.9'))
   assert.equal(externalIpText(client.externalIp!), '8.8.4.4')
   assert.deepEqual((await announce(setup, 2, {}, via('8.8.4.5'))).peers, [{ address: '8.8.4.4', port: 7001 }])
-  const bogon = await failure(setup.port, `/announce?${query(4)}`, via('0.1.2.3'))
+  const bogon = await announceFailure(setup.port, `/announce?${query(4)}`, via('0.1.2.3'))
   assert.equal(bogon.reason, '0.1.2.3 is not a valid peer address')
 })
 
@@ -188,7 +206,10 @@ test('returns all torrents in a full scrape when that is enabled', async (t) => 
 test('returns 503 with a retry time for temporary failures, including a full disk', async (t) => {
   const { replica, port } = await setUp(t)
   replica.outcome = REFUSED
-  assert.match((await failure(port, `/announce?${query(1)}`, {}, 503)).reason, /cannot store this now/)
+  assert.match(
+    (await announceFailure(port, `/announce?${query(1)}`, {}, 503)).reason,
+    /cannot store this now/,
+  )
   replica.outcome = UNKNOWN
   const unknown = await get(port, `/announce?${query(1)}`)
   assert.deepEqual([unknown.status, unknown.headers['retry-after']], [503, '5'])
@@ -196,7 +217,10 @@ test('returns 503 with a retry time for temporary failures, including a full dis
   assert.deepEqual([retryIn, intervalSeconds], [1, 60])
   replica.outcome = APPLIED
   replica.control.setDiskFull(true)
-  assert.match((await failure(port, `/announce?${query(2)}`, {}, 503)).reason, /cannot store this now/)
+  assert.match(
+    (await announceFailure(port, `/announce?${query(2)}`, {}, 503)).reason,
+    /cannot store this now/,
+  )
 })
 
 test('sets an interval of at least 1800 s on permanent failures', async (t) => {
@@ -204,11 +228,11 @@ test('sets an interval of at least 1800 s on permanent failures', async (t) => {
   replica.control.setIntervalSeconds(60)
   replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
   for (const path of ['/announce', `/announce?${query(1)}`, '/scrape'])
-    assert.equal((await failure(port, path)).intervalSeconds, 1800)
+    assert.equal((await announceFailure(port, path)).intervalSeconds, 1800)
   const open = await setUp(t)
   open.replica.control.setIntervalSeconds(7200)
   open.replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
-  const denied = await failure(open.port, `/announce?${query(1, { infoHash: hash(5) })}`)
+  const denied = await announceFailure(open.port, `/announce?${query(1, { infoHash: hash(5) })}`)
   assert.equal(denied.intervalSeconds, 7200)
 })
 
@@ -224,11 +248,11 @@ test('returns peers to a client with port 0 but does not store it', async (t) =>
   await announce(setup, 1)
   for (const headers of [{}, { Upgrade: 'h2c' }]) {
     const portless = await announce(setup, 2, { port: 0 }, { headers: headers as Record<string, string> })
-    assert.deepEqual([portless.incomplete, ports(portless)], [1, [7001]])
-    assert.deepEqual(ports(await announce(setup, 2, { port: 0, event: 'stopped' })), [])
+    assert.deepEqual([portless.incomplete, peerPorts(portless)], [1, [7001]])
+    assert.deepEqual(peerPorts(await announce(setup, 2, { port: 0, event: 'stopped' })), [])
     assert.equal((await announce(setup, 3, { port: 0, infoHash: hash(9) })).incomplete, 0)
   }
-  assert.deepEqual(ports(await announce(setup, 1)), [])
+  assert.deepEqual(peerPorts(await announce(setup, 1)), [])
   assert.equal(setup.replica.store.torrentCount, 1)
 })
 
@@ -236,12 +260,12 @@ test('times out a pending change and frees its slot when the outcome arrives', a
   const { replica, port, front } = await setUp(t, { requestTimeoutMs: 100 }, { slots: 1 })
   replica.outcome = null
   assert.equal((await get(port, `/announce?${query(1)}`)).status, 503)
-  assert.match((await failure(port, `/announce?${query(2)}`, {}, 503)).reason, /busy/)
+  assert.match((await announceFailure(port, `/announce?${query(2)}`, {}, 503)).reason, /busy/)
   assert.deepEqual([front.counters().pendingTimedOut, front.counters().pendingFull], [1, 1])
   replica.outcome = APPLIED
-  replica.turn()
-  await until(() => front.counters().pendingNow === 0)
-  assert.deepEqual(ports(await announce({ port }, 2)), [7001])
+  replica.runIteration()
+  await waitUntil(() => front.counters().pendingNow === 0)
+  assert.deepEqual(peerPorts(await announce({ port }, 2)), [7001])
 })
 
 test('without a leader, queues a bounded number of requests and serves them once there is one', async (t) => {
@@ -249,8 +273,8 @@ test('without a leader, queues a bounded number of requests and serves them once
   replica.control.setState(WAITING)
   const first = announce({ port }, 1)
   const second = scrape(port, hash(1))
-  await until(() => front.counters().waitingNow === 2)
-  assert.match((await failure(port, `/announce?${query(3)}`, {}, 503)).reason, /no leader/)
+  await waitUntil(() => front.counters().waitingNow === 2)
+  assert.match((await announceFailure(port, `/announce?${query(3)}`, {}, 503)).reason, /no leader/)
   assert.equal((await get(port, '/livez')).status, 200)
   replica.control.setState(SERVING)
   assert.equal((await first).incomplete, 1)
@@ -261,14 +285,14 @@ test('without a leader, queues a bounded number of requests and serves them once
 test('returns 503 if no leader appears in time', async (t) => {
   const { replica, port } = await setUp(t, { requestTimeoutMs: 100 })
   replica.control.setState(WAITING)
-  assert.match((await failure(port, `/announce?${query(1)}`, {}, 503)).reason, /no leader/)
+  assert.match((await announceFailure(port, `/announce?${query(1)}`, {}, 503)).reason, /no leader/)
 })
 
 test('holds requests while the lease is expired', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.control.setLeaseUntil(1)
   const pending = announce({ port }, 1)
-  await until(() => front.counters().waitingNow === 1)
+  await waitUntil(() => front.counters().waitingNow === 1)
   replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
   await pending
 })
@@ -278,37 +302,37 @@ test('applies a pending change after its client disconnects', async (t) => {
   replica.outcome = null
   const socket = connect(port, '127.0.0.1')
   socket.write(`GET /announce?${query(1)} HTTP/1.1\r\nHost: t\r\n\r\n`)
-  await until(() => front.counters().pendingNow === 1)
+  await waitUntil(() => front.counters().pendingNow === 1)
   socket.resetAndDestroy()
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   replica.outcome = APPLIED
-  replica.turn()
-  await until(() => front.counters().clientDisconnected === 1)
-  assert.deepEqual(ports(await announce({ port }, 2)), [7001])
+  replica.runIteration()
+  await waitUntil(() => front.counters().clientDisconnected === 1)
+  assert.deepEqual(peerPorts(await announce({ port }, 2)), [7001])
 })
 
 test('on shutdown, completes pending requests and rejects new ones', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.outcome = null
   const pending = announce({ port }, 1)
-  await until(() => front.counters().pendingNow === 1)
+  await waitUntil(() => front.counters().pendingNow === 1)
   const keepAlive = connect(port, '127.0.0.1')
-  await until(() => front.counters().connectionsNow === 2)
+  await waitUntil(() => front.counters().connectionsNow === 2)
   const stopped = front.stop()
   keepAlive.write(`GET /announce?${query(2)} HTTP/1.1\r\nHost: t\r\n\r\n`)
   const [refusal] = (await once(keepAlive, 'data')) as [Buffer]
   assert.match(refusal.toString('latin1'), /503 [\s\S]*tracker is stopping/)
   replica.outcome = APPLIED
-  replica.turn()
+  replica.runIteration()
   assert.equal((await pending).incomplete, 1)
   await stopped
   await assert.rejects(get(port, '/livez'), { code: 'ECONNREFUSED' })
 })
 
 test('the error for a port in use names the port and --http-port', async () => {
-  await assert.rejects(setUp(null, { port: shared.port }), {
+  await assert.rejects(setUp(null, { port: sharedSetup.port }), {
     name: 'ListenError',
     code: 'EADDRINUSE',
-    message: new RegExp(`${shared.port}.*--http-port`),
+    message: new RegExp(`${sharedSetup.port}.*--http-port`),
   })
 })

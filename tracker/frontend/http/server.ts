@@ -20,7 +20,7 @@ import {
   AddressQuotas,
   type ConnectionSource,
   IterationBudget,
-  MESSAGE_UNITS,
+  MESSAGE_WORK_UNITS,
   type Schedulable,
   workUnitsOf,
 } from './common/scheduling.ts'
@@ -41,7 +41,7 @@ import {
 } from './websocket-upgrade.ts'
 
 /** Interval at which waiting requests are checked, in milliseconds. */
-const SWEEP_MS = 50
+const SWEEP_INTERVAL_MS = 50
 /** Maximum number of bytes buffered for all clients together: unread responses and unprocessed requests. */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
 /** One address may use at most 1/ADDRESS_SHARE_DIVISOR of the connections. */
@@ -54,7 +54,7 @@ const NEAR_LIMIT_PERCENT = 75
  * Maximum number of concurrent connections that get a 503 for exceeding the per-address limit. Further ones
  * are closed at once.
  */
-const MAX_REJECTING = 64
+const MAX_REJECTING_CONNECTIONS = 64
 /** How long a rejected client has to read its error response, in milliseconds. */
 const REJECT_TIMEOUT_MS = 1000
 /** Timeout for a PROXY protocol header and for a TLS handshake, in milliseconds. */
@@ -153,9 +153,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private readonly tlsAcceptor: TlsAcceptor | null
   private readonly rpc: RpcHandler
   /** Connections that wait for their next time slice, in order. */
-  private queue: Schedulable[] = []
+  private deferredTasks: Schedulable[] = []
   private bufferedBytes = 0
-  private rejecting = 0
+  private rejectingCount = 0
   private fail!: (error: Error) => void
   private sweeper: Sweeper | undefined
   private lastSweepMs = 0
@@ -230,7 +230,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   async listen(): Promise<void> {
     await this.rpc.warmUp()
     await this.listeners.open((error) => this.fail(error))
-    this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
+    this.sweeper = new Sweeper(SWEEP_INTERVAL_MS, () => this.sweep())
   }
 
   private onConnection(socket: Socket): void {
@@ -315,12 +315,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private rejectOverLimit(socket: Socket): void {
     this.counts.connectionsOverIpLimit++
     socket.on('error', () => {})
-    if (this.rejecting >= MAX_REJECTING) {
+    if (this.rejectingCount >= MAX_REJECTING_CONNECTIONS) {
       socket.destroy()
       return
     }
-    this.rejecting++
-    socket.once('close', () => this.rejecting--)
+    this.rejectingCount++
+    socket.once('close', () => this.rejectingCount--)
     this.tracker.failOverIpLimit()
     this.sendFailureAndClose(socket)
   }
@@ -345,7 +345,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     to: UpgradeTarget,
   ): void {
     this.connections.delete(connection)
-    if (to === 'tls') this.secure(connection, socket, rest)
+    if (to === 'tls') this.upgradeToTls(connection, socket, rest)
     else if (to === 'http2') {
       this.counts.sessions++
       this.connections.add(new Http2Connection(socket, rest, connection, this, monotonicMs()))
@@ -355,7 +355,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   /**
    * Performs the TLS handshake. The connection keeps the current certificate even if that is replaced later.
    */
-  private secure({ client, quota, trusted }: ConnectionSource, socket: Socket, hello: string): void {
+  private upgradeToTls({ client, quota, trusted }: ConnectionSource, socket: Socket, hello: string): void {
     const handshaking = this.trackSetup(socket, client, quota)
     this.counts.tls++
     this.tlsAcceptor!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
@@ -408,7 +408,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       from,
       hasRoom: () => budget.hasRoomFor(quota),
       use: (requestBytes, responseBytes) => {
-        budget.charge(quota, MESSAGE_UNITS + workUnitsOf(requestBytes, responseBytes))
+        budget.charge(quota, MESSAGE_WORK_UNITS + workUnitsOf(requestBytes, responseBytes))
         this.scheduleFlush()
       },
       defer: (task) => {
@@ -441,7 +441,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   defer(task: Schedulable): void {
-    this.queue.push(task)
+    this.deferredTasks.push(task)
   }
 
   /** Schedules the end-of-iteration work, at most once per event loop iteration. */
@@ -459,12 +459,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.flushScheduled = false
     this.budget.next()
     if (this.handshakes.nextIteration()) this.scheduleFlush()
-    if (this.queue.length > 0) {
-      const queue = this.queue
-      this.queue = []
+    if (this.deferredTasks.length > 0) {
+      const queue = this.deferredTasks
+      this.deferredTasks = []
       let next = 0
       while (next < queue.length && this.budget.hasRoom) queue[next++]!.runTimeSlice()
-      this.queue = queue.slice(next).concat(this.queue)
+      this.deferredTasks = queue.slice(next).concat(this.deferredTasks)
       this.scheduleFlush()
     }
     this.tracker.pending.publish(this.control)
@@ -483,7 +483,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tracker.sweep(now)
     if (this.tracker.pending.unpublished) this.scheduleFlush()
     if (now - this.lastSweepMs >= 1000) this.sweepConnections(now)
-    return this.connections.size + this.tracker.pending.size + this.tracker.waitingNow > 0
+    return this.connections.size + this.tracker.pending.size + this.tracker.waitingRequestCount > 0
   }
 
   private sweepConnections(now: number): void {
@@ -500,7 +500,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       connectionsNow: this.connections.size,
       callsNow: this.rpc.inFlight,
       pendingNow: this.tracker.pending.size,
-      waitingNow: this.tracker.waitingNow,
+      waitingNow: this.tracker.waitingRequestCount,
     }
   }
 
@@ -511,9 +511,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tracker.stop()
     this.tracker.sweep(monotonicMs())
     this.tracker.pending.publish(this.control)
-    const deadline = monotonicMs() + this.options.requestTimeoutMs + 4 * SWEEP_MS
+    const deadline = monotonicMs() + this.options.requestTimeoutMs + 4 * SWEEP_INTERVAL_MS
     while ((this.tracker.pending.size > 0 || this.rpc.inFlight > 0) && monotonicMs() < deadline)
-      await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
+      await new Promise((resolve) => setTimeout(resolve, SWEEP_INTERVAL_MS / 5))
     this.sweeper?.stop()
     // Give the last responses one event loop iteration to be flushed.
     await new Promise((resolve) => setImmediate(resolve))
@@ -523,7 +523,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       [...this.connections].some((each) => each instanceof Http2Connection) &&
       monotonicMs() < graceDeadline
     )
-      await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
+      await new Promise((resolve) => setTimeout(resolve, SWEEP_INTERVAL_MS / 5))
     for (const connection of this.connections) connection.close()
     await new Promise((resolve) => setImmediate(resolve))
   }

@@ -4,29 +4,30 @@
 import type { AddressQuota } from './common/scheduling.ts'
 
 /** Maximum number of handshakes started per iteration, over all addresses. They take about 5 ms together. */
-const MAX_PER_ITERATION = 4
+const MAX_HANDSHAKES_PER_ITERATION = 4
 
 export class TlsHandshakeQueue {
   private readonly waiting = new Map<AddressQuota, (() => void)[]>()
-  private started = 0
+  private startedThisIteration = 0
 
   /** Calls `start` now or in a later iteration. */
   schedule(source: AddressQuota, start: () => void): void {
     const queue = this.waiting.get(source)
     if (queue !== undefined) queue.push(start)
-    else if (this.started === MAX_PER_ITERATION || this.waiting.size > 0) this.waiting.set(source, [start])
+    else if (this.startedThisIteration === MAX_HANDSHAKES_PER_ITERATION || this.waiting.size > 0)
+      this.waiting.set(source, [start])
     else {
-      this.started++
+      this.startedThisIteration++
       start()
     }
   }
 
   /** Starts a new iteration. Returns true if handshakes are still waiting. */
   nextIteration(): boolean {
-    this.started = 0
+    this.startedThisIteration = 0
     for (const [source, queue] of this.waiting) {
-      if (this.started === MAX_PER_ITERATION) break
-      this.started++
+      if (this.startedThisIteration === MAX_HANDSHAKES_PER_ITERATION) break
+      this.startedThisIteration++
       this.waiting.delete(source)
       const start = queue.shift()!
       // Reinserting moves the address to the end of the round-robin order.

@@ -12,22 +12,31 @@ import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.
 import type { Certificate } from '@skep/cli/tls/certificates.ts'
 import { externalIpText, strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { WebSocket } from 'ws'
-import { announce, get, line, query, raw, setUp, statuses, until } from './client.case.ts'
+import {
+  announce,
+  get,
+  query,
+  rawGetRequest,
+  sendRaw,
+  setUp,
+  statusCodesIn,
+  waitUntil,
+} from './client.case.ts'
 import type { HttpOptions, TlsOptions } from './server.ts'
 
 const certificateAuthority = createCertificateAuthority('Test', 2)
 const ca = certificateAuthority.pair.cert
-const issue = (name: string): Certificate => {
+const issueTestCertificate = (name: string): Certificate => {
   const pem = certificateAuthority.issue({ names: [name, '127.0.0.1'], days: 1 })
   return { pem, names: '', validFrom: 0, expiresAt: 0, context: createSecureContext(pem) }
 }
 
 /** Starts a front end with TLS. The returned `use` replaces the certificate. */
-async function secured(t: TestContext, tls: Partial<TlsOptions> = {}, http: Partial<HttpOptions> = {}) {
-  const certificate = { value: issue('first') }
+async function setUpTls(t: TestContext, tls: Partial<TlsOptions> = {}, http: Partial<HttpOptions> = {}) {
+  const certificate = { value: issueTestCertificate('first') }
   const options: TlsOptions = { mode: 'optional', hsts: false, certificate, ...tls }
   const setup = await setUp(t, { ...http, tls: options })
-  return { ...setup, use: (name: string) => (certificate.value = issue(name)) }
+  return { ...setup, use: (name: string) => (certificate.value = issueTestCertificate(name)) }
 }
 
 type HttpsResult = { status: number; headers: NodeJS.Dict<string | string[]>; body: Buffer; shown: string }
@@ -51,14 +60,14 @@ const getHttps = (port: number, path: string, options: RequestOptions = {}): Pro
       .end()
   })
 
-const opened = async (port: number, options: ConnectionOptions = {}): Promise<TLSSocket> => {
+const connectTls = async (port: number, options: ConnectionOptions = {}): Promise<TLSSocket> => {
   const socket = tlsConnect({ host: '127.0.0.1', port, ca, ...options })
   await once(socket, 'secureConnect')
   return socket
 }
 
 test('serves plain HTTP and TLS on one port with shared swarms', async (t) => {
-  const { port, front } = await secured(t)
+  const { port, front } = await setUpTls(t)
   await announce({ port }, 1)
   const reply = strictAnnounceReply((await getHttps(port, `/announce?${query(2)}`)).body)
   assert(reply.kind === 'announce')
@@ -70,7 +79,7 @@ test('serves plain HTTP and TLS on one port with shared swarms', async (t) => {
 
 test('supports HTTP/2 and WebSockets over TLS', async (t) => {
   const taken: string[] = []
-  const { port } = await secured(
+  const { port } = await setUpTls(
     t,
     {},
     {
@@ -92,7 +101,7 @@ test('supports HTTP/2 and WebSockets over TLS', async (t) => {
 })
 
 test('uses a replaced certificate for new connections and keeps existing connections open', async (t) => {
-  const { port, use } = await secured(t)
+  const { port, use } = await setUpTls(t)
   const agent = new Agent({ keepAlive: true, maxSockets: 1 })
   t.after(() => agent.destroy())
   const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
@@ -107,7 +116,7 @@ test('uses a replaced certificate for new connections and keeps existing connect
 })
 
 test('redirects plaintext requests to HTTPS when TLS is required', async (t) => {
-  const { port, front } = await secured(t, { mode: 'required', hsts: true })
+  const { port, front } = await setUpTls(t, { mode: 'required', hsts: true })
   const path = `/announce?${query(1)}`
   const sent = await get(port, path)
   assert.equal(sent.status, 307)
@@ -117,9 +126,9 @@ test('redirects plaintext requests to HTTPS when TLS is required', async (t) => 
   assert.equal(sent.headers['strict-transport-security'], undefined)
   assert.match(String((await getHttps(port, '/')).headers['strict-transport-security']), /^max-age=\d+$/)
   // The path cannot inject headers into the redirect.
-  const split = await raw(port, line('/a%0d%0aSet-Cookie:%20b'))
+  const split = await sendRaw(port, rawGetRequest('/a%0d%0aSet-Cookie:%20b'))
   assert.match(split, /\r\nLocation: https:\/\/t\/a%0D%0ASet-Cookie:%20b\r\n/)
-  assert.deepEqual(statuses(await raw(port, 'GET / HTTP/1.1\r\nHost: <x>\r\n\r\n')), [400])
+  assert.deepEqual(statusCodesIn(await sendRaw(port, 'GET / HTTP/1.1\r\nHost: <x>\r\n\r\n')), [400])
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   t.after(() => session.destroy())
   const [headers] = await once(session.request({ ':path': path }), 'response')
@@ -134,13 +143,13 @@ test('redirects plaintext requests to HTTPS when TLS is required', async (t) => 
 })
 
 test('accepts a PROXY protocol header from a trusted proxy before TLS and before plain HTTP', async (t) => {
-  const { port, front } = await secured(t, { mode: 'optional' }, { trustedProxies: ['127.0.0.0/8'] })
+  const { port, front } = await setUpTls(t, { mode: 'optional' }, { trustedProxies: ['127.0.0.0/8'] })
   const v1 = (address: string) => Buffer.from(`PROXY TCP4 ${address} 203.0.113.5 6881 8168\r\n`)
   const v2 = Buffer.from(
     '0d0a0d0a000d0a515549540a 21 11 000c 08080808 cb007105 1ae1 15b4'.replaceAll(' ', ''),
     'hex',
   )
-  const announceRequest = (n: number) => line(`/announce?${query(n)}`, 'Connection: close\r\n')
+  const announceRequest = (n: number) => rawGetRequest(`/announce?${query(n)}`, 'Connection: close\r\n')
   const ipOf = async (socket: Socket, n: number): Promise<string> => {
     socket.write(announceRequest(n))
     const data = Buffer.concat(await Array.fromAsync(socket as AsyncIterable<Buffer>))
@@ -164,33 +173,33 @@ test('accepts a PROXY protocol header from a trusted proxy before TLS and before
   await once(inner, 'secureConnect')
   assert.equal(await ipOf(inner, 3), '8.8.8.8')
   // Without a PROXY header, X-Forwarded-For is required. A malformed header closes the connection.
-  assert.match(await raw(port, announceRequest(4)), /X-Forwarded-For/)
-  assert.equal(await raw(port, `PROXY TCP4 invalid\r\n${announceRequest(5)}`), '')
-  await until(() => front.counters().connectionsNow === 0)
+  assert.match(await sendRaw(port, announceRequest(4)), /X-Forwarded-For/)
+  assert.equal(await sendRaw(port, `PROXY TCP4 invalid\r\n${announceRequest(5)}`), '')
+  await waitUntil(() => front.counters().connectionsNow === 0)
 })
 
 test('keeps serving after a client rejects the certificate or sends a malformed handshake', async (t) => {
-  const { port, front } = await secured(t)
+  const { port, front } = await setUpTls(t)
   const untrusting = tlsConnect({ host: '127.0.0.1', port })
   await assert.rejects(once(untrusting, 'secureConnect'), /unable to verify|self.signed/)
   const malformed = connect(port, '127.0.0.1')
   malformed.on('error', () => {}).write(Buffer.from([0x16, 0xff, 0xff, 0xff, 0xff, ...Array(99).fill(1)]))
   await once(malformed, 'close')
-  await until(() => front.counters().tlsFailed! >= 1 && front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().tlsFailed! >= 1 && front.counters().connectionsNow === 0)
   assert.equal((await getHttps(port, '/livez')).status, 200)
 })
 
 test('serves an established connection during a flood of handshakes', async (t) => {
-  const { port } = await secured(t)
-  const first = await opened(port)
+  const { port } = await setUpTls(t)
+  const first = await connectTls(port)
   let done = 0
   const many = Array.from({ length: 24 }, async () => {
-    const socket = await opened(port)
+    const socket = await connectTls(port)
     done++
     return socket
   })
-  await until(() => done > 0)
-  first.write(line(`/scrape?info_hash=${'%01'.repeat(20)}`))
+  await waitUntil(() => done > 0)
+  first.write(rawGetRequest(`/scrape?info_hash=${'%01'.repeat(20)}`))
   const [data] = (await once(first, 'data')) as [Buffer]
   assert.match(data.toString(), /^HTTP\/1\.1 200/)
   assert(done < many.length, 'the request waited for all handshakes')

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
-import { announce, raw, setUp, until } from './client.case.ts'
+import { announce, sendRaw, setUp, waitUntil } from './client.case.ts'
 import type { HttpOptions } from './server.ts'
 import type { WebSocketShare } from './websocket-upgrade.ts'
 
@@ -40,14 +40,14 @@ test('hands off a WebSocket with the bytes after its request and keeps serving a
   assert.equal(front.counters().webSockets, 1)
   const before = front.counters().connectionsNow!
   socket.destroy()
-  await until(() => front.counters().connectionsNow! < before)
+  await waitUntil(() => front.counters().connectionsNow! < before)
 })
 
 test('treats an upgrade as an ordinary request without a WebSocket handler or on another path', async (t) => {
   const { port } = await setUp(t)
-  assert.match(await raw(port, upgradeRequest(), 1), /^HTTP\/1\.1 200 .*failure reason/s)
+  assert.match(await sendRaw(port, upgradeRequest(), 1), /^HTTP\/1\.1 200 .*failure reason/s)
   const { taken, port: second } = await setUpWebSockets(t)
-  assert.match(await raw(second, upgradeRequest('', '/nothing'), 1), /^HTTP\/1\.1 404/)
+  assert.match(await sendRaw(second, upgradeRequest('', '/nothing'), 1), /^HTTP\/1\.1 404/)
   assert.deepEqual(taken, [])
 })
 

@@ -11,7 +11,7 @@ import type { Store } from '../../swarm/table/store.ts'
 /** Maximum number of removed torrents that are remembered. */
 const MAX_REMOVALS = 65_536
 /** 32-bit words stored per torrent: 5 for the info hash and 4 for the listed values. */
-const WORDS = 9
+const WORDS_PER_TORRENT = 9
 
 export type Removal = { readonly number: number; readonly hash: Uint8Array<ArrayBuffer> }
 
@@ -57,7 +57,7 @@ export class ChangeScanner {
     const [sequences, changedInScan, lastValues] = [
       new Int32Array(capacity),
       new Uint32Array(capacity),
-      new Int32Array(capacity * WORDS),
+      new Int32Array(capacity * WORDS_PER_TORRENT),
     ]
     // -1 matches no sequence number, so all new slots are read.
     sequences.fill(-1).set(this.sequences)
@@ -74,7 +74,7 @@ export class ChangeScanner {
     if (!same) this.recordRemoval(number)
     this.sequences[number] = row.sequence
     if (!exists) return
-    const o = number * WORDS
+    const o = number * WORDS_PER_TORRENT
     const values = [
       row.seeders,
       row.leechers,
@@ -92,7 +92,7 @@ export class ChangeScanner {
    * since.
    */
   isSameTorrent({ hash }: SwarmRow, number: number): boolean {
-    for (let i = 0; i < 5; i++) if (this.lastValues[number * WORDS + i] !== hash[i]) return false
+    for (let i = 0; i < 5; i++) if (this.lastValues[number * WORDS_PER_TORRENT + i] !== hash[i]) return false
     return true
   }
 
@@ -114,7 +114,7 @@ export class ChangeScanner {
     if (this.changedInScan[number] === 0) return
     this.changedInScan[number] = 0
     this.sequences[number] = -1
-    const from = number * WORDS
+    const from = number * WORDS_PER_TORRENT
     const hash = new Uint8Array(this.lastValues.slice(from, from + 5).buffer)
     this.removals.push({ number, hash })
     this.removalCount++

@@ -12,22 +12,24 @@ export type Order = 'size' | 'seeders' | 'leechers' | 'name' | 'age'
 export type ListQuery = { readonly order: Order; readonly reverse: boolean; readonly filter: string }
 
 /** Sort keys that place unpublished swarms last. */
-const LAST = 0xffffffff
-const LAST_NAME = '\u{10ffff}'
+const UNPUBLISHED_NUMERIC_KEY = 0xffffffff
+const UNPUBLISHED_NAME_KEY = '\u{10ffff}'
 
 /** Returns a swarm's sort key. Smaller keys come first unless the order is reversed. */
-export function keyOf(row: SwarmRow, order: Order): number | string {
+export function sortKeyOf(row: SwarmRow, order: Order): number | string {
   switch (order) {
     case 'size':
-      return LAST - row.seeders - row.leechers
+      return UNPUBLISHED_NUMERIC_KEY - row.seeders - row.leechers
     case 'seeders':
-      return LAST - row.seeders
+      return UNPUBLISHED_NUMERIC_KEY - row.seeders
     case 'leechers':
-      return LAST - row.leechers
+      return UNPUBLISHED_NUMERIC_KEY - row.leechers
     case 'age':
-      return row.published ? LAST - 1 - (row.publication[1]! >>> 0) : LAST
+      return row.published
+        ? UNPUBLISHED_NUMERIC_KEY - 1 - (row.publication[1]! >>> 0)
+        : UNPUBLISHED_NUMERIC_KEY
     case 'name':
-      return row.published ? decodeName(row.publication).toLowerCase() : LAST_NAME
+      return row.published ? decodeName(row.publication).toLowerCase() : UNPUBLISHED_NAME_KEY
   }
 }
 
@@ -40,7 +42,8 @@ export function sortSwarms(
   query: ListQuery,
   wasShown: ShownPredicate = () => false,
 ): SortedSwarms {
-  const result = query.order === 'name' ? byName(store, query, wasShown) : byNumber(store, query, wasShown)
+  const result =
+    query.order === 'name' ? sortByName(store, query, wasShown) : sortByNumericKey(store, query, wasShown)
   if (query.reverse) result.numbers.reverse()
   return result
 }
@@ -59,7 +62,7 @@ function forEachMatch(
 }
 
 /** Packs each key and number into 64 bits, so that a typed array can sort them without a comparator. */
-function byNumber(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
+function sortByNumericKey(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
   let words = new Uint32Array(2 * 1024)
   let count = 0
   forEachMatch(store, query, (row, number) => {
@@ -69,7 +72,7 @@ function byNumber(store: Store, query: ListQuery, wasShown: ShownPredicate): Sor
       words = more
     }
     words[2 * count] = number
-    words[2 * count + 1] = keyOf(row, query.order) as number
+    words[2 * count + 1] = sortKeyOf(row, query.order) as number
     count++
   })
   new BigUint64Array(words.buffer, 0, count).sort()
@@ -82,9 +85,9 @@ function byNumber(store: Store, query: ListQuery, wasShown: ShownPredicate): Sor
   return { numbers, at }
 }
 
-function byName(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
+function sortByName(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
   const all: { readonly name: string; readonly number: number }[] = []
-  forEachMatch(store, query, (row, number) => all.push({ name: keyOf(row, 'name') as string, number }))
+  forEachMatch(store, query, (row, number) => all.push({ name: sortKeyOf(row, 'name') as string, number }))
   all.sort((a, b) => (a.name < b.name ? -1 : a.name > b.name ? 1 : a.number - b.number))
   const at = all.filter(({ name, number }) => wasShown(name, number)).length
   return { numbers: Uint32Array.from(all, ({ number }) => number), at }

@@ -6,11 +6,19 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import type { ListQuery, Order } from './order.ts'
 import { InvalidPageTokenError, Paginator } from './pages.ts'
-import { hashOf, hexOf, rowText, type Swarm, step, SwarmModel, applySteps } from './swarm-model.case.ts'
+import {
+  applySteps,
+  formatSwarmRow,
+  hashOf,
+  hexOf,
+  type Swarm,
+  SwarmModel,
+  stepArbitrary,
+} from './swarm-model.case.ts'
 
-const RUNS = { numRuns: 30 }
+const PROPERTY_TEST_OPTIONS = { numRuns: 30 }
 
-const KEYS: { readonly [order in Order]: (swarm: Swarm) => number | string } = {
+const SORT_KEYS: { readonly [order in Order]: (swarm: Swarm) => number | string } = {
   size: ({ seeders, leechers }) => -seeders.size - leechers.size,
   seeders: ({ seeders }) => -seeders.size,
   leechers: ({ leechers }) => -leechers.size,
@@ -19,12 +27,15 @@ const KEYS: { readonly [order in Order]: (swarm: Swarm) => number | string } = {
 }
 
 /** Returns the expected rows with their sort keys. The order of rows with equal keys is unspecified. */
-function expected({ swarms }: SwarmModel, { order, filter }: ListQuery): { key: number | string; row: string }[] {
+function expected(
+  { swarms }: SwarmModel,
+  { order, filter }: ListQuery,
+): { key: number | string; row: string }[] {
   const text = filter.toLowerCase()
   return [...swarms]
     .filter(([n, { name }]) => hexOf(hashOf(n)).startsWith(text) || name?.toLowerCase().includes(text))
     .map(([n, swarm]) => ({
-      key: KEYS[order](swarm),
+      key: SORT_KEYS[order](swarm),
       row: `${hexOf(hashOf(n))} ${swarm.seeders.size} ${swarm.leechers.size} ${swarm.name}`,
     }))
 }
@@ -38,7 +49,7 @@ const query = fc.record({
 test('the concatenated pages match the reference model in content and order', () => {
   fc.assert(
     fc.property(
-      fc.array(step, { maxLength: 80 }),
+      fc.array(stepArbitrary, { maxLength: 80 }),
       query,
       fc.integer({ min: 1, max: 7 }),
       (steps, query, size) => {
@@ -48,7 +59,7 @@ test('the concatenated pages match the reference model in content and order', ()
         const rows: string[] = []
         let token = ''
         do {
-          const { rows: more, next, total } = pages.page(query, size, token, rowText)
+          const { rows: more, next, total } = pages.page(query, size, token, formatSwarmRow)
           rows.push(...more)
           assert.equal(total, expected(model, query).length)
           assert.ok(next === '' || more.length === size)
@@ -61,15 +72,15 @@ test('the concatenated pages match the reference model in content and order', ()
         assert.deepEqual(keys, query.reverse ? sorted.reverse() : sorted)
       },
     ),
-    RUNS,
+    PROPERTY_TEST_OPTIONS,
   )
 })
 
 test('a swarm that exists throughout appears exactly once despite concurrent changes', () => {
   fc.assert(
     fc.property(
-      fc.array(step, { maxLength: 60 }),
-      fc.array(fc.array(step, { maxLength: 6 }), { minLength: 30, maxLength: 30 }),
+      fc.array(stepArbitrary, { maxLength: 60 }),
+      fc.array(fc.array(stepArbitrary, { maxLength: 6 }), { minLength: 30, maxLength: 30 }),
       query,
       (steps, between, query) => {
         const model = new SwarmModel()
@@ -80,7 +91,7 @@ test('a swarm that exists throughout appears exactly once despite concurrent cha
         const seen: string[] = []
         let token = ''
         for (let n = 0; n === 0 || token !== ''; n++) {
-          const { rows, next } = pages.page(query, 3, token, rowText)
+          const { rows, next } = pages.page(query, 3, token, formatSwarmRow)
           seen.push(...rows.map((row) => row.slice(0, 40)))
           token = next
           if (token === '') break
@@ -94,20 +105,20 @@ test('a swarm that exists throughout appears exactly once despite concurrent cha
         assert.equal(new Set(seen).size, seen.length, 'no swarm is listed twice')
       },
     ),
-    RUNS,
+    PROPERTY_TEST_OPTIONS,
   )
 })
 
 test('a page token can be continued on a different replica', () => {
   fc.assert(
-    fc.property(fc.array(step, { maxLength: 80 }), query, (steps, query) => {
+    fc.property(fc.array(stepArbitrary, { maxLength: 80 }), query, (steps, query) => {
       const model = new SwarmModel()
       applySteps(model, steps)
       const seen = new Set<string>()
       let token = ''
       let n = 0
       do {
-        const { rows, next } = new Paginator(model.store, String(n++)).page(query, 3, token, rowText)
+        const { rows, next } = new Paginator(model.store, String(n++)).page(query, 3, token, formatSwarmRow)
         for (const row of rows) seen.add(row)
         token = next
       } while (token !== '' && n < 100)
@@ -118,32 +129,32 @@ test('a page token can be continued on a different replica', () => {
           .sort(),
       )
     }),
-    RUNS,
+    PROPERTY_TEST_OPTIONS,
   )
 })
 
 test('rejects a malformed page token and one from a different query', () => {
   const model = new SwarmModel()
-  for (let n = 0; n < 5; n++) model.peer(n, 1, 'seeder')
+  for (let n = 0; n < 5; n++) model.announcePeer(n, 1, 'seeder')
   const pages = new Paginator(model.store, 'a')
   const all: ListQuery = { order: 'size', reverse: false, filter: '' }
-  const { next } = pages.page(all, 2, '', rowText)
-  assert.equal(pages.page(all, 2, next, rowText).rows.length, 2)
+  const { next } = pages.page(all, 2, '', formatSwarmRow)
+  assert.equal(pages.page(all, 2, next, formatSwarmRow).rows.length, 2)
   for (const [other, token] of [
     [{ ...all, filter: '0' }, next],
     [{ ...all, reverse: true }, next],
     [all, 'x'],
     [all, Buffer.from('a b c d e').toString('base64url')],
   ] as const)
-    assert.throws(() => pages.page(other, 2, token, rowText), InvalidPageTokenError)
+    assert.throws(() => pages.page(other, 2, token, formatSwarmRow), InvalidPageTokenError)
   // Forge a token with a torrent number beyond any table's capacity.
   const forgedToken = (query: ListQuery): string => {
-    const [mark] = Buffer.from(pages.page(query, 2, '', rowText).next, 'base64url')
+    const [mark] = Buffer.from(pages.page(query, 2, '', formatSwarmRow).next, 'base64url')
       .toString()
       .split(' ')
     return Buffer.from(`${mark} b-1 1 4000000000 1x`).toString('base64url')
   }
   const named: ListQuery = { ...all, order: 'name' }
-  assert.equal(pages.page(named, 2, forgedToken(named), rowText).total, 5)
-  assert.throws(() => pages.page(all, 2, forgedToken(all), rowText), InvalidPageTokenError)
+  assert.equal(pages.page(named, 2, forgedToken(named), formatSwarmRow).total, 5)
+  assert.throws(() => pages.page(all, 2, forgedToken(all), formatSwarmRow), InvalidPageTokenError)
 })

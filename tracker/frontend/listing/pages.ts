@@ -7,10 +7,10 @@ import { SwarmRow } from '../../swarm/queries/row.ts'
 import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
-import { keyOf, type ListQuery, sortSwarms } from './order.ts'
+import { type ListQuery, sortKeyOf, sortSwarms } from './order.ts'
 
 /** Limits of the LRU cache of sorted lists. A list takes four bytes per swarm. */
-const MAX_LISTS = 64
+const MAX_CACHED_LISTS = 64
 const MAX_LIST_BYTES = 64 * 1024 * 1024
 /** Maximum number of characters of the last name that a page token holds. */
 const MAX_KEY_LENGTH = 100
@@ -73,12 +73,12 @@ export class Paginator {
       // The torrent may have been removed, and its number reused.
       if (!row.read(number * TORRENT_RECORD_WORDS) || !filter.matches(row)) continue
       rows.push(convertRow(row))
-      if (rows.length === size) last = { number, ...truncateKey(String(keyOf(row, query.order))) }
+      if (rows.length === size) last = { number, ...truncateKey(String(sortKeyOf(row, query.order))) }
     }
     if (at >= total) return { rows, next: '', total }
     const list = cursor !== null && cached !== undefined ? cursor.list : `${this.name}-${++this.listCount}`
     this.cacheList(list, numbers)
-    return { rows, next: tokenOf({ list, at, ...last }, queryHash), total }
+    return { rows, next: encodePageToken({ list, at, ...last }, queryHash), total }
   }
 
   /** Restores a name that was truncated in the token, if its torrent still has that name. */
@@ -86,7 +86,7 @@ export class Paginator {
     const { row } = this
     if (cursor.isTruncated && order !== 'name') throw new InvalidPageTokenError()
     if (!cursor.isTruncated || !row.read(cursor.number * TORRENT_RECORD_WORDS)) return cursor
-    const key = String(keyOf(row, order))
+    const key = String(sortKeyOf(row, order))
     return key.startsWith(cursor.key) ? { ...cursor, key, isTruncated: false } : cursor
   }
 
@@ -97,7 +97,7 @@ export class Paginator {
     let bytes = 0
     for (const { byteLength } of lists.values()) bytes += byteLength
     for (const [oldest, { byteLength }] of lists) {
-      if (lists.size === 1 || (lists.size <= MAX_LISTS && bytes <= MAX_LIST_BYTES)) break
+      if (lists.size === 1 || (lists.size <= MAX_CACHED_LISTS && bytes <= MAX_LIST_BYTES)) break
       lists.delete(oldest)
       bytes -= byteLength
     }
@@ -131,7 +131,7 @@ const queryHashOf = ({ order, reverse, filter }: ListQuery): string =>
     .digest('base64url')
     .slice(0, 8)
 
-const tokenOf = ({ list, at, number, key, isTruncated }: Cursor, queryHash: string): string =>
+const encodePageToken = ({ list, at, number, key, isTruncated }: Cursor, queryHash: string): string =>
   Buffer.from(`${queryHash} ${list} ${at} ${number} ${isTruncated ? 1 : 0}${key}`).toString('base64url')
 
 function parseToken(token: string, queryHash: string): Cursor {

@@ -11,13 +11,13 @@ import {
   type WatchSwarmsResponse,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { publicationRecord } from '../../swarm/table/publications.ts'
-import { hash, until } from '../http/client.case.ts'
+import { hash, waitUntil } from '../http/client.case.ts'
 import type { LocalReplicaOptions } from '../http/local-replica.case.ts'
 import {
   READ_TOKEN_HEADERS,
   RPC_TRANSPORTS,
   rpcErrorOf,
-  service,
+  setUpService,
   WRITE_TOKEN_HEADERS,
 } from '../rpc/service.case.ts'
 import { startListing } from './start.ts'
@@ -25,7 +25,7 @@ import { startListing } from './start.ts'
 async function startService(t: TestContext, transport: string, local: LocalReplicaOptions = {}) {
   const errors: unknown[] = []
   let listing: ReturnType<typeof startListing> | null = null
-  const setup = await service(t, transport, local, { list: (request) => listing!.call(request) })
+  const setup = await setUpService(t, transport, local, { list: (request) => listing!.call(request) })
   listing = startListing(setup.replica.buffers, (error) => errors.push(error))
   t.after(async () => {
     await listing.stop()
@@ -109,8 +109,9 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
   })
 }
 
-const framed = (json: string): Buffer => Buffer.from(`\0\0\0\0${String.fromCharCode(json.length)}${json}`)
-const WATCH_REQUEST = framed('{"periodMs":100}')
+const frameMessage = (json: string): Buffer =>
+  Buffer.from(`\0\0\0\0${String.fromCharCode(json.length)}${json}`)
+const WATCH_REQUEST = frameMessage('{"periodMs":100}')
 
 /** Starts a watch with a raw HTTP/1.1 request. */
 function rawWatch(port: number, payload = WATCH_REQUEST): Socket {
@@ -125,7 +126,7 @@ function rawWatch(port: number, payload = WATCH_REQUEST): Socket {
 test('WatchSwarms accepts info hashes in hexadecimal', async (t) => {
   const { port, publish } = await startService(t, 'gRPC')
   await publish(1, 'found by its digits')
-  const socket = rawWatch(port, framed(`{"infoHashes":["${Buffer.from(hash(1)).toString('hex')}"]}`))
+  const socket = rawWatch(port, frameMessage(`{"infoHashes":["${Buffer.from(hash(1)).toString('hex')}"]}`))
   let text = ''
   for await (const chunk of socket) {
     text += chunk
@@ -139,7 +140,7 @@ test('an idle stream ends when the client closes its side', async (t) => {
   const socket = rawWatch(port)
   await once(socket, 'data')
   socket.end()
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const stream = session.request({
     ':method': 'POST',
@@ -152,7 +153,7 @@ test('an idle stream ends when the client closes its side', async (t) => {
   stream.end(WATCH_REQUEST)
   await once(stream, 'data')
   session.destroy()
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
 })
 
 test('streams are limited per address, and a closed stream frees its slot immediately', async (t) => {
@@ -169,7 +170,7 @@ test('streams are limited per address, and a closed stream frees its slot immedi
   )
   assert.equal((await begin(2)).value?.reset, true)
   abort.abort()
-  await until(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
   const again = new AbortController()
   const stream = client.watchSwarms(
     {},

@@ -13,9 +13,9 @@ import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
 /** Maximum number of concurrent calls, including streams. Further calls get Unavailable. */
 const MAX_CALLS = 128
 /** Time allowed for streams to end gracefully. */
-const FINISH_MS = 1000
+const FINISH_TIMEOUT_MS = 1000
 /** Heap limits in MiB. Sorting a million names takes about 200 MiB. */
-const HEAP = { maxYoungGenerationSizeMb: 16, maxOldGenerationSizeMb: 1024 }
+const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 16, maxOldGenerationSizeMb: 1024 }
 
 export type Listing = {
   /** Handles a ListSwarms or WatchSwarms call. Never rejects. */
@@ -30,7 +30,7 @@ export function startListing(store: StoreBuffers, onEnd: (error: unknown) => voi
   return new ListingThread(store, onEnd)
 }
 
-type Running = { readonly worker: Worker; readonly ended: Promise<void> }
+type RunningWorker = { readonly worker: Worker; readonly ended: Promise<void> }
 type EventCallback = (event: ListingEvent | null) => void
 type ChunkEvent = Extract<ListingEvent, { kind: 'chunk' }>
 
@@ -42,9 +42,9 @@ class ListingThread implements Listing {
    * client disconnects.
    */
   private readonly pending = new Map<number, EventCallback>()
-  private running: Running | null = null
+  private running: RunningWorker | null = null
   private stopped = false
-  private count = 0
+  private callCount = 0
 
   constructor(store: StoreBuffers, onEnd: (error: unknown) => void) {
     this.store = store
@@ -57,7 +57,7 @@ class ListingThread implements Listing {
       return errorCallResponse(503, 'unavailable', 'too many concurrent listing requests; try again')
     this.running ??= this.spawn()
     const { worker } = this.running
-    const id = ++this.count
+    const id = ++this.callCount
     const onDisconnect = (): void => {
       worker.postMessage({ kind: 'disconnected', id } satisfies ListingCommand)
       this.pending.get(id)?.(null)
@@ -111,9 +111,9 @@ class ListingThread implements Listing {
     }
   }
 
-  private spawn(): Running {
+  private spawn(): RunningWorker {
     const workerData: ListingData = { store: this.store }
-    const options = { workerData, name: 'listing', resourceLimits: HEAP }
+    const options = { workerData, name: 'listing', resourceLimits: WORKER_HEAP_LIMITS }
     const worker = new Worker(new URL('./thread.ts', import.meta.url), options)
     worker.on('message', (event: ListingEvent) => this.pending.get(event.id)?.(event))
     const ended = new Promise<void>((resolve) => {
@@ -130,8 +130,8 @@ class ListingThread implements Listing {
   async finish(): Promise<void> {
     this.stopped = true
     this.running?.worker.postMessage({ kind: 'finish' } satisfies ListingCommand)
-    for (const until = monotonicMs() + FINISH_MS; this.pending.size > 0 && monotonicMs() < until; )
-      await sleep(FINISH_MS / 100)
+    for (const until = monotonicMs() + FINISH_TIMEOUT_MS; this.pending.size > 0 && monotonicMs() < until; )
+      await sleep(FINISH_TIMEOUT_MS / 100)
   }
 
   async stop(): Promise<void> {

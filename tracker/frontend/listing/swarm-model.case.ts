@@ -19,7 +19,7 @@ export type Swarm = { seeders: Set<number>; leechers: Set<number>; name: string 
 export class SwarmModel {
   readonly store = new Store(allocate(LIMITS, true))
   readonly swarms = new Map<number, Swarm>()
-  private readonly apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
+  private readonly applier = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
   private readonly writer = new BatchWriter(4096)
   private batches = 0
   private timeMs = 1000
@@ -33,15 +33,15 @@ export class SwarmModel {
       limits: LIMITS,
       settings,
     }
-    this.apply.apply(bootstrapEntry({ ...bootstrap, level: 3 }))
+    this.applier.apply(bootstrapEntry({ ...bootstrap, level: 3 }))
   }
 
-  private batch(fill: (writer: BatchWriter) => void): void {
+  private applyBatch(fill: (writer: BatchWriter) => void): void {
     const { writer } = this
     writer.begin(7, 1, ++this.batches)
     fill(writer)
     this.timeMs += 1000
-    this.apply.apply(batchEntry(this.timeMs, [writer.bytes()]))
+    this.applier.apply(batchEntry(this.timeMs, [writer.bytes()]))
   }
 
   private swarm(n: number): Swarm {
@@ -50,12 +50,12 @@ export class SwarmModel {
     return swarm
   }
 
-  peer(n: number, port: number, kind: 'seeder' | 'leecher' | 'gone'): void {
+  announcePeer(n: number, port: number, kind: 'seeder' | 'leecher' | 'gone'): void {
     const words = new Int32Array(24)
     words[0] = (kind === 'gone' ? LEAVE : kind === 'seeder' ? PUT | SEEDER : PUT) | ((port + 1) << 16)
     words[1] = 0x0a000001
     words.set(new Int32Array(hashOf(n).buffer), 5)
-    this.batch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
+    this.applyBatch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
     if (kind === 'gone' && !this.swarms.has(n)) return
     const swarm = this.swarm(n)
     const completes = kind === 'seeder' && swarm.leechers.has(port)
@@ -68,16 +68,16 @@ export class SwarmModel {
   }
   private readonly completed = new Set<number>()
 
-  browser(n: number, peerId: Uint8Array): void {
+  addWebPeer(n: number, peerId: Uint8Array): void {
     const words = new Int32Array(24)
     writeWebChangeRecord(words, PUT, SEEDER, peerId, hashOf(n))
-    this.batch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
+    this.applyBatch((writer) => writer.addChanges(0, { words, at: () => 0 }, 1, 1))
   }
 
   publish(n: number, name: string): void {
     const metadata = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
     const record = publicationRecord(hashOf(n), { name, ...metadata })
-    this.batch((writer) => writer.addPublications(0, [record], 1))
+    this.applyBatch((writer) => writer.addPublications(0, [record], 1))
     Object.assign(this.swarm(n), { name, seconds: Math.floor(this.timeMs / 1000) })
   }
 }
@@ -90,12 +90,12 @@ export const hashOf = (n: number): Uint8Array<ArrayBuffer> =>
 export const hexOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
 
 /** Formats a row for comparison. */
-export const rowText = (row: SwarmRow): string => {
+export const formatSwarmRow = (row: SwarmRow): string => {
   const name = row.published ? decodePublication(row.publication).name : null
   return `${Buffer.from(row.hash.buffer).toString('hex')} ${row.seeders} ${row.leechers} ${name}`
 }
 
-export const step = fc.oneof(
+export const stepArbitrary = fc.oneof(
   fc.record({
     kind: fc.constantFrom('seeder' as const, 'leecher' as const, 'gone' as const),
     n: fc.nat(30),
@@ -116,9 +116,9 @@ export const step = fc.oneof(
     ),
   }),
 )
-export type Step = typeof step extends fc.Arbitrary<infer T> ? T : never
+export type Step = typeof stepArbitrary extends fc.Arbitrary<infer T> ? T : never
 export function applySteps(model: SwarmModel, steps: readonly Step[]): void {
   for (const each of steps)
     if (each.kind === 'publish') model.publish(each.n, each.name)
-    else model.peer(each.n, each.port, each.kind)
+    else model.announcePeer(each.n, each.port, each.kind)
 }

@@ -17,7 +17,7 @@ type Stream = AsyncIterator<Uint8Array<ArrayBuffer>>
 /** State of a call in progress. */
 type Call = { readonly abortController: AbortController; stream: Stream | null; trailer: Headers | null }
 
-const CLIENT = createContextKey('')
+const CLIENT_CONTEXT_KEY = createContextKey('')
 const store = new Store((workerData as ListingData).store)
 const pages = new Paginator(store, randomBytes(6).toString('hex'))
 const watchers = new Watchers(store)
@@ -25,7 +25,7 @@ const calls = new Map<number, Call>()
 const service = new RpcDispatcher((router) => {
   router.rpc(Tracker.method.listSwarms, (request) => listSwarms(store, pages, request))
   router.rpc(Tracker.method.watchSwarms, (request, { signal, values }) =>
-    watchers.watch(request, values.get(CLIENT), signal),
+    watchers.watch(request, values.get(CLIENT_CONTEXT_KEY), signal),
   )
 })
 
@@ -36,7 +36,7 @@ async function handleCall({
 }: Extract<ListingCommand, { kind: 'call' }>): Promise<void> {
   const call: Call = { abortController: new AbortController(), stream: null, trailer: null }
   calls.set(id, call)
-  const context = createContextValues().set(CLIENT, client)
+  const context = createContextValues().set(CLIENT_CONTEXT_KEY, client)
   const callRequest = { ...request, client: null, signal: call.abortController.signal }
   const { status, header, body, trailer } = await service.handle(callRequest, context)
   const unaryBody = body instanceof Uint8Array ? body : null
@@ -49,7 +49,7 @@ async function handleCall({
   post({ kind: 'response', id, status, header: [...header], body: unaryBody, trailer: fieldsOf(trailer) })
 }
 
-async function next(id: number): Promise<void> {
+async function sendNextChunk(id: number): Promise<void> {
   const call = calls.get(id)
   if (call === undefined || call.stream === null) return
   const { value, done } = await call.stream.next()
@@ -58,7 +58,7 @@ async function next(id: number): Promise<void> {
   post({ kind: 'chunk', id, bytes: done === true ? null : value, trailer })
 }
 
-function cancel(id: number): void {
+function cancelCall(id: number): void {
   const call = calls.get(id)
   calls.delete(id)
   call?.abortController.abort()
@@ -73,11 +73,11 @@ function post(event: ListingEvent): void {
 
 parentPort!.on('message', (command: ListingCommand) => {
   if (command.kind === 'call') void handleCall(command)
-  else if (command.kind === 'next') void next(command.id)
-  else if (command.kind === 'disconnected') cancel(command.id)
+  else if (command.kind === 'next') void sendNextChunk(command.id)
+  else if (command.kind === 'disconnected') cancelCall(command.id)
   else if (command.kind === 'finish') watchers.finish()
   else {
-    for (const id of calls.keys()) cancel(id)
+    for (const id of calls.keys()) cancelCall(id)
     parentPort!.close()
   }
 })

@@ -5,11 +5,11 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { ChangeScanner } from './changes.ts'
 import { SwarmFilter } from './filter.ts'
+import { applySteps, formatSwarmRow, hashOf, hexOf, SwarmModel, stepArbitrary } from './swarm-model.case.ts'
 import { AllSwarmsWatch, SelectedSwarmsWatch, type WatchUpdate } from './watch.ts'
-import { hashOf, hexOf, rowText, step, SwarmModel, applySteps } from './swarm-model.case.ts'
 
-const RUNS = { numRuns: 60 }
-const ALL = { from: 0, limit: 0 }
+const PROPERTY_TEST_OPTIONS = { numRuns: 60 }
+const ALL_PEERS = { from: 0, limit: 0 }
 
 /** Reference client that accumulates messages into rows by info hash. */
 class Client {
@@ -20,7 +20,8 @@ class Client {
     if (update === null) return
     this.messages++
     if (update.reset) this.rows.clear()
-    for (const hash of update.gone) assert.ok(this.rows.delete(hexOf(hash)), 'a removal names a swarm that the client knows')
+    for (const hash of update.gone)
+      assert.ok(this.rows.delete(hexOf(hash)), 'a removal names a swarm that the client knows')
     for (const row of update.swarms) this.rows.set(row.slice(0, 40), row)
   }
 }
@@ -29,14 +30,18 @@ const rowOf = (model: SwarmModel, n: number): string => {
   const { seeders, leechers, name } = model.swarms.get(n)!
   return `${hexOf(hashOf(n))} ${seeders.size} ${leechers.size} ${name}`
 }
-const expected = (model: SwarmModel, matches: (n: number) => boolean): string[] =>
+const expectedRows = (model: SwarmModel, matches: (n: number) => boolean): string[] =>
   [...model.swarms.keys()]
     .filter(matches)
     .map((n) => rowOf(model, n))
     .sort()
 
 const rounds = fc.array(
-  fc.record({ steps: fc.array(step, { maxLength: 12 }), listens: fc.boolean(), looks: fc.boolean() }),
+  fc.record({
+    steps: fc.array(stepArbitrary, { maxLength: 12 }),
+    listens: fc.boolean(),
+    looks: fc.boolean(),
+  }),
   {
     maxLength: 12,
   },
@@ -48,7 +53,7 @@ test('a watcher of all swarms, with or without a filter, converges to the table'
       const model = new SwarmModel()
       const changes = new ChangeScanner(model.store)
       changes.scan()
-      const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(text), rowText)
+      const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(text), formatSwarmRow)
       const client = new Client()
       const matches = (n: number) => {
         const name = model.swarms.get(n)!.name?.toLowerCase()
@@ -66,13 +71,13 @@ test('a watcher of all swarms, with or without a filter, converges to the table'
         changes.scan()
         client.apply(watch.nextUpdate())
       }
-      assert.deepEqual([...client.rows.values()].sort(), expected(model, matches))
+      assert.deepEqual([...client.rows.values()].sort(), expectedRows(model, matches))
       const { messages } = client
       changes.scan()
       client.apply(watch.nextUpdate())
       assert.equal(client.messages, messages, 'no message is sent without a change')
     }),
-    RUNS,
+    PROPERTY_TEST_OPTIONS,
   )
 })
 
@@ -82,11 +87,11 @@ test('a watcher that saw a seeder between two scans is told when it leaves', () 
   const client = new Client()
   model.publish(1, 'Ubuntu')
   changes.scan()
-  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), rowText)
-  model.peer(1, 1, 'seeder')
+  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), formatSwarmRow)
+  model.announcePeer(1, 1, 'seeder')
   client.apply(watch.nextUpdate())
   assert.deepEqual([...client.rows.values()], [`${hexOf(hashOf(1))} 1 0 Ubuntu`])
-  model.peer(1, 1, 'gone')
+  model.announcePeer(1, 1, 'gone')
   changes.scan()
   client.apply(watch.nextUpdate())
   assert.deepEqual([...client.rows.values()], [`${hexOf(hashOf(1))} 0 0 Ubuntu`])
@@ -97,7 +102,7 @@ test('a watcher of specific swarms converges to those swarms and their peers', (
     fc.property(rounds, (all) => {
       const model = new SwarmModel()
       const wanted = [1, 2, 3, 29]
-      const watch = new SelectedSwarmsWatch(model.store, wanted.map(hashOf), ALL, rowText)
+      const watch = new SelectedSwarmsWatch(model.store, wanted.map(hashOf), ALL_PEERS, formatSwarmRow)
       const client = new Client()
       const peers = new Map<string, string[]>()
       const receiveUpdate = () => {
@@ -116,7 +121,7 @@ test('a watcher of specific swarms converges to those swarms and their peers', (
       receiveUpdate()
       assert.deepEqual(
         [...client.rows.values()].sort(),
-        expected(model, (n) => wanted.includes(n)),
+        expectedRows(model, (n) => wanted.includes(n)),
       )
       for (const n of wanted.filter((n) => model.swarms.has(n))) {
         const { seeders, leechers } = model.swarms.get(n)!
@@ -128,15 +133,16 @@ test('a watcher of specific swarms converges to those swarms and their peers', (
       }
       assert.equal(watch.nextUpdate(), null)
     }),
-    RUNS,
+    PROPERTY_TEST_OPTIONS,
   )
 })
 
 test('WebTorrent peers are listed by peer ID', () => {
   const model = new SwarmModel()
-  model.peer(1, 1, 'leecher')
-  model.browser(1, Buffer.from('-WW0210-000000000042'))
-  const [swarm] = new SelectedSwarmsWatch(model.store, [hashOf(1)], ALL, rowText).nextUpdate()!.peers
+  model.announcePeer(1, 1, 'leecher')
+  model.addWebPeer(1, Buffer.from('-WW0210-000000000042'))
+  const [swarm] = new SelectedSwarmsWatch(model.store, [hashOf(1)], ALL_PEERS, formatSwarmRow).nextUpdate()!
+    .peers
   const found = swarm!.peers.map(({ kind, bytes, seeder }) => [
     kind,
     Buffer.from(bytes).toString('latin1'),
@@ -148,9 +154,14 @@ test('WebTorrent peers are listed by peer ID', () => {
 
 test('peers are paginated, with a count of those not on the page', () => {
   const model = new SwarmModel()
-  for (let port = 1; port <= 5; port++) model.peer(1, port, 'leecher')
+  for (let port = 1; port <= 5; port++) model.announcePeer(1, port, 'leecher')
   const page = (from: number, limit: number) => {
-    const [swarm] = new SelectedSwarmsWatch(model.store, [hashOf(1)], { from, limit }, rowText).nextUpdate()!.peers
+    const [swarm] = new SelectedSwarmsWatch(
+      model.store,
+      [hashOf(1)],
+      { from, limit },
+      formatSwarmRow,
+    ).nextUpdate()!.peers
     return { ports: swarm!.peers.map(({ bytes }) => Buffer.from(bytes).toString('hex')), more: swarm!.more }
   }
   const pages = [page(0, 2), page(2, 2), page(4, 2), page(6, 2)]
@@ -170,13 +181,13 @@ test('a swarm that is briefly absent when a message is built is sent later', () 
   const model = new SwarmModel()
   const changes = new ChangeScanner(model.store)
   changes.scan()
-  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), rowText)
+  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), formatSwarmRow)
   assert.equal(watch.nextUpdate()!.reset, true)
-  model.peer(1, 1, 'seeder')
+  model.announcePeer(1, 1, 'seeder')
   changes.scan()
-  model.peer(1, 1, 'gone')
+  model.announcePeer(1, 1, 'gone')
   assert.equal(watch.nextUpdate(), null)
-  model.peer(1, 1, 'seeder')
+  model.announcePeer(1, 1, 'seeder')
   changes.scan()
   assert.deepEqual(watch.nextUpdate()?.swarms, [rowOf(model, 1)])
 })
@@ -184,12 +195,12 @@ test('a swarm that is briefly absent when a message is built is sent later', () 
 test('large updates are split into messages, and a watcher that missed too many removals is reset', () => {
   const model = new SwarmModel()
   const many = (kind: 'seeder' | 'gone', count: number): void => {
-    for (let n = 0; n < count; n++) model.peer(n, 1, kind)
+    for (let n = 0; n < count; n++) model.announcePeer(n, 1, kind)
   }
   many('seeder', 2500)
   const changes = new ChangeScanner(model.store, 1000)
   changes.scan()
-  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), rowText)
+  const watch = new AllSwarmsWatch(model.store, changes, new SwarmFilter(''), formatSwarmRow)
   const client = new Client()
   const first = [watch.nextUpdate()!, watch.nextUpdate()!, watch.nextUpdate()!]
   assert.deepEqual(

@@ -42,14 +42,14 @@ export class AllSwarmsWatch<T> implements Watch<T> {
   private readonly convertRow: RowConverter<T>
   private readonly row: SwarmRow
   /** Bitmap of the torrents that were sent to the client, by number. */
-  private sent = new Uint8Array(0)
+  private sentBitmap = new Uint8Array(0)
   /** Changes up to this scan have been sent. */
   private sentThroughScan = 0
   /** The removal count when removals were last sent. */
-  private gone = 0
+  private sentRemovalCount = 0
   /** Progress of an update that spans several messages: the scan it covers, and the next torrent number. */
   private pendingScan = 0
-  private next = 0
+  private nextTorrentNumber = 0
 
   /** `changes` must have scanned the table at least once. */
   constructor(store: Store, changes: ChangeScanner, filter: SwarmFilter, convertRow: RowConverter<T>) {
@@ -61,23 +61,23 @@ export class AllSwarmsWatch<T> implements Watch<T> {
 
   nextUpdate(): WatchUpdate<T> | null {
     const { changes } = this
-    const removed = changes.removalsSince(this.gone)
+    const removed = changes.removalsSince(this.sentRemovalCount)
     const reset = this.pendingScan === 0 || removed === null
-    const continuing = this.next > 0
+    const continuing = this.nextTorrentNumber > 0
     if (reset) {
-      this.sent = new Uint8Array(0)
+      this.sentBitmap = new Uint8Array(0)
       this.sentThroughScan = 0
-      this.next = 0
+      this.nextTorrentNumber = 0
     }
     const gone = reset ? [] : this.takeRemovals(removed)
-    this.gone = changes.removalCount
-    if (this.next === 0) this.pendingScan = changes.scanCount
+    this.sentRemovalCount = changes.removalCount
+    if (this.nextTorrentNumber === 0) this.pendingScan = changes.scanCount
     this.growBitmap()
     const swarms = this.collectChanged(gone)
-    const more = this.next < changes.top
+    const more = this.nextTorrentNumber < changes.top
     if (!more) {
       this.sentThroughScan = this.pendingScan
-      this.next = 0
+      this.nextTorrentNumber = 0
     }
     if (!reset && !continuing && !more && swarms.length + gone.length === 0) return null
     return { reset, more, swarms, gone, peers: [] }
@@ -85,10 +85,10 @@ export class AllSwarmsWatch<T> implements Watch<T> {
 
   private growBitmap(): void {
     const bytes = (this.changes.top + 7) >>> 3
-    if (bytes <= this.sent.length) return
+    if (bytes <= this.sentBitmap.length) return
     const sent = new Uint8Array(bytes * 2)
-    sent.set(this.sent)
-    this.sent = sent
+    sent.set(this.sentBitmap)
+    this.sentBitmap = sent
   }
 
   private takeRemovals(removed: readonly Removal[]): Hash[] {
@@ -100,8 +100,8 @@ export class AllSwarmsWatch<T> implements Watch<T> {
   /** Clears a torrent's bit. Returns false if it had not been sent to the client. */
   private unmarkSent(number: number): boolean {
     const bit = 1 << (number & 7)
-    if ((this.sent[number >>> 3]! & bit) === 0) return false
-    this.sent[number >>> 3]! &= ~bit
+    if ((this.sentBitmap[number >>> 3]! & bit) === 0) return false
+    this.sentBitmap[number >>> 3]! &= ~bit
     return true
   }
 
@@ -113,19 +113,19 @@ export class AllSwarmsWatch<T> implements Watch<T> {
     const { changes, row, sentThroughScan } = this
     const { changedInScan, top } = changes
     const swarms: T[] = []
-    let number = this.next
+    let number = this.nextTorrentNumber
     for (; number < top && swarms.length < MAX_SWARMS_PER_MESSAGE; number++) {
       if (changedInScan[number]! <= sentThroughScan) continue
       // If the table changed since the last scan, defer the torrent to the next one.
       if (!row.read(number * TORRENT_RECORD_WORDS) || !changes.isSameTorrent(row, number))
         changes.markForNextScan(number)
       else if (this.filter.matches(row)) {
-        this.sent[number >>> 3]! |= 1 << (number & 7)
+        this.sentBitmap[number >>> 3]! |= 1 << (number & 7)
         swarms.push(this.convertRow(row))
         if (!changes.isUnchanged(row, number)) changes.markForNextScan(number)
       } else if (this.unmarkSent(number)) gone.push(hashOf(row))
     }
-    this.next = number
+    this.nextTorrentNumber = number
     return swarms
   }
 }

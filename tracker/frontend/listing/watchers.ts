@@ -23,9 +23,9 @@ import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch, type WatchUpdate } fro
 const MAX_STREAMS = 64
 const MAX_STREAMS_PER_ADDRESS = 16
 /** Lifetime of a stream. The client then opens a new one. */
-const STREAM_MS = 3_600_000
+const STREAM_LIFETIME_MS = 3_600_000
 /** Default and minimum interval between messages. */
-const PERIOD_MS = 1000
+const DEFAULT_PERIOD_MS = 1000
 const MIN_PERIOD_MS = 100
 /** An empty keepalive message is sent after this long without one, to detect dead connections. */
 const KEEPALIVE_MS = 15_000
@@ -38,11 +38,11 @@ type Message = MessageInitShape<typeof WatchSwarmsResponseSchema>
 export class Watchers {
   private readonly store: Store
   /** Number of open streams by client. */
-  private readonly clients = new Map<string, number>()
-  private count = 0
+  private readonly streamsByAddress = new Map<string, number>()
+  private streamCount = 0
   /** Null while no stream watches all swarms. */
   private changes: ChangeScanner | null = null
-  private watchAll = 0
+  private allSwarmsWatchCount = 0
   private nextScanMs = 0
   private readonly shutdown = new AbortController()
 
@@ -55,29 +55,29 @@ export class Watchers {
    * limit is reached.
    */
   async *watch(request: WatchSwarmsRequest, client: string, signal: AbortSignal): AsyncGenerator<Message> {
-    const { clients } = this
-    const clientStreams = clients.get(client) ?? 0
-    if (this.count >= MAX_STREAMS || clientStreams >= MAX_STREAMS_PER_ADDRESS)
+    const { streamsByAddress } = this
+    const clientStreams = streamsByAddress.get(client) ?? 0
+    if (this.streamCount >= MAX_STREAMS || clientStreams >= MAX_STREAMS_PER_ADDRESS)
       throw new ConnectError(
         `too many watch streams: the limit is ${MAX_STREAMS} in total and ${MAX_STREAMS_PER_ADDRESS} per address`,
         Code.ResourceExhausted,
       )
     const all = request.infoHashes.length === 0
-    this.count++
-    this.watchAll += all ? 1 : 0
-    clients.set(client, clientStreams + 1)
+    this.streamCount++
+    this.allSwarmsWatchCount += all ? 1 : 0
+    streamsByAddress.set(client, clientStreams + 1)
     try {
       const either = AbortSignal.any([signal, this.shutdown.signal])
-      yield* this.stream(this.begin(request), request.periodMs || PERIOD_MS, either)
+      yield* this.stream(this.createWatch(request), request.periodMs || DEFAULT_PERIOD_MS, either)
       // If the deadline passed, end with that error, regardless of which side noticed first.
       signal.throwIfAborted()
     } finally {
-      this.count--
-      this.watchAll -= all ? 1 : 0
-      if (this.watchAll === 0) this.changes = null
-      const left = clients.get(client)! - 1
-      if (left === 0) clients.delete(client)
-      else clients.set(client, left)
+      this.streamCount--
+      this.allSwarmsWatchCount -= all ? 1 : 0
+      if (this.allSwarmsWatchCount === 0) this.changes = null
+      const left = streamsByAddress.get(client)! - 1
+      if (left === 0) streamsByAddress.delete(client)
+      else streamsByAddress.set(client, left)
     }
   }
 
@@ -86,7 +86,7 @@ export class Watchers {
     this.shutdown.abort()
   }
 
-  private begin(request: WatchSwarmsRequest): Watch<Listed> {
+  private createWatch(request: WatchSwarmsRequest): Watch<Listed> {
     const { infoHashes, filter, peersFrom: from, maxPeers: limit } = request
     const peers = request.peers ? { from, limit } : null
     const { store } = this
@@ -112,7 +112,7 @@ export class Watchers {
 
   private async *stream(watch: Watch<Listed>, period: number, signal: AbortSignal): AsyncGenerator<Message> {
     const periodMs = Math.max(MIN_PERIOD_MS, period)
-    const endMs = monotonicMs() + STREAM_MS
+    const endMs = monotonicMs() + STREAM_LIFETIME_MS
     let lastSentMs = monotonicMs()
     for (let dueMs = lastSentMs; dueMs < endMs; ) {
       this.scan()

@@ -24,19 +24,25 @@ export function acceptDeprecatedNames({ handlers }: ConnectRouter): void {
     const { method, requestPath } = original
     const fields = method.input.fields.map(({ jsonName }) => jsonName)
     const handler = fields.some((name) => renamed.includes(name))
-      ? Object.assign((request: UniversalServerRequest) => original(translated(request, fields)), original)
+      ? Object.assign(
+          (request: UniversalServerRequest) => original(translateRequest(request, fields)),
+          original,
+        )
       : original
     handlers[i] = handler
     const old = DEPRECATED_METHODS[method.name]
-    if (old !== undefined) handlers.push(atPath(handler, requestPath.replace(/\w+$/, old)))
+    if (old !== undefined) handlers.push(withRequestPath(handler, requestPath.replace(/\w+$/, old)))
   }
 }
 
-const atPath = (handler: UniversalHandler, requestPath: string): UniversalHandler =>
+const withRequestPath = (handler: UniversalHandler, requestPath: string): UniversalHandler =>
   Object.assign((request: UniversalServerRequest) => handler(request), handler, { requestPath })
 
 /** Returns an uncompressed JSON request with current field names. Returns other requests unchanged. */
-function translated(request: UniversalServerRequest, fields: readonly string[]): UniversalServerRequest {
+function translateRequest(
+  request: UniversalServerRequest,
+  fields: readonly string[],
+): UniversalServerRequest {
   const type = /^application\/(connect\+)?json/i.exec(request.header.get('content-type') ?? '')
   const encoding = request.header.get(type?.[1] ? 'connect-content-encoding' : 'content-encoding')
   if (type === null || (encoding ?? 'identity') !== 'identity') return request

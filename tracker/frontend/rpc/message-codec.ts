@@ -21,7 +21,7 @@ import { addressText, type ClientAddress } from '../http/common/address.ts'
  * The same codes as in the control API. After Unavailable a client can retry. After DeadlineExceeded it
  * should check whether the change took effect.
  */
-const CODES: { readonly [cause in FailureKind]: Code } = {
+const FAILURE_CODES: { readonly [cause in FailureKind]: Code } = {
   invalid: Code.InvalidArgument,
   unauthenticated: Code.Unauthenticated,
   forbidden: Code.PermissionDenied,
@@ -122,7 +122,7 @@ export class MessageCodec implements RequestCodec, Responder {
   }
 
   onFailed(cause: FailureKind, reason: string): void {
-    this.failure = new ConnectError(reason, CODES[cause])
+    this.failure = new ConnectError(reason, FAILURE_CODES[cause])
   }
 
   /** Returns the announce response, or throws the ConnectError that the request failed with. */

@@ -10,13 +10,13 @@ import {
   READ_TOKEN_HEADERS,
   RPC_TRANSPORTS,
   rpcErrorOf,
-  service,
+  setUpService,
   WRITE_TOKEN_HEADERS,
 } from './service.case.ts'
 
 for (const variant of Object.keys(RPC_TRANSPORTS)) {
   test(`${variant}: the first publication wins, a write token replaces it, and the publisher becomes a seeder`, async (t) => {
-    const { publish } = await service(t, variant)
+    const { publish } = await setUpService(t, variant)
     const first = await publish(1, 'A film')
     assert.equal(first.known, false)
     assert.equal(first.externalAddress, '8.8.8.1')
@@ -28,7 +28,7 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
   })
 
   test(`${variant}: rejects unauthorized publishers and reports storage failures`, async (t) => {
-    const { replica, publish } = await service(t, variant)
+    const { replica, publish } = await setUpService(t, variant)
     replica.propose(settingsEntry({ publish: 'token' }))
     assert.match(await rpcErrorOf(publish(1, 'a')), /^Unauthenticated: publishing requires a token/)
     assert.match(
@@ -61,7 +61,7 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
   })
 
   test(`${variant}: fails with an explanation if the cluster version is too old for publications`, async (t) => {
-    const { publish } = await service(t, variant, { clusterVersion: 2 })
+    const { publish } = await setUpService(t, variant, { clusterVersion: 2 })
     assert.match(
       await rpcErrorOf(publish(1, 'a')),
       /^FailedPrecondition: .*cluster version 3, but the cluster is at version 2/,
@@ -69,7 +69,7 @@ for (const variant of Object.keys(RPC_TRANSPORTS)) {
   })
 
   test(`${variant}: rejects empty or overlong names and names with control or bidi characters`, async (t) => {
-    const { publish } = await service(t, variant)
+    const { publish } = await setUpService(t, variant)
     for (const name of ['', 'a\u202eb', 'a\nb', 'a\x7f', '\u2066a', '\u2028', 'é'.repeat(128)])
       assert.match(await rpcErrorOf(publish(1, name)), /^InvalidArgument: name: /, JSON.stringify(name))
     for (const name of ['é'.repeat(127), 'שלום', '👩‍🚀', ' '])

@@ -21,7 +21,7 @@ export const READ_TOKEN_HEADERS = { authorization: 'Bearer reads' }
 export const WRITE_TOKEN_HEADERS = { authorization: 'Bearer writes' }
 type Headers = Record<string, string>
 
-export async function service(
+export async function setUpService(
   t: TestContext,
   transport: string,
   local: LocalReplicaOptions = {},

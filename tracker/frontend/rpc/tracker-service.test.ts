@@ -16,10 +16,10 @@ import {
   announce as byQuery,
   scrape as byScrape,
   hash,
-  raw,
+  sendRaw,
   setUp,
-  statuses,
-  until,
+  statusCodesIn,
+  waitUntil,
 } from '../http/client.case.ts'
 
 const { port, front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'], maxWaiting: 4 })
@@ -38,7 +38,7 @@ type ResponseBody = {
   message: string
 }
 
-async function json(method: string, body: unknown, headers: Record<string, string> = {}) {
+async function postJson(method: string, body: unknown, headers: Record<string, string> = {}) {
   const response = await fetch(`${baseUrl}/skep.tracker.v1.Tracker/${method}`, {
     method: 'POST',
     headers: { 'content-type': 'application/json', ...headers },
@@ -72,8 +72,8 @@ const TRANSPORTS: { readonly [name: string]: Transport } = {
 }
 
 test('JSON: peers find each other with hex or base64 IDs, and a stopped peer is removed', async () => {
-  assert.equal((await json('Announce', announceBody(1))).status, 200)
-  const { answer: response } = await json(
+  assert.equal((await postJson('Announce', announceBody(1))).status, 200)
+  const { answer: response } = await postJson(
     'Announce',
     announceBody(2, { infoHash: base64(hash(1)), peerId: hex(hash(66)), leftBytes: 0 }),
   )
@@ -82,11 +82,11 @@ test('JSON: peers find each other with hex or base64 IDs, and a stopped peer is 
   assert.equal(response.leechers, 1)
   assert.equal(response.externalAddress, '127.0.0.1')
   assert.ok(response.intervalSeconds > 0)
-  const done = await json('Announce', announceBody(1, { event: 'EVENT_COMPLETED', leftBytes: '0' }))
+  const done = await postJson('Announce', announceBody(1, { event: 'EVENT_COMPLETED', leftBytes: '0' }))
   assert.deepEqual([done.answer.seeders, done.answer.leechers, done.answer.completed], [2, 0, 1])
-  const left = await json('Announce', announceBody(2, { peerId: hex(hash(66)), event: 'stopped' }))
+  const left = await postJson('Announce', announceBody(2, { peerId: hex(hash(66)), event: 'stopped' }))
   assert.equal(left.status, 200)
-  const counts = await json('Scrape', { infoHashes: [hex(hash(1)), base64(hash(99))] })
+  const counts = await postJson('Scrape', { infoHashes: [hex(hash(1)), base64(hash(99))] })
   assert.deepEqual(counts.answer.swarms, [
     { infoHash: base64(hash(1)), seeders: 1, leechers: 0, completed: 1 },
     { infoHash: base64(hash(99)), seeders: 0, leechers: 0, completed: 0 },
@@ -95,7 +95,7 @@ test('JSON: peers find each other with hex or base64 IDs, and a stopped peer is 
 
 test('HTTP announces and RPC announces share one swarm', async () => {
   await byQuery({ port }, 1, { infoHash: hash(2) })
-  const { answer: response } = await json('Announce', announceBody(2, { infoHash: hex(hash(2)) }))
+  const { answer: response } = await postJson('Announce', announceBody(2, { infoHash: hex(hash(2)) }))
   assert.deepEqual(response.peers, [{ address: '127.0.0.1', port: 7001 }])
   const reply = await byQuery({ port }, 1, { infoHash: hash(2) })
   assert.deepEqual(
@@ -157,7 +157,7 @@ const INVALID_REQUESTS: readonly (readonly [string, string, unknown, RegExp])[] 
 for (const [name, method, body, pattern] of INVALID_REQUESTS)
   test(`rejects with invalid_argument and stores nothing: ${name}`, async () => {
     const before = front.counters().responses
-    const { status, answer: response } = await json(method, body)
+    const { status, answer: response } = await postJson(method, body)
     assert.equal(status, 400)
     assert.equal(response.code, 'invalid_argument')
     assert.match(response.message, pattern)
@@ -165,12 +165,15 @@ for (const [name, method, body, pattern] of INVALID_REQUESTS)
   })
 
 test('accepts 256 info_hashes in one scrape', async () => {
-  const { answer: response } = await json('Scrape', { infoHashes: Array(256).fill(hex(hash(1))) })
+  const { answer: response } = await postJson('Scrape', { infoHashes: Array(256).fill(hex(hash(1))) })
   assert.equal(response.swarms.length, 256)
 })
 
 test('rejects an oversized request with resource_exhausted over HTTP/1.1 and HTTP/2', async () => {
-  const { status, answer: response } = await json('Announce', announceBody(1, { peerId: 'A'.repeat(20_000) }))
+  const { status, answer: response } = await postJson(
+    'Announce',
+    announceBody(1, { peerId: 'A'.repeat(20_000) }),
+  )
   assert.deepEqual([status, response.code], [429, 'resource_exhausted'])
   const client = createClient(Tracker, TRANSPORTS['gRPC over HTTP/2']!)
   const infoHashes = Array(2000).fill(hash(1)) as Uint8Array<ArrayBuffer>[]
@@ -179,10 +182,10 @@ test('rejects an oversized request with resource_exhausted over HTTP/1.1 and HTT
 
 test('returns unavailable for a rejected proposal and deadline_exceeded for an unknown outcome', async () => {
   replica.outcome = REFUSED
-  const refused = await json('Announce', announceBody(3))
+  const refused = await postJson('Announce', announceBody(3))
   assert.deepEqual([refused.status, refused.answer.code], [503, 'unavailable'])
   replica.outcome = UNKNOWN
-  const unknown = await json('Announce', announceBody(3))
+  const unknown = await postJson('Announce', announceBody(3))
   assert.deepEqual([unknown.status, unknown.answer.code], [504, 'deadline_exceeded'])
   replica.outcome = 1
 })
@@ -193,16 +196,16 @@ test('a client deadline ends the call, but the change may still be applied', asy
   const fields = { infoHash: hash(5), peerId: hash(7), port: 7007 }
   await assert.rejects(client.announce(fields, { timeoutMs: 50 }), { code: Code.DeadlineExceeded })
   replica.outcome = 1
-  replica.turn()
-  await until(() => front.counters().pendingNow === 0)
+  replica.runIteration()
+  await waitUntil(() => front.counters().pendingNow === 0)
   const { swarms } = await client.scrape({ infoHashes: [hash(5)] })
   assert.equal(swarms[0]!.leechers, 1)
 })
 
 test('calls wait while there is no leader', async () => {
   replica.control.setLeaseUntil(0)
-  const response = json('Scrape', { infoHashes: [hex(hash(1))] })
-  await until(() => front.counters().waitingNow === 1)
+  const response = postJson('Scrape', { infoHashes: [hex(hash(1))] })
+  await waitUntil(() => front.counters().waitingNow === 1)
   replica.control.setLeaseUntil(Number.POSITIVE_INFINITY)
   assert.equal((await response).status, 200)
 })
@@ -249,8 +252,8 @@ test('responds in order to RPCs and GET requests pipelined on one connection', a
   const head = 'Host: t\r\nContent-Type: application/json\r\n'
   const call = `POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\n${head}Content-Length: ${body.length}\r\n\r\n${body}`
   const page = 'GET /livez HTTP/1.1\r\nHost: t\r\n\r\n'
-  const got = await raw(port, page + call + call + page, 4)
-  assert.deepEqual(statuses(got), [200, 200, 200, 200])
+  const got = await sendRaw(port, page + call + call + page, 4)
+  assert.deepEqual(statusCodesIn(got), [200, 200, 200, 200])
 })
 
 const MALFORMED_REQUESTS: readonly (readonly [string, string, number])[] = [
@@ -281,12 +284,12 @@ const MALFORMED_REQUESTS: readonly (readonly [string, string, number])[] = [
 ]
 for (const [name, rest, status] of MALFORMED_REQUESTS)
   test(`rejects an HTTP/1.1 call and closes the connection: ${name}`, async () => {
-    const got = await raw(port, `POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\nHost: t\r\n${rest}`)
-    assert.deepEqual(statuses(got), [status])
+    const got = await sendRaw(port, `POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\nHost: t\r\n${rest}`)
+    assert.deepEqual(statusCodesIn(got), [status])
   })
 
 test('returns unimplemented for an unknown method and 405 for GET', async () => {
-  assert.equal((await json('Nothing', {})).answer.code, 'unimplemented')
+  assert.equal((await postJson('Nothing', {})).answer.code, 'unimplemented')
   const { status } = await fetch(`${baseUrl}/skep.tracker.v1.Tracker/Announce`)
   assert.equal(status, 405)
 })
@@ -312,10 +315,10 @@ test('releases all state when a client disconnects during a pending call', async
   const head = 'Host: t\r\nX-Forwarded-For: 8.8.8.8\r\nContent-Type: application/json\r\n'
   const length = `Content-Length: ${body.length}\r\n\r\n`
   socket.write(`POST /skep.tracker.v1.Tracker/Announce HTTP/1.1\r\n${head}${length}${body}`)
-  await until(() => front.counters().pendingNow === 1)
+  await waitUntil(() => front.counters().pendingNow === 1)
   socket.resetAndDestroy()
-  await until(() => front.counters().connectionsNow === 0)
-  await until(() => front.counters().callsNow === 0)
+  await waitUntil(() => front.counters().connectionsNow === 0)
+  await waitUntil(() => front.counters().callsNow === 0)
   const session = connectHttp2(`http://127.0.0.1:${port}`)
   const [path, type] = ['/skep.tracker.v1.Tracker/Announce', 'application/grpc']
   const fields = { ':method': 'POST', ':path': path, 'content-type': type, 'x-forwarded-for': '8.8.8.8' }
@@ -329,13 +332,13 @@ test('releases all state when a client disconnects during a pending call', async
     Buffer.from([24, 10]),
   ])
   stream.end(Buffer.concat([Buffer.from([0, 0, 0, 0, message.length]), message]))
-  await until(() => front.counters().pendingNow === 2)
+  await waitUntil(() => front.counters().pendingNow === 2)
   stream.close(8)
-  await until(() => front.counters().callsNow === 0)
+  await waitUntil(() => front.counters().callsNow === 0)
   session.close()
   replica.outcome = 1
-  replica.turn()
-  await until(() => front.counters().pendingNow === 0)
+  replica.runIteration()
+  await waitUntil(() => front.counters().pendingNow === 0)
   assert.deepEqual(
     [front.counters().clientDisconnected, front.counters().callsNow, replica.store.peerCount],
     [2, 0, 2],

@@ -29,7 +29,7 @@ import { CLUSTER_RPC_PREFIX, RpcDispatcher, TRACKER_RPC_PREFIX } from './service
 
 const CLIENT_ADDRESS = createContextKey<ClientAddress | null>(null)
 const PERMISSION = createContextKey<RpcPermission>('anonymous')
-const SIGNED = createContextKey<SignedCall | null>(null)
+const SIGNED_CALL_KEY = createContextKey<SignedCall | null>(null)
 const EVENTS = {
   [Event.EVENT_UNSPECIFIED]: 'none',
   [Event.EVENT_STARTED]: 'started',
@@ -135,7 +135,7 @@ class TrackerService implements RpcHandler {
           : response
       }
       const context = createContextValues().set(CLIENT_ADDRESS, request.client).set(PERMISSION, permission)
-      context.set(SIGNED, signedCall(request))
+      context.set(SIGNED_CALL_KEY, signedCall(request))
       return await this.service.handle(request, context)
     } finally {
       this.inFlight--
@@ -182,7 +182,7 @@ class TrackerService implements RpcHandler {
 
 const credentialOf = (passkey: string, { values }: HandlerContext): Credential => ({
   passkey,
-  signed: values.get(SIGNED),
+  signed: values.get(SIGNED_CALL_KEY),
 })
 
 /** Returns the signature fields of a call, or null if it is not signed. */

@@ -13,8 +13,8 @@ import type { ProducerBuffers } from '../../threads/producer.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { Control, controlBuffer, SERVING } from '../../threads/state.ts'
 
-const MEMBER = 2 ** 40 + 5
-const ONE = new Uint8Array(new BigUint64Array([1n]).buffer)
+const MEMBER_ID = 2 ** 40 + 5
+const EVENTFD_INCREMENT = new Uint8Array(new BigUint64Array([1n]).buffer)
 
 export class LocalReplica {
   readonly buffers: StoreBuffers
@@ -26,7 +26,7 @@ export class LocalReplica {
   /** The outcome reported for changes. They are applied only if it is APPLIED. */
   outcome: Outcome = APPLIED
   changes = 0
-  private readonly apply: EntryApplier
+  private readonly applier: EntryApplier
   private readonly writer = new BatchWriter(1 << 20)
   private readonly socketStates: {
     changes: ChangeRing
@@ -35,7 +35,7 @@ export class LocalReplica {
     eventFd: number
   }[] = []
   private readonly refreshBuffer = new Int32Array(1 << 14)
-  private number = 0
+  private batchNumber = 0
   private timeMs = 1000
   private running: Promise<void> | null = null
   private ended = false
@@ -44,8 +44,8 @@ export class LocalReplica {
     const limits = limitsFor(bytes, details)
     this.buffers = allocate(limits, process.arch === 'x64')
     this.store = new Store(this.buffers)
-    this.apply = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
-    this.apply.apply(
+    this.applier = new EntryApplier(this.store, { onPart: () => {}, onBatch: () => {} })
+    this.applier.apply(
       bootstrapEntry({
         clusterId: '0123456789abcdef0123456789abcdef',
         hashSeed: 0x5eed,
@@ -99,7 +99,7 @@ export class LocalReplica {
       outcomes.push(first, batch, this.outcome)
       outcomes.publish()
       if (!outcomes.clearSleepFlag()) return
-      if (socketState.eventFd >= 0) writeSync(socketState.eventFd, ONE)
+      if (socketState.eventFd >= 0) writeSync(socketState.eventFd, EVENTFD_INCREMENT)
       else Atomics.notify(outcomes.control, 32)
     })
     return busy
@@ -107,13 +107,13 @@ export class LocalReplica {
 
   /** Applies an entry directly. */
   propose(entry: Uint8Array): void {
-    this.apply.apply(entry)
+    this.applier.apply(entry)
   }
 
   private commit(fill: (writer: BatchWriter) => void): void {
-    this.writer.begin(MEMBER, 1, ++this.number)
+    this.writer.begin(MEMBER_ID, 1, ++this.batchNumber)
     fill(this.writer)
-    this.apply.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
+    this.applier.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
   }
 
   /** Processes the rings on this thread's event loop until `end` is called. */

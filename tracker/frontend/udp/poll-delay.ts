@@ -4,11 +4,11 @@
 // or with closed-loop clients, which send only after a response.
 
 /** Minimum number of datagrams per millisecond for coalescing to pay off. */
-const MIN_RATE = 4
+const MIN_DATAGRAMS_PER_MS = 4
 /** Minimum idle fraction, measured without coalescing. A busy worker gets batches anyway. */
-const MIN_IDLE = 0.15
+const MIN_IDLE_FRACTION = 0.15
 /** Duration of a measurement of the arrival rate, in milliseconds. */
-const PROBE_MS = 10
+const MEASUREMENT_MS = 10
 /** How long coalescing stays on before the next measurement, in milliseconds. */
 const COALESCE_MS = 250
 /** If the rate drops below this fraction during coalescing, the clients are closed-loop. */
@@ -22,11 +22,11 @@ export class WakeupCoalescer {
   private readonly delayMicroseconds: number
   private coalescing = false
   private measureStartMs = -1
-  private received = 0
+  private receivedCount = 0
   private asleepMs = 0
   /** Datagrams per millisecond in the last measurement without coalescing. */
-  private rate = 0
-  private checked = false
+  private baselineDatagramsPerMs = 0
+  private rateChecked = false
   private backoffUntilMs = -Infinity
   private backoffMs = MIN_BACKOFF_MS
 
@@ -36,7 +36,7 @@ export class WakeupCoalescer {
 
   /** Records `n` received datagrams. */
   recordReceived(n: number): void {
-    this.received += n
+    this.receivedCount += n
   }
 
   /** Records `ms` milliseconds of idle sleep. */
@@ -49,25 +49,28 @@ export class WakeupCoalescer {
     if (this.delayMicroseconds === 0) return 0
     if (this.measureStartMs < 0) this.startMeasuring(nowMs)
     const elapsedMs = nowMs - this.measureStartMs
-    if (elapsedMs >= PROBE_MS) {
-      if (!this.coalescing) this.decide(nowMs, elapsedMs)
-      else if (!this.checked) this.check(nowMs, elapsedMs)
-      else if (elapsedMs >= COALESCE_MS) this.stop(nowMs)
+    if (elapsedMs >= MEASUREMENT_MS) {
+      if (!this.coalescing) this.decideCoalescing(nowMs, elapsedMs)
+      else if (!this.rateChecked) this.checkCoalescedRate(nowMs, elapsedMs)
+      else if (elapsedMs >= COALESCE_MS) this.stopCoalescing(nowMs)
     }
     return this.coalescing ? this.delayMicroseconds : 0
   }
 
   private startMeasuring(nowMs: number): void {
     this.measureStartMs = nowMs
-    this.received = 0
+    this.receivedCount = 0
     this.asleepMs = 0
   }
 
-  private decide(nowMs: number, elapsedMs: number): void {
-    this.rate = this.received / elapsedMs
+  private decideCoalescing(nowMs: number, elapsedMs: number): void {
+    this.baselineDatagramsPerMs = this.receivedCount / elapsedMs
     const idle = this.asleepMs / elapsedMs
-    this.coalescing = this.rate >= MIN_RATE && idle >= MIN_IDLE && nowMs >= this.backoffUntilMs
-    this.checked = false
+    this.coalescing =
+      this.baselineDatagramsPerMs >= MIN_DATAGRAMS_PER_MS &&
+      idle >= MIN_IDLE_FRACTION &&
+      nowMs >= this.backoffUntilMs
+    this.rateChecked = false
     this.startMeasuring(nowMs)
   }
 
@@ -75,18 +78,18 @@ export class WakeupCoalescer {
    * Stops coalescing and backs off if the request rate fell, because closed-loop clients slow down with the
    * server.
    */
-  private check(nowMs: number, elapsedMs: number): void {
-    this.checked = true
-    if (this.received / elapsedMs >= this.rate * MIN_RATE_RATIO) {
+  private checkCoalescedRate(nowMs: number, elapsedMs: number): void {
+    this.rateChecked = true
+    if (this.receivedCount / elapsedMs >= this.baselineDatagramsPerMs * MIN_RATE_RATIO) {
       this.backoffMs = MIN_BACKOFF_MS
       return
     }
     this.backoffUntilMs = nowMs + this.backoffMs
     this.backoffMs = Math.min(this.backoffMs * 2, MAX_BACKOFF_MS)
-    this.stop(nowMs)
+    this.stopCoalescing(nowMs)
   }
 
-  private stop(nowMs: number): void {
+  private stopCoalescing(nowMs: number): void {
     this.coalescing = false
     this.startMeasuring(nowMs)
   }

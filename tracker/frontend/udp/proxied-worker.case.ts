@@ -24,9 +24,9 @@ import { ADDRESS_WORDS, AF_INET, Inbox, Outbox, ROUTE_WORDS } from './socket/slo
 import type { UdpSocket } from './socket/socket.ts'
 import { WorkerLoop } from './worker-loop.ts'
 
-const BATCH = 16
+const BATCH_SIZE = 16
 export const GROUP = '239.192.69.69'
-export type Sent = { readonly to: string; readonly bytes: Uint8Array }
+export type SentDatagram = { readonly to: string; readonly bytes: Uint8Array }
 
 /**
  * Creates an in-memory IPv4 socket. `arriving` holds incoming datagrams with their sources, and `sent` the
@@ -34,9 +34,9 @@ export type Sent = { readonly to: string; readonly bytes: Uint8Array }
  */
 function socketInMemory() {
   const arriving: { from: number[]; port: number; bytes: Uint8Array }[] = []
-  const sent: Sent[] = []
-  const inbox = new Inbox(4, BATCH, undefined, { receiveBytes: 2012 })
-  const outbox = new Outbox(4, BATCH, 1238)
+  const sent: SentDatagram[] = []
+  const inbox = new Inbox(4, BATCH_SIZE, undefined, { receiveBytes: 2012 })
+  const outbox = new Outbox(4, BATCH_SIZE, 1238)
   const raw = (words: Int32Array): Uint8Array => new Uint8Array(words.buffer, words.byteOffset)
   const socket: UdpSocket = {
     family: 4,
@@ -46,7 +46,7 @@ function socketInMemory() {
     outbox,
     sendErrors: 0,
     receive() {
-      const batch = arriving.splice(0, BATCH)
+      const batch = arriving.splice(0, BATCH_SIZE)
       for (const [i, { from, port, bytes }] of batch.entries()) {
         inbox.bytes.set(bytes, i * inbox.strideWords * 4)
         inbox.lengths[i * 16 + 14] = bytes.length
@@ -74,7 +74,7 @@ function socketInMemory() {
   return { socket, arriving, sent }
 }
 
-export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
+export function createWorker(host = '127.0.0.1', trusted: readonly string[] = []) {
   const replica = new LocalReplica(16 << 20)
   const producer = producerBuffers(256, 256)
   replica.serve(producer)
@@ -94,19 +94,25 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
   })
   const outcomes = new OutcomeRing(producer.outcomes)
   const parts = { sockets: [port.direct, port.group], packets, pending, ring, refreshes, outcomes, control }
-  const more = { counts, coalescer: new WakeupCoalescer(0), requestTimeoutMs: 3500, maxWaiting: BATCH, now }
+  const more = {
+    counts,
+    coalescer: new WakeupCoalescer(0),
+    requestTimeoutMs: 3500,
+    maxWaiting: BATCH_SIZE,
+    now,
+  }
   const localPeers = new LocalPeers(replica.store)
   const loop = new WorkerLoop({ ...parts, ...more, localPeers })
   const from = [127, 0, 0, 1]
   /** Delivers datagrams from a proxy at 127.0.0.1:9, runs one iteration and returns the responses. */
-  const exchange = (...datagrams: Uint8Array[]): Sent[] => {
+  const exchange = (...datagrams: Uint8Array[]): SentDatagram[] => {
     for (const bytes of datagrams) arriving.push({ from, port: 9, bytes })
     loop.resetIdleSkips()
     loop.run()
     return sent.splice(0)
   }
   /** Applies the pending changes and returns their responses. */
-  const commit = (): Sent[] => {
+  const commit = (): SentDatagram[] => {
     replica.step()
     loop.run()
     return sent.splice(0)
@@ -116,33 +122,36 @@ export function worker(host = '127.0.0.1', trusted: readonly string[] = []) {
   return { replica, control, loop, clock, arriving, sent, exchange, commit, count, ids: bench.ids }
 }
 
-type From = {
+type ProxyHeaderFields = {
   readonly client?: string
   readonly to?: string
   readonly port?: number
   readonly arrivedMs?: number
 }
-export const v2 = (
+export const withProxyV2Header = (
   request: Uint8Array,
-  { client = '5.6.7.7', to = '198.51.100.1', port = 5556, arrivedMs }: From = {},
+  { client = '5.6.7.7', to = '198.51.100.1', port = 5556, arrivedMs }: ProxyHeaderFields = {},
 ) => {
   const out = new Uint8Array(300)
   const n = writeProxyV2(out, 0, mappedAddress(client)!, 7000, mappedAddress(to)!, port, arrivedMs ?? null)
   out.set(request, n)
   return out.slice(0, n + request.length)
 }
-export const spp = (request: Uint8Array, { client = '5.6.7.7', to = '198.51.100.1' }: From = {}) => {
+export const withSppHeader = (
+  request: Uint8Array,
+  { client = '5.6.7.7', to = '198.51.100.1' }: ProxyHeaderFields = {},
+) => {
   const out = new Uint8Array(200)
   const n = writeSpp(out, 0, mappedAddress(client)!, 0, 7000, mappedAddress(to)!, 0, 5556)
   out.set(request, n)
   return out.slice(0, n + request.length)
 }
-export const local = (request: Uint8Array): Uint8Array =>
+export const withLocalHeader = (request: Uint8Array): Uint8Array =>
   Uint8Array.from([...Buffer.from('0d0a0d0a000d0a515549540a20000000', 'hex'), ...request])
 
-export const connect = (transactionId: number): Uint8Array =>
+export const connectRequest = (transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'connect', transactionId })
-export const join = (connectionId: bigint, transactionId: number): Uint8Array =>
+export const startedAnnounce = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({
     kind: 'announce',
     connectionId,
@@ -159,16 +168,16 @@ export const join = (connectionId: bigint, transactionId: number): Uint8Array =>
     port: 1000 + transactionId,
     urlData: new Uint8Array(0),
   })
-export const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
+export const scrapeRequest = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
 
-export const describeResponses = (sent: readonly Sent[]): string[] =>
+export const describeResponses = (sent: readonly SentDatagram[]): string[] =>
   sent.map(({ bytes }) => {
     const response = decodeUdpResponse(bytes, 4)
     return response.kind === 'refused' ? 'nonsense' : `${response.kind} ${response.transactionId}`
   })
 /** Describes responses that have an SPP header: client, destination and response type. */
-export const describeSppResponses = (sent: readonly Sent[]): string[] =>
+export const describeSppResponses = (sent: readonly SentDatagram[]): string[] =>
   sent.map(({ bytes }) => {
     const header = new ProxyHeader()
     if (header.read(bytes, 0, bytes.length) !== SPP_BYTES || header.kind !== SPP) return 'bare'
@@ -177,10 +186,10 @@ export const describeSppResponses = (sent: readonly Sent[]): string[] =>
     const [response] = describeResponses([{ to: '', bytes: bytes.subarray(SPP_BYTES) }])
     return `${at(0)}:${header.clientPort} via ${at(16)}:${header.destinationPort}: ${response}`
   })
-export const idOf = ([sent]: readonly Sent[]): bigint => {
+export const connectionIdOf = ([sent]: readonly SentDatagram[]): bigint => {
   const { bytes } = sent!
   const response = decodeUdpResponse(bytes[0] === 0x56 ? bytes.subarray(SPP_BYTES) : bytes, 4)
   return response.kind === 'connect' ? response.connectionId : -1n
 }
-export const group = (request: Uint8Array, arrivedMs: number): Uint8Array =>
-  v2(request, { to: GROUP, arrivedMs })
+export const multicastRequest = (request: Uint8Array, arrivedMs: number): Uint8Array =>
+  withProxyV2Header(request, { to: GROUP, arrivedMs })

@@ -89,7 +89,7 @@ export type UdpWorkers = {
 }
 
 /** True if batched system calls are available. */
-export const nativeUdp = (): Promise<boolean> =>
+export const hasNativeUdp = (): Promise<boolean> =>
   import('./socket/mmsg.ts').then(
     () => true,
     () => false,
@@ -100,7 +100,7 @@ export const nativeUdp = (): Promise<boolean> =>
  * loop instead.
  */
 export async function createEventFd(useDgram = false): Promise<number> {
-  return useDgram || !(await nativeUdp()) ? -1 : (await import('./socket/mmsg.ts')).createEventFd()
+  return useDgram || !(await hasNativeUdp()) ? -1 : (await import('./socket/mmsg.ts')).createEventFd()
 }
 
 /**
@@ -108,7 +108,7 @@ export async function createEventFd(useDgram = false): Promise<number> {
  */
 export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> {
   const { producers, hosts } = options
-  const native = options.useDgram !== true && (await nativeUdp())
+  const native = options.useDgram !== true && (await hasNativeUdp())
   if (producers.length === 0 || hosts.length === 0)
     throw new RangeError('UDP needs at least one worker and one listen address')
   if (producers.some(({ eventFd }) => eventFd >= 0 !== native))
@@ -122,14 +122,14 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   })
   const stopBuffer = new SharedArrayBuffer(4)
   const shared = { port, native, limits: { ...UDP_LIMITS, ...options.limits }, stop: stopBuffer }
-  const running = producers.map((_, i) => start(configOf(options, i, shared)))
+  const running = producers.map((_, i) => startWorker(configOf(options, i, shared)))
   let stopping = false
   let lossTimer: NodeJS.Timeout | undefined
   const stop = async () => {
     stopping = true
     clearInterval(lossTimer)
     Atomics.store(new Int32Array(stopBuffer), 0, 1)
-    for (const { config } of running) wake(config.producer)
+    for (const { config } of running) wakeWorker(config.producer)
     await Promise.all(running.map(({ ended }) => ended))
     xdpHandle?.detach()
   }
@@ -140,7 +140,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
       return error ?? new Error(`thread ${config.name} exited unexpectedly`)
     }),
   )
-  let startup: Started[]
+  let startup: WorkerReadyMessage[]
   try {
     startup = await Promise.all(running.map(({ started }) => started))
   } catch (error) {
@@ -158,7 +158,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
     native,
     receiveBufferBytes: startup[0]!.receiveBufferBytes,
-    counters: () => withDenied(sumCounters(counts), xdpHandle?.dropped() ?? 0),
+    counters: () => addDeniedDrops(sumCounters(counts), xdpHandle?.dropped() ?? 0),
     xdp: {
       queues: startup.reduce((sum, { xdp }) => sum + xdp.queues, 0),
       errors: startup.flatMap(({ xdp }) => (xdp.error === '' ? [] : [xdp.error])),
@@ -171,20 +171,24 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
 }
 
 /** Adds the datagrams that the XDP program dropped, as if a worker had dropped them. */
-const withDenied = (sums: Record<UdpCounter, number>, dropped: number): Record<UdpCounter, number> => ({
+const addDeniedDrops = (sums: Record<UdpCounter, number>, dropped: number): Record<UdpCounter, number> => ({
   ...sums,
   received: sums.received + dropped,
   deniedNetwork: sums.deniedNetwork + dropped,
 })
 
-type Shared = {
+type SharedWorkerSettings = {
   readonly port: number
   readonly native: boolean
   readonly limits: WorkerLimits
   readonly stop: SharedArrayBuffer
 }
 
-const configOf = (options: UdpOptions, i: number, { native, ...shared }: Shared): UdpWorkerConfig => ({
+const configOf = (
+  options: UdpOptions,
+  i: number,
+  { native, ...shared }: SharedWorkerSettings,
+): UdpWorkerConfig => ({
   ...shared,
   name: `skep-udp-${i}`,
   hosts: options.hosts,
@@ -200,17 +204,17 @@ const configOf = (options: UdpOptions, i: number, { native, ...shared }: Shared)
   talkers: talkersBuffer(),
 })
 
-type Started = Extract<UdpWorkerStartup, { kind: 'ready' }>
+type WorkerReadyMessage = Extract<UdpWorkerStartup, { kind: 'ready' }>
 
-type Running = {
+type RunningWorker = {
   readonly config: UdpWorkerConfig
   /** Resolves when the sockets are open, and rejects if they cannot be opened. */
-  readonly started: Promise<Started>
+  readonly started: Promise<WorkerReadyMessage>
   /** Resolves when the thread has ended, with its error or null. */
   readonly ended: Promise<Error | null>
 }
 
-function start(config: UdpWorkerConfig): Running {
+function startWorker(config: UdpWorkerConfig): RunningWorker {
   const worker = new Worker(new URL('./worker.ts', import.meta.url), {
     workerData: config,
     name: config.name,
@@ -220,7 +224,7 @@ function start(config: UdpWorkerConfig): Running {
     worker.once('error', (cause) => resolve(new Error(`thread ${config.name} failed`, { cause })))
     worker.once('exit', () => resolve(null))
   })
-  const started = new Promise<Started>((resolve, reject) => {
+  const started = new Promise<WorkerReadyMessage>((resolve, reject) => {
     worker.once('message', (startup: UdpWorkerStartup) => {
       if (startup.kind === 'ready') resolve(startup)
       else {
@@ -233,7 +237,7 @@ function start(config: UdpWorkerConfig): Running {
   return { config, started, ended }
 }
 
-function wake(producer: ProducerBuffers): void {
+function wakeWorker(producer: ProducerBuffers): void {
   if (producer.eventFd >= 0) writeSync(producer.eventFd, new Uint8Array(new BigUint64Array([1n]).buffer))
   else {
     const outcomes = new OutcomeRing(producer.outcomes)

@@ -29,15 +29,15 @@ import { WorkerLoop } from './worker-loop.ts'
 
 type InvalidResponse = Extract<ReturnType<typeof decodeUdpResponse>, { kind: 'refused' }>
 
-const BATCH = 16
+const BATCH_SIZE = 16
 const MAX_RESPONSE_BYTES = 1200
 
 /** Creates a socket that receives what is put into `arriving` and records what is sent. */
 function socketInMemory() {
   const arriving: Uint8Array[] = []
   const sent: Uint8Array[] = []
-  const inbox = new Inbox(4, BATCH)
-  const outbox = new Outbox(4, BATCH, MAX_RESPONSE_BYTES)
+  const inbox = new Inbox(4, BATCH_SIZE)
+  const outbox = new Outbox(4, BATCH_SIZE, MAX_RESPONSE_BYTES)
   const socket: UdpSocket = {
     family: 4,
     port: 6969,
@@ -46,7 +46,7 @@ function socketInMemory() {
     outbox,
     sendErrors: 0,
     receive() {
-      const batch = arriving.splice(0, BATCH)
+      const batch = arriving.splice(0, BATCH_SIZE)
       for (const [i, bytes] of batch.entries()) {
         inbox.bytes.set(bytes, i * inbox.strideWords * 4)
         inbox.lengths[i * 16 + 14] = bytes.length
@@ -74,7 +74,7 @@ function socketInMemory() {
  * Creates a worker on that socket. `clock` holds the successive times that it reads, and the last one
  * repeats.
  */
-function worker(replica = new LocalReplica(16 << 20)) {
+function createWorker(replica = new LocalReplica(16 << 20)) {
   const producer = producerBuffers(256, 256)
   replica.serve(producer)
   const { packets, pending, ring, refreshes, counts } = packetBench(replica.buffers, { producer })
@@ -88,7 +88,7 @@ function worker(replica = new LocalReplica(16 << 20)) {
     ...parts,
     coalescer: new WakeupCoalescer(0),
     requestTimeoutMs: 3500,
-    maxWaiting: BATCH,
+    maxWaiting: BATCH_SIZE,
     now,
   })
   const responses = () => sent.splice(0).map((bytes) => decodeUdpResponse(bytes, 4))
@@ -101,8 +101,9 @@ function worker(replica = new LocalReplica(16 << 20)) {
   return { replica, control, loop, arriving, clock, responses, exchange, counts }
 }
 
-const connect = (transactionId: number): Uint8Array => encodeRequest({ kind: 'connect', transactionId })
-const join = (connectionId: bigint, transactionId: number, event = EVENT_STARTED): Uint8Array =>
+const connectRequest = (transactionId: number): Uint8Array =>
+  encodeRequest({ kind: 'connect', transactionId })
+const startedAnnounce = (connectionId: bigint, transactionId: number, event = EVENT_STARTED): Uint8Array =>
   encodeRequest({
     kind: 'announce',
     connectionId,
@@ -119,24 +120,27 @@ const join = (connectionId: bigint, transactionId: number, event = EVENT_STARTED
     port: 1000 + transactionId,
     urlData: new Uint8Array(0),
   })
-const refresh = (connectionId: bigint, transactionId: number): Uint8Array =>
-  join(connectionId, transactionId, EVENT_NONE)
-const scrape = (connectionId: bigint, transactionId: number): Uint8Array =>
+const regularAnnounce = (connectionId: bigint, transactionId: number): Uint8Array =>
+  startedAnnounce(connectionId, transactionId, EVENT_NONE)
+const scrapeRequest = (connectionId: bigint, transactionId: number): Uint8Array =>
   encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [hashFromNumber(1)] })
 
 const summarize = (responses: readonly (UdpResponse | InvalidResponse)[]): string[] =>
   responses.flatMap((response) =>
     response.kind === 'refused' ? [] : [`${response.kind} ${response.transactionId}`],
   )
-const idOf = (responses: readonly (UdpResponse | InvalidResponse)[]): bigint =>
+const connectionIdOf = (responses: readonly (UdpResponse | InvalidResponse)[]): bigint =>
   responses.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
 
 test('if the lease expires while queued requests are handled, each gets one response and each change is made once', () => {
-  const { replica, control, loop, clock, responses, exchange } = worker()
-  const id = idOf(exchange(connect(1)))
+  const { replica, control, loop, clock, responses, exchange } = createWorker()
+  const id = connectionIdOf(exchange(connectRequest(1)))
 
   control.setLeaseUntil(0)
-  assert.deepEqual(exchange(join(id, 2), scrape(id, 3), join(id, 4), scrape(id, 5)), [])
+  assert.deepEqual(
+    exchange(startedAnnounce(id, 2), scrapeRequest(id, 3), startedAnnounce(id, 4), scrapeRequest(id, 5)),
+    [],
+  )
 
   // The lease is valid at the start of the iteration and expired when the responses are sent.
   control.setLeaseUntil(1000)
@@ -153,9 +157,9 @@ test('if the lease expires while queued requests are handled, each gets one resp
 })
 
 test('retries a refresh while its swarm is being written, and commits it as a change after a timeout', () => {
-  const { replica, loop, clock, responses, exchange, counts } = worker()
-  const id = idOf(exchange(connect(1)))
-  exchange(join(id, 2))
+  const { replica, loop, clock, responses, exchange, counts } = createWorker()
+  const id = connectionIdOf(exchange(connectRequest(1)))
+  exchange(startedAnnounce(id, 2))
   replica.step()
   loop.run()
   assert.deepEqual(summarize(responses()), ['announce 2'])
@@ -164,7 +168,7 @@ test('retries a refresh while its swarm is being written, and commits it as a ch
   // Toggle the seqlock of the first torrent.
   const writing = (): void => void torrents[T_SEQUENCE]!++
   writing()
-  assert.deepEqual(summarize(exchange(refresh(id, 2))), [])
+  assert.deepEqual(summarize(exchange(regularAnnounce(id, 2))), [])
   assert.equal(loop.writerBlocked, false)
   loop.run()
   assert.deepEqual(summarize(responses()), [])
@@ -177,7 +181,7 @@ test('retries a refresh while its swarm is being written, and commits it as a ch
   assert.deepEqual([counts[ANNOUNCES], counts[BUSY_SWARMS]], [2, 1])
 
   writing()
-  exchange(refresh(id, 2))
+  exchange(regularAnnounce(id, 2))
   clock[0] = 25
   loop.run()
   writing()
@@ -188,16 +192,16 @@ test('retries a refresh while its swarm is being written, and commits it as a ch
 })
 
 test('a postponed refresh does not undo a later stopped announce', () => {
-  const { replica, loop, responses, exchange } = worker()
-  const id = idOf(exchange(connect(1)))
-  exchange(join(id, 2))
+  const { replica, loop, responses, exchange } = createWorker()
+  const id = connectionIdOf(exchange(connectRequest(1)))
+  exchange(startedAnnounce(id, 2))
   replica.step()
   loop.run()
   responses()
   const { torrents } = new Store(replica.buffers)
   torrents[T_SEQUENCE]!++
-  assert.deepEqual(summarize(exchange(refresh(id, 2))), [])
-  exchange(join(id, 2, EVENT_STOPPED))
+  assert.deepEqual(summarize(exchange(regularAnnounce(id, 2))), [])
+  exchange(startedAnnounce(id, 2, EVENT_STOPPED))
   torrents[T_SEQUENCE]!++
   replica.step()
   for (let i = 0; i < 3; i++) {
@@ -209,16 +213,16 @@ test('a postponed refresh does not undo a later stopped announce', () => {
 })
 
 test('without a leader, serves connects and queues announces and scrapes', () => {
-  const { replica, control, loop, responses, exchange } = worker()
+  const { replica, control, loop, responses, exchange } = createWorker()
   control.setLeaseUntil(0)
-  const first = exchange(connect(1))
+  const first = exchange(connectRequest(1))
   assert.deepEqual(summarize(first), ['connect 1'])
-  const id = idOf(first)
-  assert.deepEqual(summarize(exchange(join(id, 2), connect(3), scrape(id, 4), connect(5))), [
-    'connect 3',
-    'connect 5',
-  ])
-  assert.deepEqual(summarize(exchange(scrape(id, 6))), [])
+  const id = connectionIdOf(first)
+  assert.deepEqual(
+    summarize(exchange(startedAnnounce(id, 2), connectRequest(3), scrapeRequest(id, 4), connectRequest(5))),
+    ['connect 3', 'connect 5'],
+  )
+  assert.deepEqual(summarize(exchange(scrapeRequest(id, 6))), [])
   control.setLeaseUntil(Infinity)
   loop.run()
   replica.step()
@@ -227,10 +231,10 @@ test('without a leader, serves connects and queues announces and scrapes', () =>
 })
 
 test('applies the current settings to requests that waited for the replica to catch up', () => {
-  const { replica, control, loop, responses, exchange } = worker()
-  const id = idOf(exchange(connect(1)))
+  const { replica, control, loop, responses, exchange } = createWorker()
+  const id = connectionIdOf(exchange(connectRequest(1)))
   control.setLeaseUntil(0)
-  assert.deepEqual(exchange(join(id, 2)), [])
+  assert.deepEqual(exchange(startedAnnounce(id, 2)), [])
   replica.propose(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
   replica.propose(settingsEntry({ passkeys: 'required' }))
   control.setLeaseUntil(Infinity)
@@ -239,14 +243,14 @@ test('applies the current settings to requests that waited for the replica to ca
 })
 
 test('responds exactly once to a connect whose lease expires before sending', () => {
-  const { control, loop, clock, responses, exchange } = worker()
-  const id = idOf(exchange(connect(1)))
+  const { control, loop, clock, responses, exchange } = createWorker()
+  const id = connectionIdOf(exchange(connectRequest(1)))
   control.setLeaseUntil(1000)
   clock.splice(0, 1, 999, 1001)
-  assert.deepEqual(summarize(exchange(scrape(id, 2), connect(3), scrape(id, 4), connect(5))), [
-    'connect 3',
-    'connect 5',
-  ])
+  assert.deepEqual(
+    summarize(exchange(scrapeRequest(id, 2), connectRequest(3), scrapeRequest(id, 4), connectRequest(5))),
+    ['connect 3', 'connect 5'],
+  )
   control.setLeaseUntil(Infinity)
   loop.run()
   assert.deepEqual(summarize(responses()).sort(), ['scrape 2', 'scrape 4'])
@@ -257,30 +261,30 @@ test('serves connects from before bootstrap as soon as the key is known, even wi
   const words = replica.store.control
   const keys = [...words.subarray(C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)]
   words.fill(0, C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)
-  const { control, loop, responses, exchange } = worker(replica)
+  const { control, loop, responses, exchange } = createWorker(replica)
   control.setLeaseUntil(0)
-  assert.deepEqual(exchange(connect(1), scrape(0n, 2), connect(3)), [])
-  assert.deepEqual(exchange(connect(4)), [])
+  assert.deepEqual(exchange(connectRequest(1), scrapeRequest(0n, 2), connectRequest(3)), [])
+  assert.deepEqual(exchange(connectRequest(4)), [])
   words.set(keys, C_ID_KEYS)
   loop.run()
   const now = responses()
   assert.deepEqual(summarize(now), ['connect 1', 'connect 3', 'connect 4'])
   control.setLeaseUntil(Infinity)
-  assert.deepEqual(summarize(exchange(scrape(idOf(now), 5))), ['scrape 5'])
+  assert.deepEqual(summarize(exchange(scrapeRequest(connectionIdOf(now), 5))), ['scrape 5'])
 })
 
 test('an ID issued by a long-partitioned replica is valid there after it rejoins', () => {
-  const { replica, control, clock, exchange } = worker()
-  const old = idOf(exchange(connect(1)))
+  const { replica, control, clock, exchange } = createWorker()
+  const old = connectionIdOf(exchange(connectRequest(1)))
   control.setLeaseUntil(0)
   clock[0] = 600_000
-  const id = idOf(exchange(connect(2)))
+  const id = connectionIdOf(exchange(connectRequest(2)))
   // The rest of the cluster advanced in the meantime.
   for (let ms = 0; ms < 10 * WINDOW_MS; ms += 2000) replica.advance(2000)
   control.setLeaseUntil(Infinity)
   clock[0] = 630_000
-  assert.deepEqual(summarize(exchange(scrape(id, 3))), ['scrape 3'])
-  assert.deepEqual(summarize(exchange(scrape(id + 1n, 4))), [])
+  assert.deepEqual(summarize(exchange(scrapeRequest(id, 3))), ['scrape 3'])
+  assert.deepEqual(summarize(exchange(scrapeRequest(id + 1n, 4))), [])
   clock[0] = 600_000 + 2 * WINDOW_MS
-  assert.deepEqual(summarize(exchange(scrape(id, 5), scrape(old, 6))), [])
+  assert.deepEqual(summarize(exchange(scrapeRequest(id, 5), scrapeRequest(old, 6))), [])
 })

@@ -50,7 +50,7 @@ const RETRY_SLEEP_MS = 1
  * Maximum number of announces postponed because their swarm is being written, and their maximum delay in
  * milliseconds. Beyond either limit they are committed as changes.
  */
-const MAX_POSTPONED = 64
+const MAX_POSTPONED_REQUESTS = 64
 const MAX_POSTPONE_MS = 20
 /** Interval for reloading settings and the kernel's counters, in milliseconds. */
 const HOUSEKEEPING_MS = 500
@@ -101,7 +101,7 @@ class SocketState {
     this.number = number
     this.socket = socket
     this.waiting = new RequestQueue(socket.family, maxWaiting, socket.inbox.routeWords)
-    this.postponed = new RequestQueue(socket.family, MAX_POSTPONED, socket.inbox.routeWords)
+    this.postponed = new RequestQueue(socket.family, MAX_POSTPONED_REQUESTS, socket.inbox.routeWords)
     this.isMulticast = socket.isMulticast === true
     this.idleSkipIterations =
       isOnlySocket || this.isMulticast || socket.pollsWithoutSyscall === true ? 0 : IDLE_SKIP_ITERATIONS
@@ -169,7 +169,7 @@ export class WorkerLoop {
     if (retries > 0) this.sleepMs = RETRY_SLEEP_MS
     counts[WAITING_NOW] = waiting
     counts[PENDING_NOW] = pending.count
-    this.publish()
+    this.publishRings()
     return busy
   }
 
@@ -476,7 +476,7 @@ export class WorkerLoop {
   }
 
   /** Publishes the rings. Wakes the replica thread if there are changes or the refresh ring is half full. */
-  private publish(): void {
+  private publishRings(): void {
     const { ring, refreshes, control } = this.options
     refreshes.publish()
     if (ring.tail !== this.publishedTail) {

@@ -4,25 +4,25 @@
 
 import { writeFileSync } from 'node:fs'
 import { parentPort, workerData } from 'node:worker_threads'
-import { Announcer } from '../../swarm/queries/announce.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
+import { Announcer } from '../../swarm/queries/announce.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { Control, monotonicMs, STOPPING } from '../../threads/state.ts'
-import { countsOf, SLEEPS, XDP_QUEUES_NOW } from './socket/counters.ts'
-import type { EventSocket } from './socket/dgram.ts'
-import { WakeupCoalescer } from './poll-delay.ts'
-import { SenderFilter } from './filter/sender-filter.ts'
 import { LocalPeers } from './filter/local-peers.ts'
-import { openAll } from './socket/open.ts'
-import type { UdpWorkerConfig, UdpWorkerStartup } from './worker-messages.ts'
+import { SenderFilter } from './filter/sender-filter.ts'
+import { WakeupCoalescer } from './poll-delay.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
+import { countsOf, SLEEPS, XDP_QUEUES_NOW } from './socket/counters.ts'
+import type { EventSocket } from './socket/dgram.ts'
+import { openAll } from './socket/open.ts'
 import { ROUTE_WORDS } from './socket/slots.ts'
 import { UdpOpenError, type UdpSocket } from './socket/socket.ts'
 import { MAX_SLEEP_MS, WorkerLoop } from './worker-loop.ts'
+import type { UdpWorkerConfig, UdpWorkerStartup } from './worker-messages.ts'
 import { NO_XDP, type OpenXdpQueues } from './xdp/assignment.ts'
 
 /** How long to yield the core to the replica thread when it is writing a requested swarm, in microseconds. */
@@ -44,7 +44,12 @@ function createLoop(
   const counts = countsOf(config.counters)
   const sockets = [...opened]
   if (proxied !== null) {
-    const parts = { listener: config.proxied!, counts, maxResponseBytes: limits.maxResponseBytes, now: monotonicMs }
+    const parts = {
+      listener: config.proxied!,
+      counts,
+      maxResponseBytes: limits.maxResponseBytes,
+      now: monotonicMs,
+    }
     const { direct, group } = new ProxiedPort({ socket: proxied, ...parts })
     sockets.push(direct, group)
   }
@@ -108,7 +113,7 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
   const coalescer = new WakeupCoalescer(config.limits.batchDelayMicroseconds)
   const loop = createLoop(config, [...sockets, ...xdp.sockets], proxied, outcomes, coalescer)
   const isStopping = shutdownSignal(config)
-  ready(sockets, proxied, xdp)
+  reportReady(sockets, proxied, xdp)
   let endMs = Infinity
   for (;;) {
     const busy = loop.run()
@@ -153,7 +158,7 @@ async function runEventLoop(config: UdpWorkerConfig): Promise<void> {
     while (loop.run());
   }
   for (const socket of all) socket.listen(run)
-  ready(sockets, proxied)
+  reportReady(sockets, proxied)
   let endMs = Infinity
   for (;;) {
     run()
@@ -174,7 +179,7 @@ async function runEventLoop(config: UdpWorkerConfig): Promise<void> {
 
 const postStartup = (startup: UdpWorkerStartup): void => parentPort?.postMessage(startup)
 
-function ready(
+function reportReady(
   sockets: readonly UdpSocket[],
   proxied: UdpSocket | null,
   { queues, error }: OpenXdpQueues = NO_XDP,

@@ -14,15 +14,15 @@ import { Control, monotonicMs } from '../../threads/state.ts'
 import { Sweeper } from '../../threads/sweeper.ts'
 import { webCounts } from './connection/counters.ts'
 import { PeerRegistry } from './connection/peer-registry.ts'
-import { type Handshake, type Share, WebSockets } from './connection/server.ts'
+import { type ConnectionShare, type Handshake, WebSockets } from './connection/server.ts'
 import { AgentAdmission, type RelayedAgents } from './relay/admission.ts'
 import { isAgentRelayMessage } from './relay/forwarding.ts'
 import { AgentSockets } from './relay/sockets.ts'
 import { WebTracker } from './tracker.ts'
 
 /** Intervals for checking waiting requests and for refreshing connected peers, in milliseconds. */
-const SWEEP_MS = 50
-const REFRESH_MS = 1000
+const SWEEP_INTERVAL_MS = 50
+const REFRESH_INTERVAL_MS = 1000
 /**
  * Fraction of the flood threshold that applies to WebSocket changes, each of which costs as much as eight
  * others.
@@ -50,7 +50,7 @@ export type WebFrontEnd = {
   /**
    * Takes over an HTTP connection that requests a WebSocket. `rest` holds the bytes read after the request.
    */
-  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void
+  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: ConnectionShare): void
   counters(): Record<string, number>
   /** Closes all clients and removes their peers from the cluster. */
   stop(): Promise<void>
@@ -104,10 +104,10 @@ class FrontEnd implements WebFrontEnd {
       maxMessageBytes: MAX_WEB_MESSAGE_BYTES,
       now: monotonicMs,
       message: (client, text, nowMs) => {
-        this.tracker.message(client, text, nowMs)
+        this.tracker.handleMessage(client, text, nowMs)
         this.schedulePublish()
       },
-      closed: (client) => this.tracker.closed(client),
+      closed: (client) => this.tracker.onClientClosed(client),
     })
     this.authenticator = new AgentAdmission(new Store(options.store), options.relayAgents)
     this.agents = new AgentSockets({
@@ -125,11 +125,11 @@ class FrontEnd implements WebFrontEnd {
         this.agents.calls.handleRelayed(message.from, message.body)
       else if (message.kind === 'relay') this.tracker.handleRelayed(message.body)
     })
-    this.sweeper = new Sweeper(SWEEP_MS, () => this.sweep())
+    this.sweeper = new Sweeper(SWEEP_INTERVAL_MS, () => this.sweep())
     this.refreshTimer = setInterval(() => {
       this.tracker.refreshPeers(monotonicMs())
       this.schedulePublish()
-    }, REFRESH_MS)
+    }, REFRESH_INTERVAL_MS)
   }
 
   readonly upgrade: WebFrontEnd['upgrade'] = (socket, handshake, rest, share) => {
@@ -175,7 +175,7 @@ class FrontEnd implements WebFrontEnd {
       agentsNow: this.agents.agentCount,
       agentPagesNow: this.agents.webUiCount,
       pendingNow: this.tracker.pending.size,
-      waitingNow: this.tracker.waitingNow,
+      waitingNow: this.tracker.waitingRequestCount,
     }
   }
 
@@ -189,7 +189,7 @@ class FrontEnd implements WebFrontEnd {
     this.publish()
     await this.sockets.stop('this tracker replica is stopping; reconnect to another one')
     while (this.tracker.pending.size > 0 && monotonicMs() < until)
-      await new Promise((resolve) => setTimeout(resolve, SWEEP_MS / 5))
+      await new Promise((resolve) => setTimeout(resolve, SWEEP_INTERVAL_MS / 5))
     this.sweeper.stop()
     clearInterval(this.refreshTimer)
     this.agents.end()

@@ -11,20 +11,21 @@ export const NO_OFFERS: readonly Offer[] = []
 export const offersOf = (request: WebRequest): readonly Offer[] =>
   request.kind === 'announce' ? request.offers : request.kind === 'answer' ? [request.offer] : NO_OFFERS
 
-const lengthOf = (offers: readonly Offer[]): number => offers.reduce((sum, { sdp }) => sum + sdp.length, 0)
+const totalSdpLength = (offers: readonly Offer[]): number =>
+  offers.reduce((sum, { sdp }) => sum + sdp.length, 0)
 
 export class WaitingOffers {
   private characters = 0
 
   /** Reserves space for the offers. Returns false if they do not fit. */
   add(offers: readonly Offer[]): boolean {
-    const more = lengthOf(offers)
+    const more = totalSdpLength(offers)
     if (this.characters + more > MAX_WAITING_CHARACTERS) return false
     this.characters += more
     return true
   }
 
   remove(offers: readonly Offer[]): void {
-    this.characters -= lengthOf(offers)
+    this.characters -= totalSdpLength(offers)
   }
 }

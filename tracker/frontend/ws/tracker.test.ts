@@ -13,13 +13,13 @@ import { REFUSED, UNKNOWN } from '../../threads/outcome.ts'
 import { WAITING } from '../../threads/state.ts'
 import { encodePasskey } from '../auth/passkey.ts'
 import { PresentedCredential } from '../auth/presented-credential.ts'
-import { LocalReplica, type LocalReplicaOptions, MEMBER } from '../http/local-replica.case.ts'
+import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/local-replica.case.ts'
 import { webCounts } from './connection/counters.ts'
 import { type Client, PeerRegistry, type WebPeer } from './connection/peer-registry.ts'
 import { WebTracker } from './tracker.ts'
 
 const HASH = 'h'.repeat(20)
-const OTHER = 12
+const OTHER_MEMBER_ID = 12
 type Message = Record<string, unknown> & { offer?: { sdp: string }; answer?: { sdp: string } }
 
 class FakeClient implements Client {
@@ -61,7 +61,7 @@ class Fixture {
       requestTimeoutMs: 3000,
       maxWaiting,
       seed: 5,
-      self: { id: MEMBER, incarnation: 1 },
+      self: { id: MEMBER_ID, incarnation: 1 },
       relay: (to, body) => this.relays.push({ to, body }),
       changesPerSecond: 1000,
     })
@@ -76,14 +76,14 @@ class Fixture {
       left: 1,
       ...more,
     }
-    this.tracker.message(client, JSON.stringify(message), this.nowMs)
+    this.tracker.handleMessage(client, JSON.stringify(message), this.nowMs)
     this.settle()
     return client.takeReceived()
   }
 
   settle(): void {
     this.tracker.pending.publish(this.replica.control)
-    this.replica.turn()
+    this.replica.runIteration()
     this.tracker.drain()
   }
 
@@ -103,14 +103,14 @@ class Fixture {
     const words = new Int32Array(24)
     writeWebChangeRecord(words, PUT, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(HASH))
     const writer = new BatchWriter(4096)
-    writer.begin(OTHER, 1, ++this.batches)
+    writer.begin(OTHER_MEMBER_ID, 1, ++this.batches)
     writer.addChanges(0, { words, at: () => 0 }, 0, 1)
     this.replica.propose(batchEntry(0, [writer.bytes()]))
   }
 
   get swarmCounts(): readonly unknown[] {
     const client = new FakeClient()
-    this.tracker.message(client, JSON.stringify({ action: 'scrape', info_hash: HASH }), this.nowMs)
+    this.tracker.handleMessage(client, JSON.stringify({ action: 'scrape', info_hash: HASH }), this.nowMs)
     const { complete, incomplete } = (client.received[0]!.files as Record<string, Message>)[HASH]!
     return [complete, incomplete]
   }
@@ -161,7 +161,7 @@ test('removes a peer when it stops or its socket closes', (t) => {
   w.announce(bob, 'bob')
   const [reply] = w.announce(ann, 'ann', { event: 'stopped' })
   assert.equal(reply!.incomplete, 1)
-  w.tracker.closed(bob)
+  w.tracker.onClientClosed(bob)
   w.advance(1)
   assert.deepEqual(w.swarmCounts, [0, 0])
 })
@@ -181,7 +181,7 @@ test('with two connections of one peer, the newer gets offers, both get answers,
   assert.deepEqual([first.takeReceived().length, second.takeReceived().length], [1, 1])
   w.announce(second, 'ann', { event: 'stopped' })
   assert.deepEqual(w.swarmCounts, [0, 2])
-  w.tracker.closed(first)
+  w.tracker.onClientClosed(first)
   w.advance(1)
   assert.deepEqual(w.swarmCounts, [0, 1])
 })
@@ -194,7 +194,7 @@ test("impersonating connections cannot evict a peer's first connection or remove
   for (const other of others) w.announce(other, 'ann')
   w.announce(ann, 'ann')
   for (const other of others) w.announce(other, 'ann')
-  for (const other of others) w.tracker.closed(other)
+  for (const other of others) w.tracker.onClientClosed(other)
   w.advance(1)
   w.announce(bob, 'bob', offers('1'))
   assert.deepEqual(w.swarmCounts, [0, 2])
@@ -207,11 +207,11 @@ test('relays offers to a peer on another replica only if that replica is reachab
   w.addRemotePeer('far')
   w.announce(ann, 'ann', offers('1'))
   assert.equal(w.relays.length, 0)
-  w.tracker.setReachable([OTHER])
+  w.tracker.setReachable([OTHER_MEMBER_ID])
   w.announce(ann, 'ann', offers('2'))
   assert.deepEqual(
     w.relays.map(({ to }) => to),
-    [OTHER],
+    [OTHER_MEMBER_ID],
   )
   const { body } = w.relays.pop()!
   assert.equal(
@@ -263,7 +263,7 @@ test('reports rejected and unknown outcomes, and queues a bounded number of mess
   w.replica.outcome = 1
   w.replica.control.setState(WAITING)
   for (let i = 0; i < 3; i++)
-    w.tracker.message(ann, JSON.stringify({ action: 'scrape', info_hash: HASH }), 1000)
+    w.tracker.handleMessage(ann, JSON.stringify({ action: 'scrape', info_hash: HASH }), 1000)
   assert.deepEqual(
     ann.takeReceived().map((m) => m['failure reason']),
     ['tracker has no leader now'],
@@ -308,7 +308,7 @@ test('removes thousands of closed peers gradually, and all peers with one change
   const clients = Array.from({ length: 3000 }, () => new FakeClient())
   for (const [i, client] of clients.entries()) w.announce(client, `-p${i}`)
   assert.deepEqual(w.swarmCounts, [0, 3000])
-  for (const client of clients.slice(0, 2000)) w.tracker.closed(client)
+  for (const client of clients.slice(0, 2000)) w.tracker.onClientClosed(client)
   const [reply] = w.announce(clients[2500]!, '-p2500', { event: 'completed', left: 0 })
   assert.equal(reply!.complete, 1, 'connected peers are served during the removals')
   w.advance(20)
@@ -326,7 +326,7 @@ test('at the limit on waiting offers, drops the offers of pending announces and 
   const all = () => {
     for (const [i, client] of clients.entries()) {
       const message = { action: 'announce', info_hash: HASH, peer_id: `${i}`.padEnd(20, '-'), left: 1 }
-      w.tracker.message(client, JSON.stringify({ ...message, offers: Array(10).fill(offer) }), w.nowMs)
+      w.tracker.handleMessage(client, JSON.stringify({ ...message, offers: Array(10).fill(offer) }), w.nowMs)
     }
   }
   all()
@@ -336,10 +336,10 @@ test('at the limit on waiting offers, drops the offers of pending announces and 
   assert(clients.every((client) => client.takeReceived()[0]!.action === 'announce'))
   w.replica.control.setState(WAITING)
   all()
-  assert.deepEqual([w.tracker.waitingNow, w.counts.waitingFull], [102, 2])
+  assert.deepEqual([w.tracker.waitingRequestCount, w.counts.waitingFull], [102, 2])
   w.tracker.sweep(w.nowMs + 3001)
   all()
-  assert.deepEqual([w.tracker.waitingNow, w.counts.waitingFull], [102, 4])
+  assert.deepEqual([w.tracker.waitingRequestCount, w.counts.waitingFull], [102, 4])
 })
 
 test('accounts traffic to a passkey, frees its slot when the socket closes, and removes the peer on revocation', (t) => {
@@ -367,7 +367,7 @@ test('accounts traffic to a passkey, frees its slot when the socket closes, and 
   w.advance(60)
   w.announce(ann, 'ann', { downloaded: 1000, uploaded: 70 })
   assert.deepEqual([ada().downloadedBytes, ada().uploadedBytes, ada().peers], [1000, 70, 1])
-  w.tracker.closed(ann)
+  w.tracker.onClientClosed(ann)
   w.advance(1)
   assert.equal(ada().peers, 0)
   assert.deepEqual(outcomesOf(w.announce(bob, 'bob', { event: 'started' })), ['announce'])

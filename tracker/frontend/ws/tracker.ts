@@ -47,14 +47,14 @@ import { WebPasskeys } from './passkeys.ts'
  */
 const MAX_INTERVAL_SECONDS = 120
 /** Number of extra peers selected beyond the number of offers, because some may be unreachable. */
-const SPARE_PEERS = 4
+const EXTRA_SELECTED_PEERS = 4
 /**
  * Fraction of the change ring that leaves of closed sockets may use. The rest is reserved for connected
  * clients.
  */
 const LEAVE_RING_FRACTION = 0.5
 /** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
-const REFRESH_ROUND = 16
+const REFRESH_CALLS_PER_ROUND = 16
 /** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
 const MAX_RESPONSE_TRIES = 16
 
@@ -104,9 +104,9 @@ export class WebTracker {
   private readonly keyBytes = Buffer.alloc(40)
   private waiting: WaitingRequest[] = []
   /** Peers whose sockets have closed and that may still be in the table. */
-  private leaving: DepartedPeer[] = []
-  private retries: number[] = []
-  private reachable: ReadonlySet<number> = new Set()
+  private departedPeers: DepartedPeer[] = []
+  private sequencesToRetry: number[] = []
+  private reachableMembers: ReadonlySet<number> = new Set()
   private heartbeatMs = Number.NEGATIVE_INFINITY
   private readonly waitingOffers = new WaitingOffers()
   private nowMs = 0
@@ -121,11 +121,11 @@ export class WebTracker {
     this.changeLimiter = new ChangeLimiter(options.store, options.changesPerSecond ?? 0, options.seed)
   }
 
-  get waitingNow(): number {
+  get waitingRequestCount(): number {
     return this.waiting.length
   }
 
-  message(client: Client, text: string, nowMs: number): void {
+  handleMessage(client: Client, text: string, nowMs: number): void {
     const { counts } = this.options
     this.nowMs = nowMs
     counts.messages++
@@ -175,7 +175,7 @@ export class WebTracker {
     const { counts, registry } = this.options
     counts.refusedPasskey++
     const peer = registry.get(key)
-    if (peer !== undefined && registry.unregister(peer, client)) this.leaving.push(peer)
+    if (peer !== undefined && registry.unregister(peer, client)) this.departedPeers.push(peer)
   }
 
   private scrape(client: Client, infoHashes: readonly string[]): void {
@@ -215,7 +215,7 @@ export class WebTracker {
     this.writeRecord(PUT, flags | (seeder ? SEEDER : 0), key, request)
     const decision = this.announcer.announceWeb(
       this.record,
-      offers.length === 0 ? 0 : offers.length + SPARE_PEERS,
+      offers.length === 0 ? 0 : offers.length + EXTRA_SELECTED_PEERS,
     )
     if (decision === DENIED) {
       this.deny(client, request)
@@ -282,7 +282,7 @@ export class WebTracker {
     if (control.diskFull) counts.refusedFullDisk++
     else counts.pendingFull++
     this.failKey(client, key, control.diskFull ? CANNOT_STORE : 'tracker is busy')
-    if (isLeave) this.leaving.push({ key })
+    if (isLeave) this.departedPeers.push({ key })
     return false
   }
 
@@ -341,11 +341,11 @@ export class WebTracker {
 
   private deliverRemotely(owner: number, key: string, from: string, text: string): boolean {
     const member = memberOfOwnerBit(this.options.store, owner)
-    if (!this.reachable.has(member)) return false
-    const body = new Uint8Array(RELAY_HEAD + Buffer.byteLength(text))
+    if (!this.reachableMembers.has(member)) return false
+    const body = new Uint8Array(RELAY_HEADER_BYTES + Buffer.byteLength(text))
     const bytes = Buffer.from(body.buffer)
     bytes.write(key + from, 0, 'latin1')
-    bytes.write(text, RELAY_HEAD)
+    bytes.write(text, RELAY_HEADER_BYTES)
     this.options.counts.relayed++
     this.options.relay(member, body)
     return true
@@ -353,33 +353,33 @@ export class WebTracker {
 
   /** Delivers a message that another replica relayed for a local peer. */
   handleRelayed(body: Uint8Array): void {
-    if (body.length <= RELAY_HEAD) return
+    if (body.length <= RELAY_HEADER_BYTES) return
     const bytes = Buffer.from(body.buffer, body.byteOffset, body.length)
     const key = bytes.toString('latin1', 0, 40)
     this.options.counts.relaysReceived++
-    const from = bytes.toString('latin1', 40, RELAY_HEAD)
-    if (this.deliverLocally(key, from, bytes.toString('utf8', RELAY_HEAD), true)) return
+    const from = bytes.toString('latin1', 40, RELAY_HEADER_BYTES)
+    if (this.deliverLocally(key, from, bytes.toString('utf8', RELAY_HEADER_BYTES), true)) return
     this.options.counts.undelivered++
     // The table lists a peer that is not connected here, so remove it.
-    if (this.options.registry.get(key) === undefined) this.leaving.push({ key })
+    if (this.options.registry.get(key) === undefined) this.departedPeers.push({ key })
   }
 
   setReachable(members: readonly number[]): void {
-    this.reachable = new Set(members)
+    this.reachableMembers = new Set(members)
   }
 
-  closed(client: Client): void {
+  onClientClosed(client: Client): void {
     for (const peer of [...client.peers])
-      if (this.options.registry.unregister(peer, client)) this.leaving.push(peer)
+      if (this.options.registry.unregister(peer, client)) this.departedPeers.push(peer)
   }
 
   /** Proposes leaves for closed sockets, as far as their share of the ring allows. */
   private proposeLeaves(nowMs: number): void {
     const { pending } = this
     const capacity = Math.floor(pending.changes.slots * LEAVE_RING_FRACTION) - pending.size
-    if (this.leaving.length === 0 || capacity <= 0) return
+    if (this.departedPeers.length === 0 || capacity <= 0) return
     const left: DepartedPeer[] = []
-    for (const [i, departed] of this.leaving.entries()) {
+    for (const [i, departed] of this.departedPeers.entries()) {
       const { key, activeClient, state = null } = departed
       if (i >= capacity) left.push(departed)
       else if (this.options.registry.get(key) === undefined) {
@@ -389,7 +389,7 @@ export class WebTracker {
         if (!this.awaitCommit(null, key, true, NO_OFFERS, nowMs)) left.push(departed)
       }
     }
-    this.leaving = left
+    this.departedPeers = left
   }
 
   /**
@@ -397,11 +397,11 @@ export class WebTracker {
    * iteration.
    */
   drain(): boolean {
-    const retries = this.retries
-    this.retries = []
+    const retries = this.sequencesToRetry
+    this.sequencesToRetry = []
     for (const sequence of retries) this.onOutcome(sequence, APPLIED)
     this.pending.drain(this.onOutcome)
-    return this.retries.length > 0
+    return this.sequencesToRetry.length > 0
   }
 
   private readonly onOutcome = (sequence: number, outcome: number): void => {
@@ -409,7 +409,7 @@ export class WebTracker {
     if (change === null) return
     const { client, key, isLeave, timedOut } = change
     const { counts } = this.options
-    if (outcome !== APPLIED && isLeave) this.leaving.push({ key })
+    if (outcome !== APPLIED && isLeave) this.departedPeers.push({ key })
     if (outcome === APPLIED && client !== null && !client.isClosed && !timedOut) {
       if (!this.respondAfterCommit(sequence, change, client)) return
     } else if (client !== null && !timedOut) {
@@ -425,7 +425,7 @@ export class WebTracker {
     const { announcer, pending } = this
     const { changes } = pending
     const { offers, key } = change
-    const want = offers.length === 0 ? 0 : offers.length + SPARE_PEERS
+    const want = offers.length === 0 ? 0 : offers.length + EXTRA_SELECTED_PEERS
     if (!change.isLeave && announcer.isDenied(changes.words, changes.at(sequence))) {
       this.options.counts.refusedAccess++
       this.failKey(client, key, 'info_hash not allowed')
@@ -437,7 +437,7 @@ export class WebTracker {
         this.failKey(client, key, reason)
       }
     } else if (++change.tries < MAX_RESPONSE_TRIES) {
-      this.retries.push(sequence)
+      this.sequencesToRetry.push(sequence)
       return false
     } else this.failKey(client, key, 'tracker is busy')
     return true
@@ -483,24 +483,24 @@ export class WebTracker {
     const { control, registry, store } = this.options
     if (registry.size === 0 || this.stopping || !control.canServeReads(nowMs)) return
     const refreshAfterMs = store.settings.intervalMaxSeconds * 500
-    for (const peer of registry.next(Math.ceil(registry.size / REFRESH_ROUND))) {
+    for (const peer of registry.next(Math.ceil(registry.size / REFRESH_CALLS_PER_ROUND))) {
       const { key, state, activeClient } = peer
       if (this.passkeys.rejectionReason(activeClient.credential, [key.slice(0, 20)]) !== '') {
         registry.drop(peer)
-        this.leaving.push(peer)
+        this.departedPeers.push(peer)
         continue
       }
       this.writeRecord(PUT, state.seeder ? SEEDER : 0, key, state)
-      const heartbeatDue = nowMs - this.heartbeatMs >= REFRESH_ROUND * 500
+      const heartbeatDue = nowMs - this.heartbeatMs >= REFRESH_CALLS_PER_ROUND * 500
       const refreshWord = this.announcer.refreshWordOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
-      if (refreshWord === null) this.restore(peer, nowMs)
+      if (refreshWord === null) this.restorePeer(peer, nowMs)
       else if (refreshWord !== 0) this.queueRefresh(refreshWord, nowMs)
     }
     this.refreshes.publish()
     control.wakeReplica()
   }
 
-  private restore(peer: WebPeer, nowMs: number): void {
+  private restorePeer(peer: WebPeer, nowMs: number): void {
     if (this.announcer.isDenied(this.record, 0)) this.options.registry.drop(peer)
     else if (this.awaitCommit(null, peer.key, false, NO_OFFERS, nowMs)) this.options.counts.restored++
   }
@@ -519,7 +519,7 @@ export class WebTracker {
     this.stopping = true
     for (const { client, request } of this.waiting.splice(0))
       this.fail(client, request, 'tracker is stopping')
-    this.leaving = []
+    this.departedPeers = []
     if (this.options.registry.size === 0) return
     this.record.fill(0)
     this.record[0] = CLOSE_ALL_SOCKETS
@@ -544,4 +544,4 @@ export class WebTracker {
  * Size of a relay header: the recipient's key (40 bytes) and the sender's peer_id (20). The message text
  * follows.
  */
-const RELAY_HEAD = 60
+const RELAY_HEADER_BYTES = 60

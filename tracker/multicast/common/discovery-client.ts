@@ -7,12 +7,12 @@ import { once } from 'node:events'
 import { setTimeout as wait } from 'node:timers/promises'
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { type Discovered, decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
-import { groupsOn, type Link } from './links.ts'
+import { groupsOnLink, type Link } from './links.ts'
 
 /** Retransmission interval for queries. */
 const RETRANSMIT_MS = 500
 /** How long to wait for other clusters after the first response. */
-const OTHERS_MS = 300
+const WAIT_FOR_OTHER_CLUSTERS_MS = 300
 /** Maximum number of results, since any host on the network can send responses. */
 const MAX_RESULTS = 64
 
@@ -42,11 +42,13 @@ export async function queryLinks(
     if (known === undefined && found.size >= MAX_RESULTS) return
     found.set(
       response.found.cluster,
-      known === undefined ? { ...response.found, from: [from] } : merge(known, response.found, from),
+      known === undefined
+        ? { ...response.found, from: [from] }
+        : mergeDiscovered(known, response.found, from),
     )
     first.abort()
   }
-  const targets = links.flatMap((link) => groupsOn(link, groups).map((group) => ({ link, group })))
+  const targets = links.flatMap((link) => groupsOnLink(link, groups).map((group) => ({ link, group })))
   const opened = await Promise.allSettled(
     targets.map(({ link, group }) => openQuerySocket(link, group, onResponse)),
   )
@@ -59,7 +61,7 @@ export async function queryLinks(
       for (const { socket, group } of sockets) socket.send(query, group.port, group.host, () => {})
       await wait(Math.min(RETRANSMIT_MS, left), undefined, { signal: stop }).catch(() => {})
     }
-    if (found.size > 0) await wait(OTHERS_MS)
+    if (found.size > 0) await wait(WAIT_FOR_OTHER_CLUSTERS_MS)
   } finally {
     for (const { socket } of sockets) socket.close()
   }
@@ -92,7 +94,11 @@ export async function openQuerySocket(
 }
 
 /** Merges a response for the same cluster from another address or IP family. */
-function merge(known: DiscoveredCluster, { announceList }: Discovered, from: string): DiscoveredCluster {
+function mergeDiscovered(
+  known: DiscoveredCluster,
+  { announceList }: Discovered,
+  from: string,
+): DiscoveredCluster {
   const urls = new Set(known.announceList.flat())
   return {
     ...known,

@@ -12,30 +12,33 @@ const MESSAGE: NeighborMessage = {
   counter: 7,
   seenSessions: ['00'.repeat(8), 'ff'.repeat(8)],
 }
-const [OLD, NEW, OTHER] = ['a', 'b', 'c'].map((letter) => sealingKey(letter.repeat(64))) as [
+const [OLD_KEY, NEW_KEY, OTHER_KEY] = ['a', 'b', 'c'].map((letter) => sealingKey(letter.repeat(64))) as [
   ReturnType<typeof sealingKey>,
   ReturnType<typeof sealingKey>,
   ReturnType<typeof sealingKey>,
 ]
 
 test('any valid key decrypts an announcement, and other keys and clusters do not', () => {
-  const bytes = encodeNeighbor(CLUSTER, OLD, MESSAGE)
-  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW, OLD]), { kind: 'message', message: MESSAGE })
-  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW, OTHER]), { kind: 'invalid' })
-  assert.deepEqual(decodeNeighbor(bytes, 'c2'.repeat(16), [OLD]), { kind: 'other-cluster', cluster: CLUSTER })
+  const bytes = encodeNeighbor(CLUSTER, OLD_KEY, MESSAGE)
+  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW_KEY, OLD_KEY]), { kind: 'message', message: MESSAGE })
+  assert.deepEqual(decodeNeighbor(bytes, CLUSTER, [NEW_KEY, OTHER_KEY]), { kind: 'invalid' })
+  assert.deepEqual(decodeNeighbor(bytes, 'c2'.repeat(16), [OLD_KEY]), {
+    kind: 'other-cluster',
+    cluster: CLUSTER,
+  })
   assert.equal(Buffer.from(bytes).includes('192.0.2.1'), false)
 })
 
 test('any flipped bit or truncation is rejected', () => {
-  const bytes = encodeNeighbor(CLUSTER, OLD, MESSAGE)
+  const bytes = encodeNeighbor(CLUSTER, OLD_KEY, MESSAGE)
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const damaged = Uint8Array.from(bytes)
     damaged[bit >> 3]! ^= 1 << (bit & 7)
-    assert.notEqual(decodeNeighbor(damaged, CLUSTER, [OLD]).kind, 'message', `bit ${bit}`)
+    assert.notEqual(decodeNeighbor(damaged, CLUSTER, [OLD_KEY]).kind, 'message', `bit ${bit}`)
   }
   for (let length = 0; length < bytes.length; length++)
     assert.notEqual(
-      decodeNeighbor(bytes.subarray(0, length), CLUSTER, [OLD]).kind,
+      decodeNeighbor(bytes.subarray(0, length), CLUSTER, [OLD_KEY]).kind,
       'message',
       `${length} bytes`,
     )

@@ -4,7 +4,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { defaultInterfaceOf4, defaultInterfaceOf6 } from './links.ts'
 
-const HEAD = 'Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n'
+const ROUTE_TABLE_HEADER =
+  'Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\tIRTT\n'
 
 test('the IPv4 default route with the lowest metric wins, and other routes are ignored', () => {
   const route = (name: string, destination: string, metric: number, mask: string): string =>
@@ -12,12 +13,15 @@ test('the IPv4 default route with the lowest metric wins, and other routes are i
   const lan = route('eth1', '0000A8C0', 0, '00FFFFFF')
   assert.equal(
     defaultInterfaceOf4(
-      HEAD + lan + route('wlan0', '00000000', 600, '00000000') + route('eth0', '00000000', 100, '00000000'),
+      ROUTE_TABLE_HEADER +
+        lan +
+        route('wlan0', '00000000', 600, '00000000') +
+        route('eth0', '00000000', 100, '00000000'),
     ),
     'eth0',
   )
   // The 0.0.0.0/1 route that VPNs install is not a default route.
-  assert.equal(defaultInterfaceOf4(HEAD + lan + route('tun0', '00000000', 0, '00000080')), null)
+  assert.equal(defaultInterfaceOf4(ROUTE_TABLE_HEADER + lan + route('tun0', '00000000', 0, '00000080')), null)
 })
 
 test('the IPv6 default route with the lowest metric wins, and the loopback reject route is ignored', () => {
@@ -27,7 +31,9 @@ test('the IPv6 default route with the lowest metric wins, and the loopback rejec
   const none = route('lo', zero, '00', 'ffffffff')
   assert.equal(defaultInterfaceOf6(none + route('eth0', 'fd'.padEnd(32, '0'), '40', '00000100')), null)
   assert.equal(
-    defaultInterfaceOf6(none + route('wlan0', zero, '00', '00000258') + route('eth0', zero, '00', '00000064')),
+    defaultInterfaceOf6(
+      none + route('wlan0', zero, '00', '00000258') + route('eth0', zero, '00', '00000064'),
+    ),
     'eth0',
   )
 })

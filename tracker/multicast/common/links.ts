@@ -55,18 +55,18 @@ function defaultInterface(): string | null {
 }
 
 type Route = { readonly name: string; readonly metric: number }
-const best = (routes: readonly Route[]): string | null =>
+const preferredInterface = (routes: readonly Route[]): string | null =>
   routes.toSorted((a, b) => a.metric - b.metric)[0]?.name ?? null
 
-const rows = (text: string): string[][] => text.split('\n').map((line) => line.trim().split(/\s+/))
+const splitTableRows = (text: string): string[][] => text.split('\n').map((line) => line.trim().split(/\s+/))
 
 /**
  * Finds the default interface in /proc/net/route. Columns: interface, destination, gateway, flags, two
  * counts, metric, mask.
  */
 export const defaultInterfaceOf4 = (text: string): string | null =>
-  best(
-    rows(text)
+  preferredInterface(
+    splitTableRows(text)
       .filter((row) => row[1] === '00000000' && row[7] === '00000000')
       .map((row) => ({ name: row[0]!, metric: Number(row[6]) })),
   )
@@ -76,14 +76,14 @@ export const defaultInterfaceOf4 = (text: string): string | null =>
  * length, next hop, metric, two counts, flags, interface.
  */
 export const defaultInterfaceOf6 = (text: string): string | null =>
-  best(
-    rows(text)
+  preferredInterface(
+    splitTableRows(text)
       .filter((row) => /^0+$/.test(row[0]!) && row[1] === '00' && row[9] !== 'lo')
       .map((row) => ({ name: row[9] ?? '', metric: Number.parseInt(row[5] ?? '', 16) })),
   )
 
 /** Returns the groups of the IP families that the link has addresses for. */
-export const groupsOn = (
+export const groupsOnLink = (
   { addresses }: Link,
   { group, group6 }: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
 ): readonly Endpoint[] => {

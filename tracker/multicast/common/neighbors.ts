@@ -5,17 +5,17 @@
 import { MAX_SEEN_SESSIONS, type Neighbor, type NeighborMessage } from '@skep/wire/tracker/neighbor.ts'
 
 /** Lifetime of this sidecar's session ID. The previous one also stays valid. */
-const SESSION_MS = 60_000
+const SESSION_LIFETIME_MS = 60_000
 /**
  * How long other sessions are remembered. This exceeds the time in which a replay could still echo a valid
  * session ID.
  */
-const SESSION_RETENTION_MS = 3 * SESSION_MS
+const SESSION_RETENTION_MS = 3 * SESSION_LIFETIME_MS
 /** A neighbor expires after this long without a message. */
 export const NEIGHBOR_TIMEOUT_MS = 7000
 const MAX_SESSIONS = 256
 /** Size of the anti-replay window, which bounds reordering. */
-const WINDOW = 32
+const REPLAY_WINDOW_SIZE = 32
 
 type Session = { highest: number; replayWindow: number; lastSeenMs: number }
 
@@ -33,10 +33,7 @@ export type NeighborResult = 'new' | 'known' | 'duplicate' | 'unproven' | 'own'
 export class NeighborTable {
   private readonly createSessionId: () => string
   private readonly sessions = new Map<string, Session>()
-  private readonly neighbors = new Map<
-    string,
-    { readonly neighbor: Neighbor; readonly lastSeenMs: number }
-  >()
+  private readonly neighbors = new Map<string, { readonly neighbor: Neighbor; readonly lastSeenMs: number }>()
   private session = ''
   private previousSession = ''
   private sessionSinceMs = Number.NEGATIVE_INFINITY
@@ -49,7 +46,7 @@ export class NeighborTable {
 
   /** Returns the session fields for the next outgoing message. */
   nextSessionFields(nowMs: number): Pick<NeighborMessage, 'session' | 'counter' | 'seenSessions'> {
-    if (nowMs - this.sessionSinceMs >= SESSION_MS) {
+    if (nowMs - this.sessionSinceMs >= SESSION_LIFETIME_MS) {
       this.previousSession = this.session
       this.session = this.createSessionId()
       this.sessionSinceMs = nowMs
@@ -96,12 +93,13 @@ export class NeighborTable {
    * i.
    */
   private checkReplayWindow(name: string, counter: number, nowMs: number): boolean {
-    const session = this.sessions.get(name) ?? this.remember(name, nowMs)
+    const session = this.sessions.get(name) ?? this.trackSession(name, nowMs)
     if (session === null) return false
     const ahead = counter - session.highest
-    if (ahead <= -WINDOW || (ahead <= 0 && ((session.replayWindow >>> -ahead) & 1) === 1)) return false
+    if (ahead <= -REPLAY_WINDOW_SIZE || (ahead <= 0 && ((session.replayWindow >>> -ahead) & 1) === 1))
+      return false
     if (ahead > 0) {
-      session.replayWindow = ahead >= WINDOW ? 1 : (session.replayWindow << ahead) | 1
+      session.replayWindow = ahead >= REPLAY_WINDOW_SIZE ? 1 : (session.replayWindow << ahead) | 1
       session.highest = counter
     } else session.replayWindow |= 1 << -ahead
     session.lastSeenMs = nowMs
@@ -109,7 +107,7 @@ export class NeighborTable {
   }
 
   /** Starts tracking a session. Returns null if the table is full. */
-  private remember(name: string, nowMs: number): Session | null {
+  private trackSession(name: string, nowMs: number): Session | null {
     if (this.sessions.size >= MAX_SESSIONS)
       for (const [old, { lastSeenMs }] of this.sessions)
         if (nowMs - lastSeenMs >= SESSION_RETENTION_MS) this.sessions.delete(old)

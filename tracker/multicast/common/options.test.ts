@@ -3,11 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mergeLayers } from '@skep/cli/options/layers.ts'
-import { type MulticastConfig, TABLE } from './options.ts'
+import { type MulticastConfig, OPTION_TABLE } from './options.ts'
 
 function portsOf(flags: Partial<Record<keyof MulticastConfig, string>>): number[] {
   const provided = new Map(Object.entries(flags)) as ReadonlyMap<keyof MulticastConfig, string>
-  const layered = mergeLayers(TABLE, { flags: provided, environment: {}, file: null })
+  const layered = mergeLayers(OPTION_TABLE, { flags: provided, environment: {}, file: null })
   assert.ok(layered.ok, String('errors' in layered && layered.errors))
   const { replica, control, healthPort } = layered.config
   return [replica.port, control.port, healthPort]

@@ -35,7 +35,7 @@ export type MulticastConfig = Pick<
   readonly listen: readonly string[]
 }
 
-const GROUPS = {
+const HELP_GROUPS = {
   link: 'Local network',
   replica: 'Local replica',
   clients: 'Proxy mode',
@@ -128,7 +128,7 @@ export function portOffset(proxiedUdpPort: number): number {
   return offset > 0 && offset % PORT_STEP === 0 && offset / PORT_STEP < MAX_REPLICAS ? offset : 0
 }
 
-function derive(
+function deriveDefaults(
   config: MulticastConfig,
   isDefault: (key: keyof MulticastConfig) => boolean,
 ): MulticastConfig {
@@ -141,13 +141,13 @@ function derive(
   }
 }
 
-export const TABLE: OptionTable<MulticastConfig> = {
+export const OPTION_TABLE: OptionTable<MulticastConfig> = {
   options: OPTIONS,
-  groups: GROUPS,
+  groups: HELP_GROUPS,
   prefix: 'SKEP_MULTICAST',
   otherVariables: ['SKEP_MULTICAST_CONFIG'],
   programs: 'skep multicast',
-  derive,
+  derive: deriveDefaults,
   validate: ({ group, group6 }) =>
     group === null && group6 === null ? '--group and --group6 cannot both be off' : null,
 }
@@ -156,7 +156,7 @@ const flagsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>
   keys.map((key) => `--${OPTIONS[key].flag}`)
 
 /** Flags for shell completion. */
-export const MULTICAST_COMPLETIONS = flagsOf(optionKeys(TABLE))
+export const MULTICAST_COMPLETIONS = flagsOf(optionKeys(OPTION_TABLE))
 export const DISCOVER_KEYS = ['interfaces', 'group', 'group6'] as const
 export const DISCOVER_COMPLETIONS = [...flagsOf(DISCOVER_KEYS), '--timeout', '--json']
 

@@ -85,7 +85,7 @@ export class Presence {
     if (cached?.state === state && nowMs - cached.atMs < RESPONSE_CACHE_MS) return cached.bytes
     const others = this.neighbors.current(nowMs).filter(({ name }) => name !== state.name)
     const { clusterId: cluster, name: leader, number: leaderId, members } = state
-    const announceList = tiersOf([own, ...others], v6)
+    const announceList = announceTiersOf([own, ...others], v6)
     const bytes = encodeDiscovered(0, { announceList, cluster, leader, leaderId, members })
     this.responses[Number(v6)] = { state, atMs: nowMs, bytes }
     return bytes
@@ -111,7 +111,7 @@ export const addressesOn = ({ hosts }: ReplicaState, link: Link): string[] =>
  * Returns one announce URL per tier, UDP first, so that clients fail over in order. Uses the client's IP
  * family if any replica has it.
  */
-function tiersOf(replicas: readonly Neighbor[], v6: boolean): string[][] {
+function announceTiersOf(replicas: readonly Neighbor[], v6: boolean): string[][] {
   const endpoints = (family6: boolean): { host: string; udpPort: number; httpPort: number }[] =>
     replicas.flatMap(({ addresses, udpPort, httpPort }) => {
       const host = addresses.find((address) => address.includes(':') === family6)

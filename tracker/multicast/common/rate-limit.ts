@@ -6,30 +6,31 @@ const BUCKETS = 256
 const PERIOD_MS = 1000
 
 export class QueryRateLimiter {
-  private readonly used = new Uint8Array(BUCKETS)
-  private total = 0
-  private sinceMs = Number.NEGATIVE_INFINITY
-  private readonly perAddress: number
+  private readonly queriesPerBucket = new Uint8Array(BUCKETS)
+  private totalQueries = 0
+  private periodStartMs = Number.NEGATIVE_INFINITY
+  private readonly perAddressLimit: number
   private readonly totalLimit: number
 
   /** Limits in queries per second. `perAddress` must be at most 255. */
   constructor(perAddress = 4, totalLimit = 64) {
-    this.perAddress = perAddress
+    this.perAddressLimit = perAddress
     this.totalLimit = totalLimit
   }
 
   /** Counts a query from this address, given as four 32-bit words. Returns false if it exceeds a limit. */
   allow(a0: number, a1: number, a2: number, a3: number, nowMs: number): boolean {
-    if (nowMs - this.sinceMs >= PERIOD_MS) {
-      this.used.fill(0)
-      this.total = 0
-      this.sinceMs = nowMs
+    if (nowMs - this.periodStartMs >= PERIOD_MS) {
+      this.queriesPerBucket.fill(0)
+      this.totalQueries = 0
+      this.periodStartMs = nowMs
     }
     const mixed = Math.imul(a0 ^ Math.imul(a1, 0x85ebca6b) ^ Math.imul(a2, 0xc2b2ae35) ^ a3, 0x9e3779b1)
     const bucket = mixed >>> 24
-    if (this.total >= this.totalLimit || this.used[bucket]! >= this.perAddress) return false
-    this.used[bucket]!++
-    this.total++
+    if (this.totalQueries >= this.totalLimit || this.queriesPerBucket[bucket]! >= this.perAddressLimit)
+      return false
+    this.queriesPerBucket[bucket]!++
+    this.totalQueries++
     return true
   }
 }

@@ -14,7 +14,7 @@ import {
 import { CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import type { BatchSocket } from '../../frontend/udp/socket/mmsg.ts'
 import { ADDRESS_WORDS, AF_INET, RECEIVE_BYTES } from '../../frontend/udp/socket/slots.ts'
-import { openToReplica, putEndpoint } from './sockets.ts'
+import { openReplicaSocket, putEndpoint } from './sockets.ts'
 
 /** Maximum response size, which is the upper limit of `--udp-max-response-size`. */
 export const MAX_RESPONSE_BYTES = 1472
@@ -32,7 +32,11 @@ export class ReplicaUpstream {
 
   constructor(replica: Endpoint) {
     putEndpoint(this.from, 0, replica)
-    this.socket = openToReplica(replica, RECEIVE_BYTES + MAX_PROXY_V2_BYTES, MAX_RESPONSE_BYTES + SPP_BYTES)
+    this.socket = openReplicaSocket(
+      replica,
+      RECEIVE_BYTES + MAX_PROXY_V2_BYTES,
+      MAX_RESPONSE_BYTES + SPP_BYTES,
+    )
   }
 
   /**

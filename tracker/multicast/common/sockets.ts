@@ -7,12 +7,12 @@ import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { BatchSocket } from '../../frontend/udp/socket/mmsg.ts'
 import { ADDRESS_WORDS, AF_INET, AF_INET6 } from '../../frontend/udp/socket/slots.ts'
 import {
+  allocatePinned,
   bind,
   clockGettime,
   close,
   errorName,
   getsockname,
-  pin,
   setsockopt,
   socket,
 } from '../../native/libc.ts'
@@ -42,9 +42,9 @@ const IPV6_MULTICAST_ALL = 29
 /** Requested receive buffer size for each socket. */
 const BUFFER_BYTES = 1 << 20
 /** Datagrams per system call. */
-const BATCH = 32
+const BATCH_SIZE = 32
 
-const { words: scratch, address: scratchAddress } = pin()
+const { words: scratch, address: scratchAddress } = allocatePinned()
 const scratchBytes = new Uint8Array(scratch.buffer)
 
 /** A socket could not be opened. The message names the failed step and the errno. */
@@ -52,21 +52,21 @@ export class SocketError extends Error {}
 
 class SocketBuilder {
   readonly fd: number
-  readonly advertisement: string
+  readonly description: string
 
   constructor(family: 4 | 6, advertisement: string) {
-    this.advertisement = advertisement
+    this.description = advertisement
     this.fd = socket(family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0) as number
     if (this.fd < 0) this.fail('socket')
   }
 
   /** Sets a socket option whose value is one or more 32-bit words. */
-  set(level: number, option: number, name: string, ...words: readonly number[]): void {
+  setOption(level: number, option: number, name: string, ...words: readonly number[]): void {
     scratch.set(words)
     if (setsockopt(this.fd, level, option, scratchAddress, words.length * 4) !== 0) this.fail(name)
   }
 
-  setText(level: number, option: number, name: string, text: string): void {
+  setTextOption(level: number, option: number, name: string, text: string): void {
     const bytes = new TextEncoder().encode(text)
     scratchBytes.set(bytes)
     if (setsockopt(this.fd, level, option, scratchAddress, bytes.length) !== 0) this.fail(name)
@@ -83,7 +83,7 @@ class SocketBuilder {
   }
 
   fail(step: string): never {
-    const error = new SocketError(`${this.advertisement}: ${step} failed with ${errorName()}`)
+    const error = new SocketError(`${this.description}: ${step} failed with ${errorName()}`)
     if (this.fd >= 0) close(this.fd)
     throw error
   }
@@ -101,10 +101,10 @@ export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpo
 }
 
 /** Opens a batch socket that has joined a group on one link, with receive timestamps and a TTL of 1. */
-export function openGroup(link: Link, group: Endpoint, maxResponseBytes: number): BatchSocket {
+export function openGroupSocket(link: Link, group: Endpoint, maxResponseBytes: number): BatchSocket {
   const fd = openGroupFd(link, group, 1)
   const family = group.host.includes(':') ? 6 : 4
-  const boxes = { batch: BATCH, maxResponseBytes }
+  const boxes = { batch: BATCH_SIZE, maxResponseBytes }
   return new BatchSocket(fd, family, group.port, { received: true, sent: false }, boxes)
 }
 
@@ -116,46 +116,50 @@ export function openGroupFd(link: Link, group: Endpoint, hops: number): number {
   const family = group.host.includes(':') ? 6 : 4
   const builder = new SocketBuilder(family, `group ${group.host} on ${link.name}`)
   // Other processes on this machine may join the group too. Each gets every datagram.
-  builder.set(SOL_SOCKET, SO_REUSEADDR, 'SO_REUSEADDR', 1)
-  builder.setText(SOL_SOCKET, SO_BINDTODEVICE, 'SO_BINDTODEVICE', link.name)
-  builder.set(SOL_SOCKET, SO_TIMESTAMPNS, 'SO_TIMESTAMPNS', 1)
-  builder.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
+  builder.setOption(SOL_SOCKET, SO_REUSEADDR, 'SO_REUSEADDR', 1)
+  builder.setTextOption(SOL_SOCKET, SO_BINDTODEVICE, 'SO_BINDTODEVICE', link.name)
+  builder.setOption(SOL_SOCKET, SO_TIMESTAMPNS, 'SO_TIMESTAMPNS', 1)
+  builder.setOption(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
   if (family === 4) {
     // struct ip_mreqn: group, address, interface.
     const address = new Int32Array(parseIPv4(group.host)!.buffer)[0]!
-    builder.set(IPPROTO_IP, IP_MULTICAST_ALL, 'IP_MULTICAST_ALL', 0)
-    builder.set(IPPROTO_IP, IP_TTL, 'IP_TTL', hops)
-    builder.set(IPPROTO_IP, IP_MULTICAST_TTL, 'IP_MULTICAST_TTL', hops)
-    builder.set(IPPROTO_IP, IP_MULTICAST_IF, 'IP_MULTICAST_IF', 0, 0, link.index)
-    builder.set(IPPROTO_IP, IP_ADD_MEMBERSHIP, 'IP_ADD_MEMBERSHIP', address, 0, link.index)
+    builder.setOption(IPPROTO_IP, IP_MULTICAST_ALL, 'IP_MULTICAST_ALL', 0)
+    builder.setOption(IPPROTO_IP, IP_TTL, 'IP_TTL', hops)
+    builder.setOption(IPPROTO_IP, IP_MULTICAST_TTL, 'IP_MULTICAST_TTL', hops)
+    builder.setOption(IPPROTO_IP, IP_MULTICAST_IF, 'IP_MULTICAST_IF', 0, 0, link.index)
+    builder.setOption(IPPROTO_IP, IP_ADD_MEMBERSHIP, 'IP_ADD_MEMBERSHIP', address, 0, link.index)
   } else {
     // struct ipv6_mreq: group, interface.
     const address = new Int32Array(parseIPv6(group.host)!.buffer)
-    builder.set(IPPROTO_IPV6, IPV6_V6ONLY, 'IPV6_V6ONLY', 1)
-    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_ALL, 'IPV6_MULTICAST_ALL', 0)
-    builder.set(IPPROTO_IPV6, IPV6_UNICAST_HOPS, 'IPV6_UNICAST_HOPS', hops)
-    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 'IPV6_MULTICAST_HOPS', hops)
-    builder.set(IPPROTO_IPV6, IPV6_MULTICAST_IF, 'IPV6_MULTICAST_IF', link.index)
-    builder.set(IPPROTO_IPV6, IPV6_JOIN_GROUP, 'IPV6_JOIN_GROUP', ...address, link.index)
+    builder.setOption(IPPROTO_IPV6, IPV6_V6ONLY, 'IPV6_V6ONLY', 1)
+    builder.setOption(IPPROTO_IPV6, IPV6_MULTICAST_ALL, 'IPV6_MULTICAST_ALL', 0)
+    builder.setOption(IPPROTO_IPV6, IPV6_UNICAST_HOPS, 'IPV6_UNICAST_HOPS', hops)
+    builder.setOption(IPPROTO_IPV6, IPV6_MULTICAST_HOPS, 'IPV6_MULTICAST_HOPS', hops)
+    builder.setOption(IPPROTO_IPV6, IPV6_MULTICAST_IF, 'IPV6_MULTICAST_IF', link.index)
+    builder.setOption(IPPROTO_IPV6, IPV6_JOIN_GROUP, 'IPV6_JOIN_GROUP', ...address, link.index)
   }
   builder.bind(family, group)
   return builder.fd
 }
 
 /** Opens a socket whose outgoing datagrams all go to the replica's proxy port. */
-export function openToReplica(replica: Endpoint, requestBytes: number, receiveBytes: number): BatchSocket {
+export function openReplicaSocket(
+  replica: Endpoint,
+  requestBytes: number,
+  receiveBytes: number,
+): BatchSocket {
   const family = replica.host.includes(':') ? 6 : 4
   const builder = new SocketBuilder(family, 'socket to the replica')
-  builder.set(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
+  builder.setOption(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
   const port = builder.bind(family, { host: family === 4 ? '0.0.0.0' : '::', port: 0 })
-  const boxes = { batch: BATCH, maxResponseBytes: requestBytes, receiveBytes }
+  const boxes = { batch: BATCH_SIZE, maxResponseBytes: requestBytes, receiveBytes }
   const socket = new BatchSocket(builder.fd, family, port, { received: false, sent: false }, boxes)
-  for (let o = 0; o < BATCH; o++) putEndpoint(socket.outbox.to, o * ADDRESS_WORDS, replica)
+  for (let o = 0; o < BATCH_SIZE; o++) putEndpoint(socket.outbox.to, o * ADDRESS_WORDS, replica)
   return socket
 }
 
 /** Scratch memory for one struct timespec (four 32-bit words) per clock. */
-const clocks = pin()
+const clocks = allocatePinned()
 const CLOCK_REALTIME = 0
 const CLOCK_MONOTONIC = 1
 

@@ -4,11 +4,11 @@
 
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { type DiscoveredCluster, queryLinks } from '../common/discovery-client.ts'
-import { browseLinks } from '../dns-sd/browsing.ts'
 import type { Link } from '../common/links.ts'
+import { browseLinks } from '../dns-sd/browsing.ts'
 
 /** Time given to the other method after one has found a tracker. */
-const OTHER_MS = 500
+const WAIT_FOR_OTHER_METHOD_MS = 500
 
 /** Returns the trackers found within `timeoutMs`, possibly none. Rejects if no link can send. */
 export async function discoverTrackers(
@@ -19,7 +19,7 @@ export async function discoverTrackers(
   const signal = new AbortController()
   let timer: NodeJS.Timeout | undefined
   const then = (found: DiscoveredCluster[]): DiscoveredCluster[] => {
-    if (found.length > 0) timer ??= setTimeout(() => signal.abort(), OTHER_MS)
+    if (found.length > 0) timer ??= setTimeout(() => signal.abort(), WAIT_FOR_OTHER_METHOD_MS)
     return found
   }
   const methods = [

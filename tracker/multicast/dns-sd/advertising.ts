@@ -6,17 +6,17 @@ import type { Socket } from 'node:dgram'
 import type { Endpoint } from '@skep/cli/options/values.ts'
 import { decodeDns, encodeDns } from '@skep/wire/net/dns.ts'
 import type { Counts } from '../common/counters.ts'
-import type { ReplicaState } from '../common/replica-state.ts'
-import { groupsOn, type Link } from '../common/links.ts'
+import { groupsOnLink, type Link } from '../common/links.ts'
 import { openLocalSocket } from '../common/local-socket.ts'
-import { type Advertisement, advertisementOf, GROUPS } from './records.ts'
+import type { ReplicaState } from '../common/replica-state.ts'
+import { type Advertisement, advertisementOf, MDNS_GROUPS } from './records.ts'
 import { type MdnsOutput, Responder } from './responder.ts'
 
 /**
  * IP TTL of 255, which older queriers check to verify that a packet came from the local link (RFC 6762,
  * section 11).
  */
-const HOPS = 255
+const HOP_LIMIT = 255
 /** Retry interval after a socket failed to open. */
 const RETRY_MS = 10_000
 
@@ -27,7 +27,7 @@ class LinkAdvertiser {
   private readonly responder = new Responder(Math.random)
   private socket: Socket | null = null
   private timer: NodeJS.Timeout | undefined
-  private current = ''
+  private advertisedText = ''
 
   constructor(link: Link, group: Endpoint, counts: Counts) {
     this.counts = counts
@@ -38,7 +38,7 @@ class LinkAdvertiser {
 
   private open(): void {
     try {
-      this.socket = openLocalSocket(this.link, this.group, HOPS, this.counts, (bytes, from) => {
+      this.socket = openLocalSocket(this.link, this.group, HOP_LIMIT, this.counts, (bytes, from) => {
         const message = decodeDns(bytes)
         if (message !== null) this.send(this.responder.receive({ message, ...from }, performance.now()))
       })
@@ -50,8 +50,8 @@ class LinkAdvertiser {
 
   advertise(advertisement: Advertisement): void {
     const text = JSON.stringify(advertisement)
-    if (text === this.current) return
-    this.current = text
+    if (text === this.advertisedText) return
+    this.advertisedText = text
     this.send(this.responder.advertise(advertisement, performance.now()))
   }
 
@@ -96,7 +96,7 @@ export class Advertiser {
     for (const link of state === null ? [] : links) {
       const advertisement = advertisementOf(state!, link)
       if (advertisement === null) continue
-      for (const group of groupsOn(link, GROUPS)) {
+      for (const group of groupsOnLink(link, MDNS_GROUPS)) {
         const key = JSON.stringify([link, group.host])
         const advertiser = this.advertisers.get(key) ?? new LinkAdvertiser(link, group, this.counts)
         this.advertisers.set(key, advertiser)

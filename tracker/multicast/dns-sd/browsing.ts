@@ -8,17 +8,17 @@ import { setTimeout as wait } from 'node:timers/promises'
 import { decodeDns, encodeDns, type Question } from '@skep/wire/net/dns.ts'
 import { isAnnounceUrl, isClusterId, isValidName } from '@skep/wire/tracker/discovery.ts'
 import { type DiscoveredCluster, openQuerySocket } from '../common/discovery-client.ts'
-import { groupsOn, type Link } from '../common/links.ts'
-import { GROUPS, SKEP, TRACKER } from './records.ts'
+import { groupsOnLink, type Link } from '../common/links.ts'
+import { MDNS_GROUPS, SKEP_SERVICE_TYPE, TRACKER_SERVICE_TYPE } from './records.ts'
 import { type NamedService, ServiceResolver } from './resolver.ts'
 
 /** Retransmission interval for queries. */
 const RETRANSMIT_MS = 1000
 /** How long to wait for more responses after the last new record. */
-const QUIET_MS = 300
+const QUIET_PERIOD_MS = 300
 /** Maximum number of query rounds. */
 const MAX_ROUNDS = 20
-const TYPES = [`${SKEP}.local`, `${TRACKER}.local`]
+const SERVICE_TYPES = [`${SKEP_SERVICE_TYPE}.local`, `${TRACKER_SERVICE_TYPE}.local`]
 
 /**
  * Returns the trackers found within `timeoutMs` or until `stopSignal` aborts. Rejects if no link can send.
@@ -29,7 +29,7 @@ export async function browseLinks(
   stopSignal = new AbortController().signal,
 ): Promise<DiscoveredCluster[]> {
   const id = randomInt(1, 0x10000)
-  const resolver = new ServiceResolver(TYPES)
+  const resolver = new ServiceResolver(SERVICE_TYPES)
   const from = new Set<string>()
   let newRecord = new AbortController()
   const onResponse = (bytes: Uint8Array, address: string): void => {
@@ -38,7 +38,7 @@ export async function browseLinks(
     from.add(address)
     newRecord.abort()
   }
-  const targets = links.flatMap((link) => groupsOn(link, GROUPS).map((group) => ({ link, group })))
+  const targets = links.flatMap((link) => groupsOnLink(link, MDNS_GROUPS).map((group) => ({ link, group })))
   const opened = await Promise.allSettled(
     targets.map(({ link, group }) => openQuerySocket(link, group, onResponse)),
   )
@@ -52,11 +52,11 @@ export async function browseLinks(
     const failure = opened.find((item) => item.status === 'rejected')
     if (sockets.length === 0) throw failure?.reason ?? new Error('no interface has an address')
     const until = performance.now() + timeoutMs
-    const services = TYPES.map((name): Question => ({ name, type: 'PTR', unicast: false }))
+    const services = SERVICE_TYPES.map((name): Question => ({ name, type: 'PTR', unicast: false }))
     query(services)
     for (let round = 0; round < MAX_ROUNDS && !stopSignal.aborted && performance.now() < until; round++) {
       const complete = resolver.services().length > 0 && resolver.missingQuestions().length === 0
-      const longest = Math.min(complete ? QUIET_MS : RETRANSMIT_MS, until - performance.now())
+      const longest = Math.min(complete ? QUIET_PERIOD_MS : RETRANSMIT_MS, until - performance.now())
       newRecord = new AbortController()
       const signal = AbortSignal.any([newRecord.signal, stopSignal])
       const quiet = await wait(longest, true, { signal }).catch(() => false)
@@ -87,7 +87,7 @@ export function groupByCluster(
       known.members.add(name)
       for (const key of ['udp', 'udp6', 'http', 'http6'])
         if (isAnnounceUrl(txt.get(key) ?? '')) known.urls.add(txt.get(key)!)
-    } else if (type === TYPES[1]) {
+    } else if (type === SERVICE_TYPES[1]) {
       const urls = addresses
         .filter((address) => !address.startsWith('fe80:'))
         .map((address) => `udp://${address.includes(':') ? `[${address}]` : address}:${port}/announce`)

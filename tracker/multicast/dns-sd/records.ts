@@ -9,12 +9,12 @@ import {
   MDNS_PORT,
   sameName,
 } from '@skep/wire/net/dns.ts'
-import type { ReplicaState } from '../common/replica-state.ts'
 import type { Link } from '../common/links.ts'
 import { addressesOn } from '../common/presence.ts'
+import type { ReplicaState } from '../common/replica-state.ts'
 
 /** The multicast DNS groups. */
-export const GROUPS = {
+export const MDNS_GROUPS = {
   group: { host: MDNS_GROUP_4, port: MDNS_PORT },
   group6: { host: MDNS_GROUP_6, port: MDNS_PORT },
 }
@@ -39,18 +39,18 @@ export type Advertisement = {
 /** TTLs for records that involve a host name, and for all others (RFC 6762, section 10). */
 const HOST_TTL_SECONDS = 120
 const OTHER_TTL_SECONDS = 4500
-const ALL_TYPES = '_services._dns-sd._udp.local'
+const SERVICE_ENUMERATION_NAME = '_services._dns-sd._udp.local'
 
 /** True for service type enumeration records. Other responders share them, so they get no goodbye. */
-export const isServiceEnumeration = ({ name }: DnsRecord): boolean => name === ALL_TYPES
+export const isServiceEnumeration = ({ name }: DnsRecord): boolean => name === SERVICE_ENUMERATION_NAME
 
 /** Maximum length of a DNS label. */
 const MAX_LABEL_BYTES = 63
 /** Number of cluster ID digits used to distinguish clusters on a link. */
-const CLUSTER_DIGITS = 8
+const CLUSTER_ID_DIGITS = 8
 /** Service types: one modeled on BEP 22's tracker name, and Skep's own. */
-export const TRACKER = '_bittorrent-tracker._udp'
-export const SKEP = '_skep._tcp'
+export const TRACKER_SERVICE_TYPE = '_bittorrent-tracker._udp'
+export const SKEP_SERVICE_TYPE = '_skep._tcp'
 
 /** Returns a replica's advertisement for a link, or null if it does not accept announces there. */
 export function advertisementOf(state: ReplicaState, link: Link): Advertisement | null {
@@ -69,11 +69,11 @@ export function advertisementOf(state: ReplicaState, link: Link): Advertisement 
     ...firstOfEachKey([...urls('udp', udpPort), ...urls('http', httpPort)]),
   ]
   const services = [
-    { type: TRACKER, port: udpPort, txt },
-    { type: SKEP, port: httpPort, txt },
+    { type: TRACKER_SERVICE_TYPE, port: udpPort, txt },
+    { type: SKEP_SERVICE_TYPE, port: httpPort, txt },
   ].filter(({ port }) => port !== 0)
-  const cluster = clusterId.slice(0, CLUSTER_DIGITS)
-  const maxNameLength = MAX_LABEL_BYTES - 'Skep  '.length - CLUSTER_DIGITS - ' (99)'.length
+  const cluster = clusterId.slice(0, CLUSTER_ID_DIGITS)
+  const maxNameLength = MAX_LABEL_BYTES - 'Skep  '.length - CLUSTER_ID_DIGITS - ' (99)'.length
   const short = name.slice(0, maxNameLength)
   const host = `skep-${short}-${cluster}`.toLowerCase().replace(/[^a-z0-9-]+/g, '-')
   return { instance: `Skep ${short} ${cluster}`, host, addresses, services }
@@ -91,7 +91,7 @@ export function recordsOf({ instance, host, addresses, services }: Advertisement
     const name = `${escapeLabel(instance)}.${type}.local`
     return [
       { ...shared, name: `${type}.local`, type: 'PTR', target: name },
-      { ...shared, name: ALL_TYPES, type: 'PTR', target: `${type}.local` },
+      { ...shared, name: SERVICE_ENUMERATION_NAME, type: 'PTR', target: `${type}.local` },
       { name, type: 'SRV', port, target, ttlSeconds: HOST_TTL_SECONDS, flush: true },
       { name, type: 'TXT', strings: txt, ttlSeconds: OTHER_TTL_SECONDS, flush: true },
     ]
@@ -132,7 +132,7 @@ export function sameRecord(a: DnsRecord, b: DnsRecord): boolean {
 }
 
 /** Returns the advertisement with numbered names, after `conflicts` name conflicts. */
-export const renamed = (advertisement: Advertisement, conflicts: number): Advertisement =>
+export const renameAfterConflicts = (advertisement: Advertisement, conflicts: number): Advertisement =>
   conflicts === 0
     ? advertisement
     : {

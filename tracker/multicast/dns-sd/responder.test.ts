@@ -29,7 +29,7 @@ const recordLine = (record: DnsRecord): string => {
 }
 
 /** Formats an outgoing message, after checking that its wire encoding can be decoded. */
-function show({ message, to }: MdnsOutput): string[] {
+function formatOutput({ message, to }: MdnsOutput): string[] {
   const sent = decodeDns(encodeDns(message))
   assert.ok(sent !== null)
   const lines = (advertisement: string, records: readonly DnsRecord[]): string[] =>
@@ -48,7 +48,7 @@ function show({ message, to }: MdnsOutput): string[] {
  * Parses a message. Lines are `NAME TYPE?` (a question; append `!` for a unicast response), `NAME TYPE DATA`
  * (an answer) or `authority NAME TYPE DATA` (a probe's authority record).
  */
-function read(text: string): DnsMessage {
+function parseMessageText(text: string): DnsMessage {
   const questions: Question[] = []
   const answers: DnsRecord[] = []
   const authorities: DnsRecord[] = []
@@ -81,7 +81,7 @@ test('probes, announces, defends and releases names, and responds to queries', a
     const lines: string[] = []
     for (; responder.nextMs <= until; ) {
       now = Math.max(now, responder.nextMs)
-      for (const output of responder.tick(now)) lines.push(`${now} ms ${show(output).join('\n')}`)
+      for (const output of responder.tick(now)) lines.push(`${now} ms ${formatOutput(output).join('\n')}`)
     }
     now = until
     return lines
@@ -97,13 +97,19 @@ test('probes, announces, defends and releases names, and responds to queries', a
         ? responder.advertise(null, now)
         : command === 'receive'
           ? responder.receive(
-              { message: read(input), address: '10.0.0.9', port: Number(options.get('from') ?? 5353) },
+              {
+                message: parseMessageText(input),
+                address: '10.0.0.9',
+                port: Number(options.get('from') ?? 5353),
+              },
               now,
             )
           : args[0] === undefined
             ? []
             : responder.advertise(replica(args[0], Number(options.get('port') ?? 8168)), now)
-    return [...output.map((item) => `${now} ms ${show(item).join('\n')}`), ...run(now + more)].join('\n')
+    return [...output.map((item) => `${now} ms ${formatOutput(item).join('\n')}`), ...run(now + more)].join(
+      '\n',
+    )
   })
 })
 
@@ -122,13 +128,16 @@ test('output stays bounded under a flood of queries and conflicts, and the respo
   ]
   for (let i = 0; i < 20_000; i++, now += 1) {
     const port = random.chance(0.2) ? 4000 : 5353
-    output += responder.receive({ message: read(random.pick(texts)), address: '10.0.0.9', port }, now).length
+    output += responder.receive(
+      { message: parseMessageText(random.pick(texts)), address: '10.0.0.9', port },
+      now,
+    ).length
     if (responder.nextMs <= now) output += responder.tick(now).length
   }
   // Over twenty seconds: at most fifty unicast responses per second, plus some multicast ones.
   assert.ok(output < 20 * 60, `${output} messages`)
   for (; responder.nextMs < Number.POSITIVE_INFINITY; now = Math.max(now, responder.nextMs))
     responder.tick(now)
-  const query = { message: read('_skep._tcp.local PTR?'), address: '10.0.0.9', port: 4000 }
+  const query = { message: parseMessageText('_skep._tcp.local PTR?'), address: '10.0.0.9', port: 4000 }
   assert.equal(responder.receive(query, now + 2000).length, 1)
 })

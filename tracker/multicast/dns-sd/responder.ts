@@ -15,7 +15,7 @@ import {
   isServiceEnumeration,
   nsecRecordsOf,
   recordsOf,
-  renamed,
+  renameAfterConflicts,
   sameRecord,
 } from './records.ts'
 
@@ -27,27 +27,27 @@ export type MdnsOutput = {
 }
 
 /** Three probes and two announcements, and the intervals between them (sections 8.1 and 8.3). */
-const PROBES = 3
-const PROBE_MS = 250
-const ANNOUNCEMENTS = 2
-const ANNOUNCE_MS = 1000
+const PROBE_COUNT = 3
+const PROBE_INTERVAL_MS = 250
+const ANNOUNCEMENT_COUNT = 2
+const ANNOUNCE_INTERVAL_MS = 1000
 /** Delay before probing again after losing a simultaneous probe tiebreak (section 8.2). */
 const TIEBREAK_DELAY_MS = 1000
 /** After this many conflicts within the window, further probing is delayed (section 8.1). */
 const MAX_CONFLICTS = 15
-const CONFLICTS_MS = 10_000
+const CONFLICT_WINDOW_MS = 10_000
 const CONFLICT_BACKOFF_MS = 5000
 /**
  * Minimum interval between multicasts of a record. It is shorter when defending a name against a probe
  * (section 6).
  */
-const REPEAT_MS = 1000
-const DEFEND_MS = 250
+const MIN_MULTICAST_INTERVAL_MS = 1000
+const MIN_DEFENSE_INTERVAL_MS = 250
 /** Random response delays for shared records, and for truncated queries whose known answers continue. */
-const SHARED_MS = [20, 120] as const
-const TRUNCATED_MS = [400, 500] as const
+const SHARED_RECORD_DELAY_RANGE_MS = [20, 120] as const
+const TRUNCATED_QUERY_DELAY_RANGE_MS = [400, 500] as const
 /** Maximum TTL in responses to legacy queriers, which do not send from port 5353. */
-const LEGACY_SECONDS = 10
+const LEGACY_TTL_SECONDS = 10
 /** Maximum number of unicast responses per second. */
 const MAX_UNICASTS_PER_SECOND = 50
 
@@ -77,15 +77,15 @@ export class Responder {
   private nsecRecords: readonly DnsRecord[] = []
   private probing = false
   /** Number of probes or announcements sent, and when the next is due. */
-  private steps = 0
-  private stepMs = Number.POSITIVE_INFINITY
-  private renames = 0
-  private conflicts = 0
+  private startupMessagesSent = 0
+  private nextStartupMessageMs = Number.POSITIVE_INFINITY
+  private renameCount = 0
+  private conflictCount = 0
   private conflictsSinceMs = Number.NEGATIVE_INFINITY
   private readonly scheduled = new Map<DnsRecord, ScheduledResponse>()
   /** When each record was last multicast. */
   private readonly lastMulticastMs = new Map<DnsRecord, number>()
-  private unicasts = 0
+  private unicastCount = 0
   private unicastsSinceMs = Number.NEGATIVE_INFINITY
 
   /** `random` returns a number in [0, 1). */
@@ -95,12 +95,14 @@ export class Responder {
 
   /** The instance name, including any suffix added after conflicts. */
   get instance(): string {
-    return this.advertisement === null ? '' : renamed(this.advertisement, this.renames).instance
+    return this.advertisement === null
+      ? ''
+      : renameAfterConflicts(this.advertisement, this.renameCount).instance
   }
 
   /** Time at which `tick` must next be called. */
   get nextMs(): number {
-    let next = this.stepMs
+    let next = this.nextStartupMessageMs
     for (const { atMs } of this.scheduled.values()) next = Math.min(next, atMs)
     return next
   }
@@ -111,15 +113,15 @@ export class Responder {
    */
   advertise(advertisement: Advertisement | null, nowMs: number): MdnsOutput[] {
     const before = this.isAdvertised ? this.records : []
-    const names = this.names()
+    const names = this.joinedNames()
     this.advertisement = advertisement
     this.rebuildRecords()
     const removed = before.filter(
-      (old) => !isServiceEnumeration(old) && !this.records.some((now) => this.replaces(now, old)),
+      (old) => !isServiceEnumeration(old) && !this.records.some((now) => this.supersedes(now, old)),
     )
-    if (advertisement === null) this.stepMs = Number.POSITIVE_INFINITY
-    else if (this.isAdvertised && this.names() === names) this.begin(false, nowMs)
-    else this.begin(true, nowMs + this.random() * PROBE_MS)
+    if (advertisement === null) this.nextStartupMessageMs = Number.POSITIVE_INFINITY
+    else if (this.isAdvertised && this.joinedNames() === names) this.beginStartupPhase(false, nowMs)
+    else this.beginStartupPhase(true, nowMs + this.random() * PROBE_INTERVAL_MS)
     return removed.length === 0
       ? []
       : [toMulticast(response(removed.map((old) => ({ ...old, ttlSeconds: 0 }))))]
@@ -128,7 +130,7 @@ export class Responder {
   /** Returns the messages that are due. */
   tick(nowMs: number): MdnsOutput[] {
     const outputs: MdnsOutput[] = []
-    if (nowMs >= this.stepMs) outputs.push(this.step(nowMs))
+    if (nowMs >= this.nextStartupMessageMs) outputs.push(this.nextStartupMessage(nowMs))
     const answers: DnsRecord[] = []
     for (const [record, { atMs }] of this.scheduled) if (atMs <= nowMs) answers.push(record)
     if (answers.length === 0) return outputs
@@ -154,41 +156,43 @@ export class Responder {
     return this.records.length > 0 && !this.probing
   }
 
-  private names(): string {
+  private joinedNames(): string {
     return this.nsecRecords.map(({ name }) => name).join('\n')
   }
 
   private rebuildRecords(): void {
-    this.records = this.advertisement === null ? [] : recordsOf(renamed(this.advertisement, this.renames))
+    this.records =
+      this.advertisement === null ? [] : recordsOf(renameAfterConflicts(this.advertisement, this.renameCount))
     this.nsecRecords = nsecRecordsOf(this.records)
     this.scheduled.clear()
     this.lastMulticastMs.clear()
   }
 
   /** True if announcing `now` supersedes `old`, so that `old` needs no goodbye. */
-  private replaces(now: DnsRecord, old: DnsRecord): boolean {
+  private supersedes(now: DnsRecord, old: DnsRecord): boolean {
     return sameRecord(now, old) || (old.flush && now.type === old.type && sameName(now.name, old.name))
   }
 
-  private begin(probing: boolean, atMs: number): void {
+  private beginStartupPhase(probing: boolean, atMs: number): void {
     this.probing = probing
-    this.steps = 0
-    this.stepMs = atMs
+    this.startupMessagesSent = 0
+    this.nextStartupMessageMs = atMs
   }
 
-  private step(nowMs: number): MdnsOutput {
-    if (this.probing && this.steps < PROBES) {
-      this.steps++
-      this.stepMs = nowMs + PROBE_MS
+  private nextStartupMessage(nowMs: number): MdnsOutput {
+    if (this.probing && this.startupMessagesSent < PROBE_COUNT) {
+      this.startupMessagesSent++
+      this.nextStartupMessageMs = nowMs + PROBE_INTERVAL_MS
       const questions = this.nsecRecords.map(({ name }): Question => ({ name, type: 'ANY', unicast: false }))
       const authorities = this.records
         .filter(({ flush }) => flush)
         .map((record) => ({ ...record, flush: false }))
       return toMulticast({ ...EMPTY_MESSAGE, response: false, questions, authorities })
     }
-    if (this.probing) this.begin(false, nowMs)
-    this.steps++
-    this.stepMs = this.steps < ANNOUNCEMENTS ? nowMs + ANNOUNCE_MS : Number.POSITIVE_INFINITY
+    if (this.probing) this.beginStartupPhase(false, nowMs)
+    this.startupMessagesSent++
+    this.nextStartupMessageMs =
+      this.startupMessagesSent < ANNOUNCEMENT_COUNT ? nowMs + ANNOUNCE_INTERVAL_MS : Number.POSITIVE_INFINITY
     return this.multicast(response(this.records), nowMs)
   }
 
@@ -214,17 +218,18 @@ export class Responder {
       return ours.length > 0 && !ours.some((item) => sameRecord(item, record))
     }
     if (!outputs.some(conflictsWithOurs)) return
-    if (nowMs - this.conflictsSinceMs > CONFLICTS_MS) {
-      this.conflicts = 0
+    if (nowMs - this.conflictsSinceMs > CONFLICT_WINDOW_MS) {
+      this.conflictCount = 0
       this.conflictsSinceMs = nowMs
     }
-    const schedule = ++this.conflicts >= MAX_CONFLICTS ? CONFLICT_BACKOFF_MS : this.random() * PROBE_MS
+    const schedule =
+      ++this.conflictCount >= MAX_CONFLICTS ? CONFLICT_BACKOFF_MS : this.random() * PROBE_INTERVAL_MS
     // A conflict during probing forces a new name. An established name is first probed again.
     if (this.probing) {
-      this.renames++
+      this.renameCount++
       this.rebuildRecords()
     }
-    this.begin(true, nowMs + schedule)
+    this.beginStartupPhase(true, nowMs + schedule)
   }
 
   /** Runs the tiebreak when another host probes for the same name at the same time (section 8.2). */
@@ -237,7 +242,7 @@ export class Responder {
           .sort(compareBytes)
       const theirs = of(authorities)
       if (theirs.length > 0 && compareLists(of(this.records), theirs) < 0) {
-        this.begin(true, nowMs + TIEBREAK_DELAY_MS)
+        this.beginStartupPhase(true, nowMs + TIEBREAK_DELAY_MS)
         return
       }
     }
@@ -263,17 +268,22 @@ export class Responder {
         const fresh = nowMs - outputs < record.ttlSeconds * 250
         if (legacy || (question.unicast && fresh)) direct.add(record)
         else {
-          const schedule = truncated ? TRUNCATED_MS : record.flush ? null : SHARED_MS
+          const schedule = truncated
+            ? TRUNCATED_QUERY_DELAY_RANGE_MS
+            : record.flush
+              ? null
+              : SHARED_RECORD_DELAY_RANGE_MS
           const atMs =
             nowMs + (schedule === null ? 0 : schedule[0] + this.random() * (schedule[1] - schedule[0]))
-          const soonest = outputs + (authorities.length > 0 ? DEFEND_MS : REPEAT_MS)
+          const soonest =
+            outputs + (authorities.length > 0 ? MIN_DEFENSE_INTERVAL_MS : MIN_MULTICAST_INTERVAL_MS)
           this.schedule(record, { atMs: Math.max(atMs, soonest), querier: address })
         }
       }
     if (direct.size === 0 || !this.mayUnicast(nowMs)) return []
     const outputs = [...direct]
     const all = response(outputs, this.additionalsFor(outputs))
-    return [{ to: { address, port }, message: legacy ? forLegacy(all, message) : all }]
+    return [{ to: { address, port }, message: legacy ? toLegacyResponse(all, message) : all }]
   }
 
   private schedule(record: DnsRecord, due: ScheduledResponse): void {
@@ -306,19 +316,19 @@ export class Responder {
 
   private mayUnicast(nowMs: number): boolean {
     if (nowMs - this.unicastsSinceMs >= 1000) {
-      this.unicasts = 0
+      this.unicastCount = 0
       this.unicastsSinceMs = nowMs
     }
-    return ++this.unicasts <= MAX_UNICASTS_PER_SECOND
+    return ++this.unicastCount <= MAX_UNICASTS_PER_SECOND
   }
 }
 
 /** Adapts a response for a legacy unicast querier (RFC 6762, section 6.7). */
-function forLegacy(outputs: DnsMessage, { id, questions }: DnsMessage): DnsMessage {
+function toLegacyResponse(outputs: DnsMessage, { id, questions }: DnsMessage): DnsMessage {
   const plain = (record: DnsRecord): DnsRecord => ({
     ...record,
     flush: false,
-    ttlSeconds: Math.min(record.ttlSeconds, LEGACY_SECONDS),
+    ttlSeconds: Math.min(record.ttlSeconds, LEGACY_TTL_SECONDS),
   })
   const { answers, additionals } = outputs
   return { ...outputs, id, questions, answers: answers.map(plain), additionals: additionals.map(plain) }

@@ -22,19 +22,19 @@ import {
   encodeRequest,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import type { Counts } from '../common/counters.ts'
-import { groupsOn, type Link } from '../common/links.ts'
+import { groupsOnLink, type Link } from '../common/links.ts'
 import { openLocalSocket } from '../common/local-socket.ts'
 import type { ReplicaState } from '../common/replica-state.ts'
 import type { Clocks } from '../common/sockets.ts'
 import { LsdPeerCache, type PeerWithSwarms } from './peer-cache.ts'
 
-const GROUPS = {
+const LSD_GROUPS = {
   group: { host: LSD_GROUP_4, port: LSD_PORT },
   group6: { host: LSD_GROUP_6, port: LSD_PORT },
 }
 /** The `key` and peer ID prefix by which the tracker recognizes bridged peers. */
-const KEY = 0xb14
-const ID_HEAD = '-LS0014-'
+const BRIDGED_ANNOUNCE_KEY = 0xb14
+const PEER_ID_PREFIX = '-LS0014-'
 /** Limit and timeout for pending requests. A replica that is not the leader does not respond. */
 const MAX_PENDING = 1024
 const PENDING_TIMEOUT_MS = 5000
@@ -61,9 +61,9 @@ export class LsdBridge {
   private readonly peerCache = new LsdPeerCache()
   private readonly sockets = new Map<string, Socket>()
   /** Pending requests by transaction ID. */
-  private readonly waiting = new Map<number, Request>()
+  private readonly pendingRequests = new Map<number, Request>()
   private readonly header = new ProxyHeader()
-  private toReplica: Socket | null = null
+  private replicaSocket: Socket | null = null
   private timer: NodeJS.Timeout | undefined
 
   constructor(options: LsdBridgeOptions) {
@@ -74,7 +74,7 @@ export class LsdBridge {
   serve(links: readonly Link[], state: ReplicaState | null): void {
     const before = new Set(this.sockets.keys())
     for (const link of state?.lsd === true ? links : [])
-      for (const group of groupsOn(link, GROUPS)) {
+      for (const group of groupsOnLink(link, LSD_GROUPS)) {
         const key = JSON.stringify([link, group.host])
         if (!before.delete(key)) this.listen(key, link, group)
       }
@@ -91,8 +91,8 @@ export class LsdBridge {
   stop(): void {
     this.serve([], null)
     clearInterval(this.timer)
-    this.toReplica?.close()
-    this.toReplica = null
+    this.replicaSocket?.close()
+    this.replicaSocket = null
   }
 
   private listen(key: string, link: Link, group: Endpoint): void {
@@ -110,13 +110,13 @@ export class LsdBridge {
   }
 
   private open(): void {
-    if (this.toReplica !== null) return
+    if (this.replicaSocket !== null) return
     const socket = createSocket(this.options.replica.host.includes(':') ? 'udp6' : 'udp4')
     socket.on('message', (bytes, { port }) => {
       if (port === this.options.replica.port) this.onResponse(bytes)
     })
     socket.on('error', () => {})
-    this.toReplica = socket
+    this.replicaSocket = socket
     this.timer = setInterval(() => this.sweep(), SWEEP_MS)
   }
 
@@ -144,9 +144,9 @@ export class LsdBridge {
   /** Expires unanswered requests, and sends `stopped` for peers that went silent. */
   private sweep(): void {
     const atMs = this.nowMs()
-    for (const [transaction, request] of this.waiting) {
+    for (const [transaction, request] of this.pendingRequests) {
       if (atMs - request.atMs < PENDING_TIMEOUT_MS) break
-      this.waiting.delete(transaction)
+      this.pendingRequests.delete(transaction)
     }
     for (const peer of this.peerCache.takeExpired(atMs, MAX_DEPARTURES_PER_SWEEP))
       this.send({ peer, hasLeft: true, atMs, infoHash: '' }, 0n)
@@ -154,13 +154,13 @@ export class LsdBridge {
 
   private send(request: Request, connectionId: bigint): void {
     const { replica, counts } = this.options
-    if (this.waiting.size >= MAX_PENDING) {
+    if (this.pendingRequests.size >= MAX_PENDING) {
       counts.lsdRateLimited++
       return
     }
     const { peer, infoHash, hasLeft, atMs } = request
     const transactionId = randomInt(2 ** 32)
-    this.waiting.set(transactionId, request)
+    this.pendingRequests.set(transactionId, request)
     const bytes = encodeRequest(
       infoHash === ''
         ? { kind: 'connect', transactionId }
@@ -177,7 +177,7 @@ export class LsdBridge {
             left: 1n,
             uploaded: 0n,
             ip: 0,
-            key: KEY,
+            key: BRIDGED_ANNOUNCE_KEY,
             numWant: 0,
             event: hasLeft ? EVENT_STOPPED : EVENT_NONE,
             port: peer.port,
@@ -189,17 +189,17 @@ export class LsdBridge {
     const out = new Uint8Array(MAX_PROXY_V2_BYTES + bytes.length)
     const head = writeProxyV2(out, 0, client, peer.port, group, LSD_PORT, atMs)
     out.set(bytes, head)
-    this.toReplica?.send(out.subarray(0, head + bytes.length), replica.port, replica.host, () => {})
+    this.replicaSocket?.send(out.subarray(0, head + bytes.length), replica.port, replica.host, () => {})
   }
 
   private onResponse(bytes: Uint8Array): void {
-    const { header, options, waiting } = this
+    const { header, options, pendingRequests } = this
     const head = header.read(bytes, 0, bytes.length)
     const response = decodeUdpResponse(bytes.subarray(head), 4)
     if (head === 0 || header.kind !== SPP || response.kind === 'refused') return
-    const request = waiting.get(response.transactionId >>> 0)
+    const request = pendingRequests.get(response.transactionId >>> 0)
     if (request === undefined) return
-    waiting.delete(response.transactionId >>> 0)
+    pendingRequests.delete(response.transactionId >>> 0)
     const { peer, hasLeft, infoHash } = request
     const atMs = this.nowMs()
     if (response.kind === 'connect' && infoHash === '')
@@ -215,5 +215,5 @@ export class LsdBridge {
 /** Derives a peer ID from the address and port, so that all sidecars use the same one. */
 function peerIdOf({ address, port }: PeerWithSwarms): Uint8Array {
   const digest = createHash('sha256').update(`${address} ${port}`).digest()
-  return Uint8Array.from([...Buffer.from(ID_HEAD), ...digest.subarray(0, 20 - ID_HEAD.length)])
+  return Uint8Array.from([...Buffer.from(PEER_ID_PREFIX), ...digest.subarray(0, 20 - PEER_ID_PREFIX.length)])
 }

@@ -9,8 +9,8 @@ const SILENCE_TIMEOUT_MS = 660_000
 /** Maximum number of tracked peer and swarm pairs. */
 const MAX_PEERS = 16_384
 /** Messages per second, per address and in total. */
-const PER_ADDRESS = 32
-const TOTAL_PER_SECOND = 128
+const MAX_PER_ADDRESS_PER_SECOND = 32
+const MAX_TOTAL_PER_SECOND = 128
 
 export type Peer = { readonly address: string; readonly port: number }
 /** A peer and the hexadecimal info hashes of its swarms. */
@@ -22,7 +22,7 @@ export class LsdPeerCache {
    * accepted.
    */
   private readonly lastSeenByPeer = new Map<string, number>()
-  private readonly rateLimiter = new QueryRateLimiter(PER_ADDRESS, TOTAL_PER_SECOND)
+  private readonly rateLimiter = new QueryRateLimiter(MAX_PER_ADDRESS_PER_SECOND, MAX_TOTAL_PER_SECOND)
 
   /** True if the rate limit allows forwarding this peer's message. */
   allowForward({ address }: Peer, nowMs: number): boolean {

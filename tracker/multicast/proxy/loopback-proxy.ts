@@ -29,7 +29,7 @@ const CONNECTION_ID_LIFETIME_MS = 50_000
 /** Maximum request size, with room for all options that clients add. */
 const MAX_REQUEST_BYTES = 2048
 /** The connection ID given to local clients. They need not prove their address, so any ID is accepted. */
-const LOCAL_ID = 0x736b_6570n
+const LOCAL_CONNECTION_ID = 0x736b_6570n
 
 export type Datagram = { readonly to: string | null; readonly bytes: Uint8Array }
 
@@ -48,9 +48,12 @@ export class LoopbackProxy {
   private readonly pending = new Map<number, PendingRequest>()
   /** Upstream transaction IDs by client and client transaction ID, to detect retransmissions. */
   private readonly byClient = new Map<string, number>()
-  private id: { readonly value: bigint; readonly atMs: number } | null = null
-  private connecting: { readonly transaction: number; readonly atMs: number; readonly tries: number } | null =
-    null
+  private connectionId: { readonly value: bigint; readonly atMs: number } | null = null
+  private pendingConnect: {
+    readonly transaction: number
+    readonly atMs: number
+    readonly tries: number
+  } | null = null
   private readonly randomTransactionId: () => number
   /** Number of requests dropped because too many were pending. */
   droppedCount = 0
@@ -68,7 +71,7 @@ export class LoopbackProxy {
 
   /** Resets the connection ID after the upstream changes, and reconnects for the pending requests. */
   resetUpstream(nowMs: number): Datagram[] {
-    this.id = this.connecting = null
+    this.connectionId = this.pendingConnect = null
     this.silentSinceMs = this.pending.size > 0 ? nowMs : null
     for (const request of this.pending.values()) request.sentMs = null
     return this.pending.size > 0 ? this.connect(nowMs) : []
@@ -86,7 +89,7 @@ export class LoopbackProxy {
         {
           to: client,
           bytes: encodeUdpResponse(
-            { kind: 'connect', transactionId: transaction, connectionId: LOCAL_ID },
+            { kind: 'connect', transactionId: transaction, connectionId: LOCAL_CONNECTION_ID },
             4,
           ),
         },
@@ -123,9 +126,9 @@ export class LoopbackProxy {
     const action = view.getUint32(0)
     const transaction = view.getUint32(4)
     if (action === CONNECT) {
-      if (this.connecting?.transaction !== transaction || response.length < CONNECT_BYTES) return []
-      this.connecting = null
-      this.id = { value: view.getBigUint64(8), atMs: nowMs }
+      if (this.pendingConnect?.transaction !== transaction || response.length < CONNECT_BYTES) return []
+      this.pendingConnect = null
+      this.connectionId = { value: view.getBigUint64(8), atMs: nowMs }
       return Array.from(this.pending).flatMap(([upstreamId, request]) =>
         request.sentMs === null ? this.forward(upstreamId, request, nowMs) : [],
       )
@@ -143,13 +146,16 @@ export class LoopbackProxy {
   /** Retransmits and expires requests. Call it several times per second while `size` is not 0. */
   tick(nowMs: number): Datagram[] {
     const sent: Datagram[] = []
-    if (this.connecting !== null && nowMs - this.connecting.atMs >= retryDelayMs(this.connecting.tries))
+    if (
+      this.pendingConnect !== null &&
+      nowMs - this.pendingConnect.atMs >= retryDelayMs(this.pendingConnect.tries)
+    )
       sent.push(...this.connect(nowMs))
     for (const [upstreamId, request] of this.pending)
       if (nowMs - request.sinceMs > PENDING_TIMEOUT_MS) this.remove(upstreamId, request)
       else if (request.sentMs !== null && nowMs - request.sentMs >= retryDelayMs(request.tries))
         sent.push(...this.retransmit(upstreamId, request, nowMs))
-    if (this.pending.size === 0) this.connecting = this.silentSinceMs = null
+    if (this.pending.size === 0) this.pendingConnect = this.silentSinceMs = null
     return sent
   }
 
@@ -161,27 +167,27 @@ export class LoopbackProxy {
   /** Retransmits a request. The timeout may be due to an expired connection ID, so that is renewed first. */
   private retransmit(upstreamId: number, request: PendingRequest, nowMs: number): Datagram[] {
     if (request.sentMs === null) return []
-    if (this.id !== null && this.id.atMs <= request.sentMs) this.id = null
+    if (this.connectionId !== null && this.connectionId.atMs <= request.sentMs) this.connectionId = null
     return this.forward(upstreamId, request, nowMs)
   }
 
   private forward(upstreamId: number, request: PendingRequest, nowMs: number): Datagram[] {
-    if (this.id === null || nowMs - this.id.atMs > CONNECTION_ID_LIFETIME_MS) {
+    if (this.connectionId === null || nowMs - this.connectionId.atMs > CONNECTION_ID_LIFETIME_MS) {
       request.sentMs = null
-      return this.connecting === null ? this.connect(nowMs) : []
+      return this.pendingConnect === null ? this.connect(nowMs) : []
     }
     request.sentMs = nowMs
     request.tries++
     const bytes = request.bytes.slice()
     const view = viewOf(bytes)
-    view.setBigUint64(0, this.id.value)
+    view.setBigUint64(0, this.connectionId.value)
     view.setUint32(12, upstreamId)
     return [{ to: null, bytes }]
   }
 
   private connect(nowMs: number): Datagram[] {
-    const transaction = this.connecting?.transaction ?? this.randomTransactionId()
-    this.connecting = { transaction, atMs: nowMs, tries: (this.connecting?.tries ?? 0) + 1 }
+    const transaction = this.pendingConnect?.transaction ?? this.randomTransactionId()
+    this.pendingConnect = { transaction, atMs: nowMs, tries: (this.pendingConnect?.tries ?? 0) + 1 }
     return [{ to: null, bytes: encodeRequest({ kind: 'connect', transactionId: transaction }) }]
   }
 }

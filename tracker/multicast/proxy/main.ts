@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import type { Logger } from '@skep/cli/log.ts'
 import { type Endpoint, formatEndpoint, parseEndpoint } from '@skep/cli/options/values.ts'
 import { openQuerySocket } from '../common/discovery-client.ts'
-import { groupsOn, type Link, watchLinks } from '../common/links.ts'
+import { groupsOnLink, type Link, watchLinks } from '../common/links.ts'
 import type { MulticastConfig } from '../common/options.ts'
 import { discoverTrackers } from '../discovery/discover.ts'
 import { type Datagram, LoopbackProxy } from './loopback-proxy.ts'
@@ -61,7 +61,7 @@ class LocalTracker {
     this.links = links
     const v6 = this.at.host.includes(':')
     const routes = links.flatMap((link) =>
-      groupsOn(link, this.options).flatMap((group) =>
+      groupsOnLink(link, this.options).flatMap((group) =>
         group.host.includes(':') === v6 ? [{ link, group }] : [],
       ),
     )

@@ -301,7 +301,7 @@ test('a pinned snapshot keeps the following entries in the log, up to a limit', 
   assert.ok(w.replica.snapshots.takenCount > before)
 })
 
-test('pace computes percentage, rate and remaining time', () => {
+test('transferProgress computes the percentage, rate and remaining time', () => {
   assert.deepEqual(transferProgress(50, 200, 50, 1000, 2000), {
     percent: 25,
     bytesPerSecond: 50,

@@ -9,7 +9,7 @@ import { backupFileName, expiredBackups, type PeriodicBackups, startPeriodicBack
 
 const log = { info: () => {}, warn: () => {} }
 
-function folder(t: TestContext): string {
+function createTempFolder(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'skep-saves-'))
   t.after(() => rmSync(path, { recursive: true, force: true }))
   return path
@@ -70,7 +70,7 @@ test("file names sort by time; retention keeps this replica's newest backups and
 })
 
 test('reports and retries a missing directory, writes complete files and ignores other files', async (t) => {
-  const parent = folder(t)
+  const parent = createTempFolder(t)
   const path = join(parent, 'saves')
   const { backups, saved } = setUp(t, path)
   await saved(2)

@@ -77,7 +77,7 @@ export function startPeriodicBackups(
     return backupIntervalMs
   }
   const run = async (): Promise<void> => {
-    last = await newestOf(backupDir, name)
+    last = await findNewestBackup(backupDir, name)
     let waitMs = last === null ? 0 : Math.min(backupIntervalMs, last.atMs + backupIntervalMs - Date.now())
     while (running) {
       await Promise.race([pause(waitMs), stopped.promise])
@@ -146,7 +146,7 @@ export const expiredBackups = (
   return [...own.filter((file, i) => i <= own.length - keep || file < oldest), ...parts]
 }
 
-async function newestOf(folder: string, name: string): Promise<BackupInfo | null> {
+async function findNewestBackup(folder: string, name: string): Promise<BackupInfo | null> {
   const files = await readdir(folder).catch(() => [])
   const newest = files
     .filter((file) => isBackupOf(file, name))

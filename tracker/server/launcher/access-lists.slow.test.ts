@@ -17,10 +17,19 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { announce, ctl, get, HASH, LOCAL, skep, startServing, tempDir } from './process.case.ts'
+import {
+  announceUrl,
+  ctl,
+  get,
+  HASH,
+  LOCAL_JSON_FLAGS,
+  spawnSkep,
+  startServing,
+  tempDir,
+} from './process.case.ts'
 
-const POSIX = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
-const HANGS =
+const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
+const NEEDS_FUSE =
   process.getuid?.() === 0 && existsSync('/dev/fuse') && existsSync('/bin/mount')
     ? {}
     : { skip: 'fuse: needs root and /dev/fuse' }
@@ -29,12 +38,18 @@ test('a deny list applies from the very first response', async (t) => {
   const path = join(tempDir(t), 'deny.txt')
   writeFileSync(path, `${HASH}\n`)
   const [port] = (await freePorts(1)) as [number]
-  const args = ['tracker', ...LOCAL, `--data-dir=${tempDir(t)}`, `--http-port=${port}`, `--deny-list=${path}`]
-  const { waitForLog, text } = skep(t, args)
+  const args = [
+    'tracker',
+    ...LOCAL_JSON_FLAGS,
+    `--data-dir=${tempDir(t)}`,
+    `--http-port=${port}`,
+    `--deny-list=${path}`,
+  ]
+  const { waitForLog, text } = spawnSkep(t, args)
   const serving = waitForLog(/^serving$/).then(() => true)
   for (let done = false; !done; ) {
     done = await Promise.race([serving, new Promise<false>((resolve) => setImmediate(() => resolve(false)))])
-    const { text: body } = await get(port, announce(7001)).catch(() => ({ text: '' }))
+    const { text: body } = await get(port, announceUrl(7001)).catch(() => ({ text: '' }))
     assert.doesNotMatch(body, /8:complete/, text())
     if (done) assert.match(body, /failure reason/)
   }
@@ -43,13 +58,14 @@ test('a deny list applies from the very first response', async (t) => {
 
 test(
   'an unreadable or invalid list prevents startup, and the error names the file and line',
-  POSIX,
+  POSIX_ONLY,
   async (t) => {
     const dir = tempDir(t)
     const [missing, bad, pipe] = [join(dir, 'none'), join(dir, 'bad'), join(dir, 'pipe')]
     writeFileSync(bad, `# mine\n${HASH}\n${HASH.slice(1)}\n`)
     execFileSync('mkfifo', [pipe])
-    const start = (...more: string[]) => skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, ...more])
+    const start = (...more: string[]) =>
+      spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dir}/data`, ...more])
     for (const [tracker, expected] of [
       [start(`--deny-list=${missing}`), /--deny-list .*none: no such file/],
       [start(`--allow-list=${bad}`), /--allow-list .*bad, line 3: .*1234.* is not an info_hash/],
@@ -64,7 +80,7 @@ test(
 
 test(
   'a list stays active when its file breaks, the error is reported, and shutdown does not block',
-  POSIX,
+  POSIX_ONLY,
   async (t) => {
     const dataDir = tempDir(t)
     const path = join(dataDir, 'deny.txt')
@@ -73,7 +89,7 @@ test(
     rmSync(path)
     execFileSync('mkfifo', [path])
     await tracker.waitForLog(/deny.txt: it is a named pipe.*keeping the current list/)
-    assert.match((await tracker.get(announce(7001))).text, /failure reason/)
+    assert.match((await tracker.get(announceUrl(7001))).text, /failure reason/)
     const ready = await tracker.get('/readyz')
     assert.deepEqual([ready.status, /deny.txt: it is a named pipe/.test(ready.text)], [200, true], ready.text)
     assert.match((await tracker.get('/metrics')).text, /^skep_access_list_error\{list="deny"\} 1$/m)
@@ -84,25 +100,29 @@ test(
   },
 )
 
-test('the tracker keeps serving and stops cleanly when the file system of a list hangs', HANGS, async (t) => {
-  const dataDir = tempDir(t)
-  const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
-  writeFileSync(good, `${HASH}\n`)
-  symlinkSync(good, link)
-  const tracker = await startServing(t, dataDir, `--deny-list=${link}`)
-  const mount = hanging(t)
-  rmSync(link)
-  symlinkSync(join(mount, 'list'), link)
-  await tracker.waitForLog(/link: the file system did not respond within 10 s; keeping the current list/)
-  assert.match((await tracker.get(announce(7001))).text, /failure reason/)
-  tracker.child.kill('SIGTERM')
-  assert.equal((await tracker.ended).code, 0)
-  assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
-})
+test(
+  'the tracker keeps serving and stops cleanly when the file system of a list hangs',
+  NEEDS_FUSE,
+  async (t) => {
+    const dataDir = tempDir(t)
+    const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
+    writeFileSync(good, `${HASH}\n`)
+    symlinkSync(good, link)
+    const tracker = await startServing(t, dataDir, `--deny-list=${link}`)
+    const mount = mountHangingFileSystem(t)
+    rmSync(link)
+    symlinkSync(join(mount, 'list'), link)
+    await tracker.waitForLog(/link: the file system did not respond within 10 s; keeping the current list/)
+    assert.match((await tracker.get(announceUrl(7001))).text, /failure reason/)
+    tracker.child.kill('SIGTERM')
+    assert.equal((await tracker.ended).code, 0)
+    assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
+  },
+)
 
 test(
   'the network key stays valid and shutdown does not block when its file becomes a pipe or hangs',
-  HANGS,
+  NEEDS_FUSE,
   async (t) => {
     const dir = tempDir(t)
     const [link, pipe] = [join(dir, 'link'), join(dir, 'pipe')]
@@ -117,7 +137,7 @@ test(
     for (const [target, pattern] of [
       [pipe, /link: it is a named pipe.*The previous content stays active/],
       [
-        join(hanging(t), 'key'),
+        join(mountHangingFileSystem(t), 'key'),
         /link: the file system did not respond within 10 s.*The previous content stays active/,
       ],
     ] as const) {
@@ -131,19 +151,23 @@ test(
   },
 )
 
-test('a key file that hangs at startup causes a temporary failure instead of a hang', HANGS, async (t) => {
-  const [dir, mount] = [tempDir(t), hanging(t)]
-  const key = `--network-key-file=${mount}/key`
-  const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dir}/data`, key])
-  const ctl = skep(t, ['ctl', 'status', key])
-  assert.equal((await tracker.ended).code, 75, tracker.text())
-  assert.match(tracker.text(), /network key .*key: the file system did not respond within 10 s/)
-  assert.equal((await ctl.ended).code, 1)
-  assert.match(ctl.text(), /network key .*key: the file system did not respond within 10 s/)
-})
+test(
+  'a key file that hangs at startup causes a temporary failure instead of a hang',
+  NEEDS_FUSE,
+  async (t) => {
+    const [dir, mount] = [tempDir(t), mountHangingFileSystem(t)]
+    const key = `--network-key-file=${mount}/key`
+    const tracker = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dir}/data`, key])
+    const ctl = spawnSkep(t, ['ctl', 'status', key])
+    assert.equal((await tracker.ended).code, 75, tracker.text())
+    assert.match(tracker.text(), /network key .*key: the file system did not respond within 10 s/)
+    assert.equal((await ctl.ended).code, 1)
+    assert.match(ctl.text(), /network key .*key: the file system did not respond within 10 s/)
+  },
+)
 
 /** Mounts a FUSE file system that never responds, and returns its path. */
-function hanging(t: TestContext): string {
+function mountHangingFileSystem(t: TestContext): string {
   const mount = mkdtempSync(join(tmpdir(), 'skep-hangs-'))
   const fuse = openSync('/dev/fuse', 'r+')
   const options = 'fd=3,rootmode=40000,user_id=0,group_id=0'

@@ -6,9 +6,9 @@ import { existsSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { ConnectError } from '@connectrpc/connect'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { controlToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import { type ClusterClient, clusterClient } from '../../commands/ctl/common/client.ts'
 import { allKeys } from '../../commands/ctl/common/pagination.ts'
-import { controlToken, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 
 export type AgentCredentialOptions = {
@@ -29,14 +29,14 @@ type CredentialKind = {
   readonly add: (client: ClusterClient, name: string) => Promise<{ readonly text: string }>
 }
 
-const KEY: CredentialKind = {
+const KEY_CREDENTIAL: CredentialKind = {
   file: 'agent-client-key',
   list: allKeys,
   revoke: (client, name) => client.revokeKey({ name }),
   add: (client, name) => client.addKey({ name }),
 }
 /** An admin token is appropriate, because the user already has the network key in the same directory. */
-const TOKEN: CredentialKind = {
+const TOKEN_CREDENTIAL: CredentialKind = {
   file: 'agent-cluster-token',
   list: async (client) => (await client.listTokens({})).tokens,
   revoke: (client, name) => client.revokeToken({ name }),
@@ -47,7 +47,7 @@ const TOKEN: CredentialKind = {
  * Returns the credential's name. A long replica name is cut to its end, which is the part that distinguishes
  * replicas.
  */
-const nameOf = ({ name }: AgentCredentialOptions): string => `agent of ${name.slice(-20)}`
+const credentialNameOf = ({ name }: AgentCredentialOptions): string => `agent of ${name.slice(-20)}`
 
 /**
  * Returns the path of the client key file, creating the key if needed. Returns null on failure, which is
@@ -57,7 +57,7 @@ export const agentKeyFile = (
   options: AgentCredentialOptions,
   report: (text: string) => void,
 ): Promise<string | null> =>
-  ensureCredentialFile(KEY, options, (reason) => {
+  ensureCredentialFile(KEY_CREDENTIAL, options, (reason) => {
     if (options.passkeys !== 'off')
       report(`this tracker uses passkeys, but creating a client key for the agent failed: ${reason}`)
   })
@@ -67,7 +67,9 @@ export const agentTokenFile = (
   options: AgentCredentialOptions,
   report: (text: string) => void,
 ): Promise<string | null> =>
-  ensureCredentialFile(TOKEN, options, (reason) => report(`the agent's web UI cannot show the cluster, because creating its token failed: ${reason}`))
+  ensureCredentialFile(TOKEN_CREDENTIAL, options, (reason) =>
+    report(`the agent's web UI cannot show the cluster, because creating its token failed: ${reason}`),
+  )
 
 async function ensureCredentialFile(
   kind: CredentialKind,
@@ -75,7 +77,7 @@ async function ensureCredentialFile(
   failed: (reason: string) => void,
 ): Promise<string | null> {
   const path = join(options.dataDir, kind.file)
-  const own = nameOf(options)
+  const own = credentialNameOf(options)
   try {
     const tokens = (await readNetworkKeys(options.networkKeyFile)).keys.map(controlToken)
     const client = clusterClient(`http://127.0.0.1:${options.control}`, tokens)

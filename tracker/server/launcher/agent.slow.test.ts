@@ -7,7 +7,7 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
-import { tempDir, get, LOCAL, skep } from './process.case.ts'
+import { get, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
 
 test('skep start runs an agent; it reports a taken port, and restarts the agent with backoff', async (t) => {
   const dataDir = tempDir(t)
@@ -15,10 +15,10 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
   const taken = createServer().listen(5550, '127.0.0.1')
   await once(taken, 'listening').catch(() => {})
   t.after(() => taken.close())
-  const { child, waitForOutput, waitForLog, ended, text } = skep(
+  const { child, waitForOutput, waitForLog, ended, text } = spawnSkep(
     t,
     [
-      ...['start', ...LOCAL, `--data-dir=${dataDir}`],
+      ...['start', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`],
       ...['--agent-listen-port=0', `--agent-download-dir=${join(dataDir, 'files')}`],
     ],
     { env: bareEnvironment({ SKEP_AGENT: 'on' }) },
@@ -30,7 +30,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
   assert.notEqual(port, 5550)
   assert.equal((await get(port, '/readyz')).status, 200)
 
-  const listed = skep(t, ['agent', 'list', '--json', `--data-dir=${join(dataDir, 'agent')}`])
+  const listed = spawnSkep(t, ['agent', 'list', '--json', `--data-dir=${join(dataDir, 'agent')}`])
   assert.deepEqual([(await listed.ended).code, listed.text()], [0, '[]\n'])
 
   const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
@@ -54,10 +54,10 @@ for (const enabledLater of [false, true])
     const files = join(dataDir, 'files')
     mkdirSync(files)
     writeFileSync(join(files, 'a.txt'), 'a')
-    const { child, waitForOutput, ended, text } = skep(
+    const { child, waitForOutput, ended, text } = spawnSkep(
       t,
       [
-        ...['start', ...LOCAL, `--data-dir=${dataDir}`, '--agent-control-port=0'],
+        ...['start', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, '--agent-control-port=0'],
         ...(enabledLater ? [] : ['--passkeys=required']),
         ...['--agent-listen-port=0', `--agent-download-dir=${files}`],
       ],
@@ -67,7 +67,7 @@ for (const enabledLater of [false, true])
     const agent = `--data-dir=${join(dataDir, 'agent')}`
     const control = /Control API .* port (\d+)/.exec(text())![1]
     if (enabledLater) {
-      const set = skep(t, [
+      const set = spawnSkep(t, [
         'ctl',
         'settings',
         'set',
@@ -77,17 +77,17 @@ for (const enabledLater of [false, true])
       ])
       assert.equal((await set.ended).code, 0, set.text())
     }
-    const published = skep(t, ['agent', 'publish', join(files, 'a.txt'), agent])
+    const published = spawnSkep(t, ['agent', 'publish', join(files, 'a.txt'), agent])
     assert.equal((await published.ended).code, 0, published.text())
     const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
     for (let peers = 0; peers === 0; ) peers = JSON.parse((await get(http, '/stats')).text).peers
     for (let top = ''; !/127\.0\.0\.1 +\d+ {2}attic/.test(top); ) {
-      const run = skep(t, ['ctl', 'top', '--once', `--data-dir=${dataDir}`, `--control-port=${control}`])
+      const run = spawnSkep(t, ['ctl', 'top', '--once', `--data-dir=${dataDir}`, `--control-port=${control}`])
       assert.equal((await run.ended).code, 0, run.text())
       top = run.text()
     }
     for (let swarms = ''; !swarms.includes('a.txt'); ) {
-      const run = skep(t, ['swarms', 'list', `--data-dir=${dataDir}`, `--http=127.0.0.1:${http}`])
+      const run = spawnSkep(t, ['swarms', 'list', `--data-dir=${dataDir}`, `--http=127.0.0.1:${http}`])
       assert.equal((await run.ended).code, 0, run.text())
       swarms = run.text()
     }

@@ -17,12 +17,12 @@ import type { Settings } from '../../swarm/table/settings.ts'
 import { type AgentCredentialOptions, agentKeyFile, agentTokenFile } from './agent-key.ts'
 import { addressRejectionNote } from './banner.ts'
 
-const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const SKEP_SCRIPT = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 /** Time that the agent gets to send its `stopped` announces before it is killed. */
 const STOP_TIMEOUT_MS = 15_000
 /** The delay before a restart doubles with each crash. An agent that ran for the max delay resets it. */
-const MIN_RESTART_MS = 1000
-const MAX_RESTART_MS = 60_000
+const MIN_RESTART_DELAY_MS = 1000
+const MAX_RESTART_DELAY_MS = 60_000
 /** Exit codes without a restart: the user stopped the agent (130: forced), or has to fix its setup. */
 const FINAL_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
 
@@ -38,7 +38,7 @@ const FORWARDED_FLAGS = [
   ['agent-listen-port', 'listen-port', 'port', 'Port on which the agent accepts peers.'],
   ['agent-download-dir', 'download-dir', 'folder', 'Directory for downloads.'],
 ] as const
-const DEFAULTS = ['127.0.0.1', '5550, or a free port', '6881, or a free port', './downloads']
+const FLAG_DEFAULT_TEXTS = ['127.0.0.1', '5550, or a free port', '6881, or a free port', './downloads']
 
 export function addAgentFlags(command: Command): Command {
   const add = (flag: string, text: string): void => {
@@ -49,7 +49,7 @@ export function addAgentFlags(command: Command): Command {
     'Also run a BitTorrent client; add torrents with skep agent add. Configure it with SKEP_AGENT_* variables or the "agent:" section of the file. Default: on. [SKEP_AGENT]',
   )
   for (const [i, [flag, , value, text]] of FORWARDED_FLAGS.entries())
-    add(`--${flag} <${value}>`, `${text} Default: ${DEFAULTS[i]}.`)
+    add(`--${flag} <${value}>`, `${text} Default: ${FLAG_DEFAULT_TEXTS[i]}.`)
   return command
 }
 
@@ -117,7 +117,7 @@ export class LocalAgent {
   private process!: ChildProcess
   private ended!: Promise<void>
   private stopping = false
-  private restartMs = MIN_RESTART_MS
+  private restartDelayMs = MIN_RESTART_DELAY_MS
   private restartTimer: NodeJS.Timeout | undefined
 
   constructor(args: readonly string[], variables: NodeJS.ProcessEnv, dataDir: string) {
@@ -128,7 +128,7 @@ export class LocalAgent {
     const startedMs = performance.now()
     // Spawn with the user's umask, so that downloads get the usual permissions.
     const previousUmask = process.umask(originalUmask)
-    this.process = spawn(process.execPath, [...process.execArgv, SKEP, ...args], {
+    this.process = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT, ...args], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       env: { ...process.env, ...variables },
       // Use a separate process group. Otherwise Ctrl-C would signal the agent directly, in addition to our
@@ -153,10 +153,10 @@ export class LocalAgent {
         return print(
           `the agent exited (${cause}) and the tracker keeps running; use --agent off to run without the agent`,
         )
-      if (performance.now() - startedMs >= MAX_RESTART_MS) this.restartMs = MIN_RESTART_MS
-      print(`the agent crashed (${cause}); restarting it in ${this.restartMs / 1000} s`)
-      this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), this.restartMs).unref()
-      this.restartMs = Math.min(2 * this.restartMs, MAX_RESTART_MS)
+      if (performance.now() - startedMs >= MAX_RESTART_DELAY_MS) this.restartDelayMs = MIN_RESTART_DELAY_MS
+      print(`the agent crashed (${cause}); restarting it in ${this.restartDelayMs / 1000} s`)
+      this.restartTimer = setTimeout(() => this.start(args, variables, dataDir), this.restartDelayMs).unref()
+      this.restartDelayMs = Math.min(2 * this.restartDelayMs, MAX_RESTART_DELAY_MS)
     })
   }
 
@@ -184,10 +184,10 @@ const trackerVariables = (
     : passkeys === 'off'
       ? { SKEP_AGENT_BESIDE_KEY_FILE: keyFile }
       : // A key file that the user configured takes precedence.
-        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...ownKey(process.env) }),
+        { SKEP_AGENT_CLIENT_KEY_FILE: keyFile, ...clientKeyVariables(process.env) }),
 })
 
-const ownKey = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS.ProcessEnv =>
+const clientKeyVariables = ({ SKEP_AGENT_CLIENT_KEY_FILE: path }: NodeJS.ProcessEnv): NodeJS.ProcessEnv =>
   path === undefined ? {} : { SKEP_AGENT_CLIENT_KEY_FILE: path }
 
 function agentBanner({ control, listenPort, downloadDir, invitation }: AgentReady, dataDir: string): string {

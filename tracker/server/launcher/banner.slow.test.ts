@@ -7,12 +7,16 @@ import { test } from 'node:test'
 import { newCommand } from '@skep/cli/command.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
 import { clusterBanner } from './banner.ts'
-import { announce, get, LOCAL, skep, tempDir } from './process.case.ts'
+import { announceUrl, get, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
 
 test('skep start prints progress, marks URLs whose clients are rejected, and warns about rejections', async (t) => {
   const dataDir = join(tempDir(t), 'data')
-  const args = ['start', ...LOCAL.filter((flag) => !/log-format/.test(flag)), `--data-dir=${dataDir}`]
-  const { child, waitForOutput, ended, text } = skep(t, [...args, '--allow-private-ips=off'])
+  const args = [
+    'start',
+    ...LOCAL_JSON_FLAGS.filter((flag) => !/log-format/.test(flag)),
+    `--data-dir=${dataDir}`,
+  ]
+  const { child, waitForOutput, ended, text } = spawnSkep(t, [...args, '--allow-private-ips=off'])
   await waitForOutput(/Press Ctrl-C to stop/)
   assert.match(text(), /^skep: starting r0 as a new single-replica tracker in .*data/)
   const reason = '127\\.0\\.0\\.1 is a private IP address, which this tracker does not accept'
@@ -22,15 +26,15 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   assert.equal(urls?.length, 2, text())
   const port = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
   // A rejection over UDP alone must trigger the warning.
-  const announced = skep(t, ['announce', /udp:\/\/127\.0\.0\.1:\d+\/announce/.exec(text())![0]])
+  const announced = spawnSkep(t, ['announce', /udp:\/\/127\.0\.0\.1:\d+\/announce/.exec(text())![0]])
   assert.equal((await announced.ended).code, 1)
   assert.match(announced.text(), new RegExp(reason))
   await waitForOutput(/announces were rejected because of their source address/)
-  assert.match((await get(port, announce(7001))).text, new RegExp(reason))
+  assert.match((await get(port, announceUrl(7001))).text, new RegExp(reason))
   child.kill('SIGTERM')
   assert.equal((await ended).code, 0)
 
-  const again = skep(t, args)
+  const again = spawnSkep(t, args)
   await again.waitForOutput(/Press Ctrl-C to stop/)
   assert.match(again.text(), /^skep: starting r0 with the existing data in .*data/)
 })

@@ -114,14 +114,16 @@ export type ClusterRow = {
   readonly allowPrivate: Settings['allowPrivate']
 }
 
-const HEADER = ['replica', 'ID', 'process', 'UDP', 'HTTP', 'control', 'replicas', 'data']
+const REPLICA_COLUMNS = ['replica', 'ID', 'process', 'UDP', 'HTTP', 'control', 'replicas', 'data']
 
 /** Returns the banner for a cluster. */
 export function clusterBanner(rows: readonly ClusterRow[], config: TrackerConfig, keyFile: string): string {
   const cells = rows.map((r) =>
     [r.name, r.id, r.pid, r.udp, r.http, r.control, r.replicaPort, r.dataDir].map(String),
   )
-  const widths = HEADER.map((title, i) => Math.max(title.length, ...cells.map((row) => row[i]!.length)) + 2)
+  const widths = REPLICA_COLUMNS.map(
+    (title, i) => Math.max(title.length, ...cells.map((row) => row[i]!.length)) + 2,
+  )
   const line = (row: readonly string[]): string =>
     `    ${row.map((cell, i) => cell.padEnd(widths[i]!)).join('')}`.trimEnd()
   const names = rows[0]!.hosts.flatMap(addressesForHost)
@@ -133,7 +135,7 @@ export function clusterBanner(rows: readonly ClusterRow[], config: TrackerConfig
   return `
   Skep ${version()} is running: a cluster of ${rows.length} replicas, one process each.
 
-${[HEADER, ...cells].map(line).join('\n')}
+${[REPLICA_COLUMNS, ...cells].map(line).join('\n')}
 
   Announce URLs, one per tier (paste them with a blank line between tiers):
 ${urls.join('\n')}

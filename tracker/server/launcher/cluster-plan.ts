@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { UsageError } from '@skep/cli/command.ts'
 import { formatOptionValue } from '@skep/cli/options/manual.ts'
 import { OPTIONS } from '../../config/options.ts'
-import { type Configured, TABLE } from '../../config/table.ts'
+import { type Configured, OPTION_TABLE } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 
 /** Port offset between consecutive replicas. */
@@ -21,7 +21,7 @@ export type ReplicaPlan = {
 }
 
 /** Options that the plan sets for each replica instead of passing them through. */
-const PLANNED: readonly ConfigKey[] = [
+const PER_REPLICA_KEYS: readonly ConfigKey[] = [
   ...(['name', 'id', 'dataDir', 'networkKeyFile', 'initialMembers', 'join', 'replicaAddress'] as const),
   ...([
     'udpPort',
@@ -64,7 +64,7 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
     `${host.includes(':') ? `[${host}]` : host}:${config.replicaPort + PORT_STEP * i}`
   const members = numbers.map((i) => `${name(i)}=${address(i)}`).join(',')
   const passedThrough = [...sources.keys()].filter(
-    (key) => sources.get(key) === 'flag' && !PLANNED.includes(key),
+    (key) => sources.get(key) === 'flag' && !PER_REPLICA_KEYS.includes(key),
   )
   const workers =
     sources.get('udpWorkers') === 'default'
@@ -79,13 +79,13 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
       networkKeyFile: keyFile,
       // With `--peers-file` the replicas join an existing cluster and never bootstrap one.
       initialMembers: config.peersFile === null ? members : null,
-      udpPort: portOf(config.udpPort, i),
-      proxiedUdpPort: portOf(config.proxiedUdpPort, i),
-      httpPort: portOf(config.httpPort, i),
-      healthPort: portOf(config.healthPort, i),
-      controlPort: portOf(config.controlPort, i),
-      replicaPort: portOf(config.replicaPort, i),
-      replicaTlsPort: config.replicaTlsCert === null ? null : portOf(config.replicaTlsPort, i),
+      udpPort: portOfReplica(config.udpPort, i),
+      proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
+      httpPort: portOfReplica(config.httpPort, i),
+      healthPort: portOfReplica(config.healthPort, i),
+      controlPort: portOfReplica(config.controlPort, i),
+      replicaPort: portOfReplica(config.replicaPort, i),
+      replicaTlsPort: config.replicaTlsCert === null ? null : portOfReplica(config.replicaTlsPort, i),
       replicaHost: host,
       udpWorkers: workers,
       // A loopback-only cluster is for experiments, so allow fault injection by default.
@@ -95,13 +95,13 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
     return {
       name: name(i),
       dataDir,
-      replicaPort: portOf(config.replicaPort, i),
-      proxiedUdpPort: portOf(config.proxiedUdpPort, i),
+      replicaPort: portOfReplica(config.replicaPort, i),
+      proxiedUdpPort: portOfReplica(config.proxiedUdpPort, i),
       args: [
         'tracker',
         ...(file === null ? [] : ['--config', file]),
-        ...passedThrough.flatMap((key) => flag(key, formatOptionValue(TABLE, config, key))),
-        ...Object.entries(own).flatMap(([key, value]) => flag(key as ConfigKey, value)),
+        ...passedThrough.flatMap((key) => flagArgs(key, formatOptionValue(OPTION_TABLE, config, key))),
+        ...Object.entries(own).flatMap(([key, value]) => flagArgs(key as ConfigKey, value)),
       ],
     }
   })
@@ -110,9 +110,9 @@ export function replicaPlans(configured: Configured, replicas: number, keyFile: 
 const isLoopback = (host: string): boolean => /^(localhost|::1|127\..*)$/.test(host)
 
 /** Returns replica `i`'s port. Port 0 stays 0, so that the system picks one for each replica. */
-const portOf = (first: number, i: number): number => (first === 0 ? 0 : first + PORT_STEP * i)
+const portOfReplica = (first: number, i: number): number => (first === 0 ? 0 : first + PORT_STEP * i)
 
-const flag = (key: ConfigKey, value: unknown): string[] =>
+const flagArgs = (key: ConfigKey, value: unknown): string[] =>
   value === null ? [] : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
 
 function checkPorts(config: TrackerConfig, numbers: readonly number[]): void {
@@ -139,7 +139,7 @@ function checkDistinct(
   const usedPorts = new Map<number, string>()
   for (const key of keys)
     for (const i of numbers) {
-      const port = portOf(config[key], i)
+      const port = portOfReplica(config[key], i)
       const label = `--${OPTIONS[key].flag} of r${i}`
       if (port > 65_535) throw new UsageError(`${label} would be ${port}, but the highest port is 65535`)
       if (port === 0) continue

@@ -14,20 +14,20 @@ import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { addConfigFlags, configOf } from '../../config/table.ts'
-import { addReplicasFlag, replicasOf } from './cluster.ts'
+import { addReplicasFlag, replicaCountOf } from './cluster.ts'
 import { replicaPlans } from './cluster-plan.ts'
-import { ctl as ctlHere, LOCAL, skep, tempDir } from './process.case.ts'
+import { ctl as ctlHere, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
 
 const HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
 /** Retransmission interval, shorter than in BEP 15. */
 const RETRANSMIT_MS = 500
 /** Shorter than the age at which the client renews its connection ID. */
-const RESPONSE_MS = 40_000
+const RESPONSE_TIMEOUT_MS = 40_000
 
 type Row = { name: string; pid: number; udp: number; http: number; control: number }
 
 /** Runs `skep start --replicas 3` on free ports. Resolves once it has printed its banner. */
-async function cluster(t: TestContext) {
+async function startCluster(t: TestContext) {
   const dataDir = mkdtempSync(join(tmpdir(), 'skep-cluster-'))
   const replicaPort = await freePortSeries()
   const own = [
@@ -44,7 +44,13 @@ async function cluster(t: TestContext) {
     await ended
     rmSync(dataDir, { recursive: true, force: true })
   })
-  const { child, ended, waitForOutput, text } = skep(t, ['start', '--replicas', '3', ...LOCAL_FLAGS, ...own])
+  const { child, ended, waitForOutput, text } = spawnSkep(t, [
+    'start',
+    '--replicas',
+    '3',
+    ...LOCAL_FLAGS,
+    ...own,
+  ])
   await waitForOutput(/Ctrl-C to stop all replicas/)
   const rows: Row[] = [...text().matchAll(/^ +(r\d) +\d +(\d+) +(\d+) +(\d+) +(\d+) /gm)].map((found) => {
     const [pid, udp, http, control] = found.slice(2).map(Number) as [number, number, number, number]
@@ -55,7 +61,7 @@ async function cluster(t: TestContext) {
   return { child, ended, dataDir, rows, waitForOutput, text, ctl }
 }
 
-type Cluster = Awaited<ReturnType<typeof cluster>>
+type Cluster = Awaited<ReturnType<typeof startCluster>>
 
 /** Returns the index of the leader according to the first replica. */
 async function leaderOf(rows: readonly Row[], ctl: Cluster['ctl']): Promise<number> {
@@ -71,13 +77,15 @@ async function connectTo(t: TestContext, { udp }: Row) {
   await client.connect()
   const announce = async (port: number) => {
     const fields = { infoHash: HASH, peerId: hashFromNumber(port), port, key: port, left: 0n }
-    const response = await until('a response', RESPONSE_MS, () => client.tryAnnounce(fields, RETRANSMIT_MS))
+    const response = await until('a response', RESPONSE_TIMEOUT_MS, () =>
+      client.tryAnnounce(fields, RETRANSMIT_MS),
+    )
     assert.equal(response.kind, 'announce')
     return response
   }
   /** Waits for the seeder count, because followers apply a commit slightly later than the leader. */
   const sees = (seeders: number) =>
-    until(`${seeders} seeders`, RESPONSE_MS, async () => {
+    until(`${seeders} seeders`, RESPONSE_TIMEOUT_MS, async () => {
       const response = await client.tryScrape([HASH], RETRANSMIT_MS)
       assert.notEqual(response?.kind, 'error')
       return response?.kind === 'scrape' && response.counts[0]!.seeders === seeders
@@ -88,7 +96,7 @@ async function connectTo(t: TestContext, { udp }: Row) {
 test('three replicas agree, lose nothing when the leader is killed, and issue connection IDs without a quorum', {
   timeout: 60_000,
 }, async (t) => {
-  const { child, ended, dataDir, rows, waitForOutput, text, ctl } = await cluster(t)
+  const { child, ended, dataDir, rows, waitForOutput, text, ctl } = await startCluster(t)
   assert.deepEqual(
     rows.map((row) => row.name),
     ['r0', 'r1', 'r2'],
@@ -161,7 +169,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
   const plans = (...args: string[]) => {
     const command = addReplicasFlag(addConfigFlags(newCommand('skep start', '')))
     command.parse(args, { from: 'user' })
-    return replicaPlans(configOf(command, {}), replicasOf(command), 'the.key')
+    return replicaPlans(configOf(command, {}), replicaCountOf(command), 'the.key')
   }
   const [, , third] = plans('--replicas', '3', '--interval', '20m', '--udp-workers', '2', '--deny-list', 'd')
   assert.deepEqual([third!.name, third!.dataDir, third!.replicaPort], ['r2', 'skep-data/r2', 5580])
@@ -207,10 +215,10 @@ test('a replica that waits to bootstrap names the missing members and stops clea
   const members = [0, 10, 20].map((step, i) => `r${i}=127.0.0.1:${port + step}`).join(',')
   const own = ['--replica-host=127.0.0.1', `--initial-members=${members}`, `--network-key-file=${key}`]
   const start = (replicaPort: number) =>
-    skep(t, [
+    spawnSkep(t, [
       'tracker',
       `--data-dir=${join(dataDir, 'r0')}`,
-      ...LOCAL,
+      ...LOCAL_JSON_FLAGS,
       ...own,
       `--replica-port=${replicaPort}`,
     ])

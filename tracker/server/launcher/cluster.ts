@@ -22,7 +22,7 @@ import { announceUrls, startAgent } from './agent.ts'
 import { type ClusterRow, clusterBanner } from './banner.ts'
 import { type ReplicaPlan, replicaPlans } from './cluster-plan.ts'
 
-const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const SKEP_SCRIPT = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 const MAX_REPLICAS = 9
 
 /** The IPC message that a replica sends to its parent once it is serving. */
@@ -38,7 +38,7 @@ export type ReplicaReady = {
 }
 
 type ExitStatus = { readonly code: number | null; readonly signal: NodeJS.Signals | null }
-type Child = {
+type ReplicaProcess = {
   readonly plan: ReplicaPlan
   readonly process: ChildProcess
   readonly ready: Promise<ReplicaReady>
@@ -54,7 +54,7 @@ export const addReplicasFlag = (command: Command): Command =>
   )
 
 /** Returns the value of `--replicas`. Throws `UsageError`. */
-export function replicasOf(command: Command): number {
+export function replicaCountOf(command: Command): number {
   const raw = (command.getOptionValue('replicas') as string | undefined) ?? '1'
   const replicas = /^\d$/.test(raw) ? Number(raw) : 0
   if (replicas < 1 || replicas > MAX_REPLICAS)
@@ -91,13 +91,13 @@ export async function runCluster(
   process.title = 'skep start'
   STANDARD_OUTPUT.onRecovered = (lines, reason) => print(`output lines dropped: ${lines}, ${reason}`)
   const signals = catchSignals()
-  if (signals.startupSignal.aborted) return stoppedEarly()
+  if (signals.startupSignal.aborted) return reportEarlyStop()
   print(`starting ${replicas} replicas; they serve requests once they have elected a leader`)
   const children = plans.map(spawnReplica)
   const failed = await untilServing(children, signals)
   if (signals.startupSignal.aborted) {
     await stopAll(children, signals, false)
-    return stoppedEarly()
+    return reportEarlyStop()
   }
   if (failed !== null) {
     const { plan, end } = failed
@@ -105,7 +105,7 @@ export async function runCluster(
     await stopAll(children, signals, false)
     return end.code ?? FAILURE
   }
-  const rows = await Promise.all(children.map(rowOf))
+  const rows = await Promise.all(children.map(bannerRowOf))
   STANDARD_OUTPUT.write(clusterBanner(rows, config, keyFile))
   const urls = rows.flatMap((row) => announceUrls(row.hosts[0]!, row.udp, row.allowPrivate))
   const firstReplica = { ...rows[0]!, dataDir: config.dataDir, networkKeyFile: keyFile }
@@ -138,16 +138,16 @@ export async function runCluster(
   return bad.length === 0 ? OK : FAILURE
 }
 
-function stoppedEarly(): number {
+function reportEarlyStop(): number {
   print('stopped')
   return OK
 }
 
 /** Replicas that exited on their own and were already reported. */
-const reportedExits = new WeakSet<Child>()
+const reportedExits = new WeakSet<ReplicaProcess>()
 
-function spawnReplica(plan: ReplicaPlan): Child {
-  const child = spawn(process.execPath, [...process.execArgv, SKEP, ...plan.args], {
+function spawnReplica(plan: ReplicaPlan): ReplicaProcess {
+  const child = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT, ...plan.args], {
     stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
     // Use a separate process group. Otherwise Ctrl-C would signal each replica twice, which forces an unclean
     // stop.
@@ -172,7 +172,7 @@ function spawnReplica(plan: ReplicaPlan): Child {
  * before that.
  */
 const untilServing = (
-  children: readonly Child[],
+  children: readonly ReplicaProcess[],
   signals: Signals,
 ): Promise<{ plan: ReplicaPlan; end: ExitStatus } | null> =>
   Promise.race([
@@ -185,7 +185,7 @@ const untilServing = (
  * Stops all replicas concurrently, or one by one if they purge their data and must leave the cluster first.
  */
 async function stopAll(
-  children: readonly Child[],
+  children: readonly ReplicaProcess[],
   signals: Signals,
   oneByOne: boolean,
 ): Promise<readonly ExitStatus[]> {
@@ -201,14 +201,18 @@ async function stopAll(
   return await Promise.all(ends)
 }
 
-async function rowOf({ plan, process: { pid }, ready }: Child): Promise<ClusterRow & ReplicaReady> {
+async function bannerRowOf({
+  plan,
+  process: { pid },
+  ready,
+}: ReplicaProcess): Promise<ClusterRow & ReplicaReady> {
   return { ...plan, ...(await ready), pid: pid ?? 0 }
 }
 
 const formatExit = ({ code, signal }: ExitStatus): string =>
   signal === null ? `exit code ${code}` : `${signal}`
 
-function describeExit(child: Child, end: ExitStatus): string {
+function describeExit(child: ReplicaProcess, end: ExitStatus): string {
   reportedExits.add(child)
   const { plan, process: exitedProcess } = child
   const outcome =

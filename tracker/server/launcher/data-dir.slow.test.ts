@@ -22,24 +22,26 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { estimateEntropyBits, MIN_KEY_BITS } from '../../admin/keys/key-warnings.ts'
-import { startServing, tempDir, LOCAL, skep } from './process.case.ts'
+import { LOCAL_JSON_FLAGS, spawnSkep, startServing, tempDir } from './process.case.ts'
 
-const windows = process.platform === 'win32'
-const root = process.getuid?.() === 0
-const POSIX = windows ? { skip: 'posix: Windows has no file modes' } : {}
-const MOUNTS = root && process.platform === 'linux' ? {} : { skip: 'root: needed to mount a file system' }
+const isWindows = process.platform === 'win32'
+const isRoot = process.getuid?.() === 0
+const POSIX_ONLY = isWindows ? { skip: 'posix: Windows has no file modes' } : {}
+const NEEDS_MOUNT =
+  isRoot && process.platform === 'linux' ? {} : { skip: 'root: needed to mount a file system' }
 
-const everything = (path: string): string[] =>
+const listRecursively = (path: string): string[] =>
   lstatSync(path).isDirectory()
-    ? [path, ...readdirSync(path).flatMap((n) => everything(join(path, n)))]
+    ? [path, ...readdirSync(path).flatMap((n) => listRecursively(join(path, n)))]
     : [path]
 
 /** Returns the paths under `path` that are accessible to the group or others. */
-const open = (path: string): string[] => everything(path).filter((p) => (lstatSync(p).mode & 0o077) !== 0)
+const pathsOpenToOthers = (path: string): string[] =>
+  listRecursively(path).filter((p) => (lstatSync(p).mode & 0o077) !== 0)
 
 test(
   'a new data directory is private, and an open one is made private at startup with a log message',
-  POSIX,
+  POSIX_ONLY,
   async (t) => {
     const path = join(tempDir(t), 'a', 'b')
     const first = await startServing(t, path)
@@ -48,31 +50,35 @@ test(
         .status,
       200,
     )
-    assert.deepEqual(open(path), [])
+    assert.deepEqual(pathsOpenToOthers(path), [])
     first.child.kill('SIGTERM')
     assert.equal((await first.ended).code, 0)
-    for (const p of everything(path)) chmodSync(p, lstatSync(p).isDirectory() ? 0o755 : 0o644)
+    for (const p of listRecursively(path)) chmodSync(p, lstatSync(p).isDirectory() ? 0o755 : 0o644)
 
     const second = await startServing(t, path)
-    assert.deepEqual(open(path), [])
+    assert.deepEqual(pathsOpenToOthers(path), [])
     const { files } = await second.waitForLog(/was accessible to other users; restricted it/)
     assert.ok(Number(files) > 5, String(files))
   },
 )
 
-test('a world-readable or guessable key is used, with a warning that gives the fix', POSIX, async (t) => {
-  const [path, other] = [join(tempDir(t), 'key'), tempDir(t)]
-  chmodSync(other, 0o755)
-  writeFileSync(join(other, 'letter.txt'), 'mine')
-  chmodSync(join(other, 'letter.txt'), 0o644)
-  writeFileSync(path, `${'swordfish'.repeat(4)}\n`)
-  chmodSync(path, 0o644)
-  const { waitForLog } = await startServing(t, other, `--network-key-file=${path}`)
-  await waitForLog(/readable by other users \(mode 644\).*chmod 600/)
-  await waitForLog(/line 1: the key is easy to guess.*openssl rand -hex 32/)
-  // A directory with unrelated files keeps its mode. Only Skep's own files are made private.
-  assert.deepEqual(open(other), [other, join(other, 'letter.txt')])
-})
+test(
+  'a world-readable or guessable key is used, with a warning that gives the fix',
+  POSIX_ONLY,
+  async (t) => {
+    const [path, other] = [join(tempDir(t), 'key'), tempDir(t)]
+    chmodSync(other, 0o755)
+    writeFileSync(join(other, 'letter.txt'), 'mine')
+    chmodSync(join(other, 'letter.txt'), 0o644)
+    writeFileSync(path, `${'swordfish'.repeat(4)}\n`)
+    chmodSync(path, 0o644)
+    const { waitForLog } = await startServing(t, other, `--network-key-file=${path}`)
+    await waitForLog(/readable by other users \(mode 644\).*chmod 600/)
+    await waitForLog(/line 1: the key is easy to guess.*openssl rand -hex 32/)
+    // A directory with unrelated files keeps its mode. Only Skep's own files are made private.
+    assert.deepEqual(pathsOpenToOthers(other), [other, join(other, 'letter.txt')])
+  },
+)
 
 test('random keys are never rated guessable, and typical hand-made keys are', () => {
   for (let i = 0; i < 500; i++) {
@@ -96,7 +102,7 @@ test('random keys are never rated guessable, and typical hand-made keys are', ()
 })
 
 /** Mounts a tmpfs with the given options and returns its path. */
-function mounted(t: TestContext, options: string): string {
+function mountFileSystem(t: TestContext, options: string): string {
   const path = mkdtempSync(join(tmpdir(), 'skep-disk-'))
   execFileSync('mount', ['-t', 'tmpfs', '-o', options, 'skep-test', path])
   t.after(() => {
@@ -106,8 +112,12 @@ function mounted(t: TestContext, options: string): string {
   return path
 }
 
-async function refused(t: TestContext, path: string, more: Parameters<typeof skep>[2] = {}) {
-  const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${path}`], more)
+async function expectStartupFailure(
+  t: TestContext,
+  path: string,
+  more: Parameters<typeof spawnSkep>[2] = {},
+) {
+  const tracker = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${path}`], more)
   const { code } = await tracker.ended
   const { msg } = await tracker.waitForLog(/data directory/)
   assert.doesNotMatch(tracker.text(), /report this/)
@@ -115,7 +125,7 @@ async function refused(t: TestContext, path: string, more: Parameters<typeof ske
 }
 
 /** Writes to a file until the disk is full. */
-function fill(path: string): void {
+function fillDisk(path: string): void {
   const file = openSync(path, 'w')
   const bytes = Buffer.alloc(4096, 1)
   try {
@@ -129,19 +139,19 @@ function fill(path: string): void {
 
 test(
   'a full disk exits with 75 and a fix, and startup works again once space is freed',
-  MOUNTS,
+  NEEDS_MOUNT,
   async (t) => {
-    const disk = mounted(t, 'size=8m')
-    fill(join(disk, 'filling'))
-    const fresh = await refused(t, join(disk, 'data'))
+    const disk = mountFileSystem(t, 'size=8m')
+    fillDisk(join(disk, 'filling'))
+    const fresh = await expectStartupFailure(t, join(disk, 'data'))
     assert.equal(fresh.code, 75)
     assert.match(fresh.msg, /data directory .*data: the disk is full.* KiB free.*free some space/)
     rmSync(join(disk, 'filling'))
     const first = await startServing(t, join(disk, 'data'))
     first.child.kill('SIGTERM')
     assert.equal((await first.ended).code, 0)
-    fill(join(disk, 'filling'))
-    assert.equal((await refused(t, join(disk, 'data'))).code, 75)
+    fillDisk(join(disk, 'filling'))
+    assert.equal((await expectStartupFailure(t, join(disk, 'data'))).code, 75)
     rmSync(join(disk, 'filling'))
     await startServing(t, join(disk, 'data'))
   },
@@ -149,25 +159,22 @@ test(
 
 test(
   'a read-only file system exits with 77 for both new and existing data directories',
-  MOUNTS,
+  NEEDS_MOUNT,
   async (t) => {
-    const disk = mounted(t, 'size=8m')
+    const disk = mountFileSystem(t, 'size=8m')
     const first = await startServing(t, join(disk, 'data'))
     first.child.kill('SIGTERM')
     await first.ended
     execFileSync('mount', ['-o', 'remount,ro', disk])
     for (const name of ['data', 'other']) {
-      const { code, msg } = await refused(t, join(disk, name))
+      const { code, msg } = await expectStartupFailure(t, join(disk, name))
       assert.equal(code, 77)
-      assert.match(
-        msg,
-        new RegExp(`data directory .*${name} is on a read-only file system.*remount it`),
-      )
+      assert.match(msg, new RegExp(`data directory .*${name} is on a read-only file system.*remount it`))
     }
   },
 )
 
-test('a data directory of another user exits with 77 and names the owner', POSIX, async (t) => {
+test('a data directory of another user exits with 77 and names the owner', POSIX_ONLY, async (t) => {
   const path = tempDir(t)
   chmodSync(path, 0o755)
   const data = join(path, 'data')
@@ -175,24 +182,24 @@ test('a data directory of another user exits with 77 and names the owner', POSIX
   const file = join(data, 'replica', 'mark')
   writeFileSync(file, 'm')
   // As root, simulate files that root created for another user. Otherwise, remove our own write permission.
-  const other = root ? { uid: 65_534, gid: 65_534 } : {}
-  if (root) chownSync(data, 65_534, 65_534)
-  chmodSync(file, root ? 0o644 : 0o400)
-  const inside = await refused(t, data, other)
+  const other = isRoot ? { uid: 65_534, gid: 65_534 } : {}
+  if (isRoot) chownSync(data, 65_534, 65_534)
+  chmodSync(file, isRoot ? 0o644 : 0o400)
+  const inside = await expectStartupFailure(t, data, other)
   assert.equal(inside.code, 77)
   assert.match(
     inside.msg,
-    new RegExp(`user ${root ? 65_534 : process.getuid!()} may not access .*replica.*belongs to user`),
+    new RegExp(`user ${isRoot ? 65_534 : process.getuid!()} may not access .*replica.*belongs to user`),
   )
-  chmodSync(path, root ? 0o755 : 0o500)
-  assert.equal((await refused(t, join(path, 'new'), other)).code, 77)
+  chmodSync(path, isRoot ? 0o755 : 0o500)
+  assert.equal((await expectStartupFailure(t, join(path, 'new'), other)).code, 77)
   chmodSync(path, 0o755)
 })
 
 test('a data directory that is a file exits with 74', async (t) => {
   const path = join(tempDir(t), 'file')
   writeFileSync(path, '')
-  const { code, msg } = await refused(t, path)
+  const { code, msg } = await expectStartupFailure(t, path)
   assert.equal(code, 74)
   assert.match(msg, /choose another directory with --data-dir/)
   assert.equal(statSync(path).size, 0)

@@ -6,13 +6,13 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
-import { LOCAL, type Skep, skep, startServing, tempDir } from './process.case.ts'
+import { LOCAL_JSON_FLAGS, type SkepProcess, spawnSkep, startServing, tempDir } from './process.case.ts'
 
-const LINUX = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs /proc' }
+const LINUX_ONLY = existsSync('/proc/self/status') ? {} : { skip: 'linux: needs /proc' }
 /** SIGHUP's bit in the caught-signals mask. Skep installs that handler last, and Node installs none. */
 const HANGUP_BIT = 1n
 
-const proc = (pid: number, path: string): string => {
+const readProcFile = (pid: number, path: string): string => {
   try {
     return readFileSync(`/proc/${pid}/${path}`, 'utf8')
   } catch {
@@ -23,17 +23,17 @@ const proc = (pid: number, path: string): string => {
 /** Startup stages, each with a check that detects it from outside the process. */
 const STAGES: Readonly<Record<string, (pid: number, dataDir: string) => boolean>> = {
   'signal handlers installed': (pid) =>
-    (BigInt(`0x${/^SigCgt:\s*(\w+)/m.exec(proc(pid, 'status'))?.[1] ?? '0'}`) & HANGUP_BIT) !== 0n,
-  'process title set': (pid) => proc(pid, 'cmdline').startsWith('skep r'),
+    (BigInt(`0x${/^SigCgt:\s*(\w+)/m.exec(readProcFile(pid, 'status'))?.[1] ?? '0'}`) & HANGUP_BIT) !== 0n,
+  'process title set': (pid) => readProcFile(pid, 'cmdline').startsWith('skep r'),
   'replica thread started': (pid) =>
-    readdirSync(`/proc/${pid}/task`).some((task) => proc(pid, `task/${task}/comm`) === 'replica\n'),
+    readdirSync(`/proc/${pid}/task`).some((task) => readProcFile(pid, `task/${task}/comm`) === 'replica\n'),
   'Raft log opened': (pid, dataDir) => {
     const owner = join(dataDir, 'replica', 'owner')
     return existsSync(owner) && readFileSync(owner, 'utf8').startsWith(`process ${pid} `)
   },
 }
 
-async function stopAt({ child, ended, text }: Skep, dataDir: string, stage: string): Promise<void> {
+async function stopAt({ child, ended, text }: SkepProcess, dataDir: string, stage: string): Promise<void> {
   const reached = STAGES[stage]!
   while (child.exitCode === null && !reached(child.pid!, dataDir)) await new Promise(setImmediate)
   child.kill('SIGTERM')
@@ -47,7 +47,7 @@ for (const [label, data] of [
   ['an empty directory', false],
   ['a directory with data', true],
 ] as const)
-  test(`SIGTERM during startup on ${label} exits with 0 and logs "stopped" last`, LINUX, async (t) => {
+  test(`SIGTERM during startup on ${label} exits with 0 and logs "stopped" last`, LINUX_ONLY, async (t) => {
     const dataDir = join(tempDir(t), 'data')
     if (data) {
       const { child, ended } = await startServing(t, dataDir)
@@ -55,22 +55,22 @@ for (const [label, data] of [
       await ended
     }
     for (const stage of Object.keys(STAGES)) {
-      const started = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`])
+      const started = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`])
       await stopAt(started, dataDir, stage)
       assert.doesNotMatch(started.text(), /"msg":"serving"\}\n(?!.*"stopping")/, stage)
     }
   })
 
-test('Ctrl-C during cluster startup exits with 0 and prints no announce URLs', LINUX, async (t) => {
+test('Ctrl-C during cluster startup exits with 0 and prints no announce URLs', LINUX_ONLY, async (t) => {
   const dataDir = tempDir(t)
   const args = [
     'start',
     '--replicas=3',
-    ...LOCAL,
+    ...LOCAL_JSON_FLAGS,
     `--replica-port=${await freePortSeries()}`,
     `--data-dir=${dataDir}`,
   ]
-  const { child, ended, text, waitForOutput } = skep(t, args)
+  const { child, ended, text, waitForOutput } = spawnSkep(t, args)
   await waitForOutput(/starting 3 replicas/)
   child.kill('SIGINT')
   const { code } = await ended

@@ -5,7 +5,13 @@ import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { freePort } from '@skep/testing/harness/ports.ts'
-import { announce, ctl as ctlHere, startServing, tempDir, trackerUntil } from './process.case.ts'
+import {
+  announceUrl,
+  ctl as ctlHere,
+  startServing,
+  startTrackerUntilLogged,
+  tempDir,
+} from './process.case.ts'
 
 test('before bootstrap a replica is live but not ready, and names the members it waits for', async (t) => {
   const dir = tempDir(t)
@@ -15,7 +21,7 @@ test('before bootstrap a replica is live but not ready, and names the members it
   const [mine, other] = [await freePort(), await freePort()]
   const members = `--initial-members=r0=127.0.0.1:${mine},r1=127.0.0.1:${other}`
   const own = [members, `--replica-port=${mine}`, '--replica-host=127.0.0.1', `--network-key-file=${key}`]
-  const { ended, get, ctl } = await trackerUntil(t, /^waiting: /, join(dir, 'r0'), ...own)
+  const { ended, get, ctl } = await startTrackerUntilLogged(t, /^waiting: /, join(dir, 'r0'), ...own)
   assert.deepEqual(await get('/livez'), { status: 200, text: 'ok\n' })
   for (;;) {
     const { status, text } = await get('/readyz')
@@ -23,7 +29,7 @@ test('before bootstrap a replica is live but not ready, and names the members it
     if (/no response from r1/.test(text)) break
     assert.match(text, /reading the Raft log/)
   }
-  assert.match((await get(announce(7001))).text, /no response from r1/)
+  assert.match((await get(announceUrl(7001))).text, /no response from r1/)
   const status = await ctl('status', `--network-key-file=${key}`)
   assert.match(status.text, /state +starting\nnot ready +.*no response from r1/)
   assert.match((await ctl('members', `--network-key-file=${key}`)).text, /Not a cluster member yet: .*r1/)
@@ -50,7 +56,7 @@ test('a draining replica is not ready but keeps serving, and the drain can be un
   )
   const ready = await get('/readyz')
   assert.deepEqual([ready.status, /draining/.test(ready.text)], [503, true])
-  assert.match((await get(announce(7001))).text, /8:completei1e/)
+  assert.match((await get(announceUrl(7001))).text, /8:completei1e/)
   assert.match((await ctl('status')).text, /serving, draining/)
   assert.equal((await ctl('drain', '--undo')).code, 0)
   assert.equal((await get('/readyz')).status, 200)
@@ -62,7 +68,7 @@ test('a backup bootstraps a new cluster, and a restore never overwrites existing
   const dir = tempDir(t)
   const [first, second, file] = [join(dir, 'a'), join(dir, 'b'), join(dir, 'table.skep')]
   const from = await startServing(t, first)
-  for (const port of [7001, 7002, 7003]) assert.equal((await from.get(announce(port))).status, 200)
+  for (const port of [7001, 7002, 7003]) assert.equal((await from.get(announceUrl(port))).status, 200)
   const nowhere = await from.ctl('snapshot', 'save', join(dir, 'none', 'table.skep'))
   assert.deepEqual([nowhere.code, /^skep: .*: the directory does not exist/.test(nowhere.text)], [74, true])
   const saved = await from.ctl('snapshot', 'save', file)
@@ -94,7 +100,7 @@ test('a backup bootstraps a new cluster, and a restore never overwrites existing
   const restored = await ctlHere('snapshot', 'restore', file, `--data-dir=${second}`, '--name=r5')
   assert.equal(restored.code, 0, restored.text)
   const to = await startServing(t, second, '--name=r5')
-  assert.match((await to.get(announce(7004))).text, /8:completei4e/)
+  assert.match((await to.get(announceUrl(7004))).text, /8:completei4e/)
   const { clusterId } = JSON.parse((await to.get('/stats')).text) as { clusterId: string }
   assert.ok(!saved.text.includes(clusterId) && restored.text.includes(clusterId))
   await to.ctl('stop')

@@ -8,7 +8,7 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import { announce, startServing, tempDir, HASH, skep } from './process.case.ts'
+import { announceUrl, HASH, spawnSkep, startServing, tempDir } from './process.case.ts'
 
 /** Runs skep until it exits. */
 const run = (args: readonly string[], environment: Record<string, string> = {}): Promise<CommandResult> =>
@@ -19,13 +19,13 @@ test('a tracker serves announces, keeps its peers across a restart and exits wit
   const first = await startServing(t, dataDir)
   assert.equal((await first.get('/livez')).status, 200)
   assert.equal((await first.get('/readyz')).status, 200)
-  assert.match((await first.get(announce(7001))).text, /8:completei1e/)
+  assert.match((await first.get(announceUrl(7001))).text, /8:completei1e/)
   assert.equal(statSync(join(dataDir, 'network.key')).mode & 0o777, 0o600)
   first.child.kill('SIGTERM')
   assert.equal((await first.ended).code, 0)
 
   const second = await startServing(t, dataDir)
-  assert.match((await second.get(announce(7002))).text, /8:completei2e/)
+  assert.match((await second.get(announceUrl(7002))).text, /8:completei2e/)
   const stats = JSON.parse((await second.get('/stats')).text)
   assert.deepEqual([stats.role, stats.members, stats.torrents, stats.peers], ['leader', 1, 1, 2])
   assert.ok(stats.responses >= 1)
@@ -52,11 +52,11 @@ test('ctl status, settings, access, snapshot, doctor and stop --purge work again
     (await ctl('access', 'deny', 'add', `magnet:?xt=urn:btih:${HASH}`)).out,
     /active: 1 entry, revision 1/,
   )
-  assert.match((await get(announce(7001))).text, /failure reason/)
+  assert.match((await get(announceUrl(7001))).text, /failure reason/)
   assert.match((await ctl('access', 'deny', 'remove', HASH, '--revision', '7')).err, /revision 1/)
   assert.match((await ctl('access', 'deny', 'list')).out, new RegExp(`^${HASH}$`, 'm'))
   assert.equal((await ctl('access', 'deny', 'off')).code, 0)
-  assert.match((await get(announce(7001))).text, /8:completei1e/)
+  assert.match((await get(announceUrl(7001))).text, /8:completei1e/)
 
   assert.match((await ctl('snapshot')).out, /snapshot at index \d+/)
   assert.match((await ctl('doctor')).out, /ok {4}replica r0 is serving announces/)
@@ -76,7 +76,7 @@ test('a watched deny list applies at startup, and an invalid update keeps the ol
   writeFileSync(list, `${HASH}\n`)
   const { get, waitForLog, ctl } = await startServing(t, dataDir, '--deny-list', list)
   await waitForLog(/--deny-list: list applied/)
-  assert.match((await get(announce(7001))).text, /failure reason/)
+  assert.match((await get(announceUrl(7001))).text, /failure reason/)
   writeFileSync(list, 'no hash\n')
   await waitForLog(/line 1: "no hash" is not an info_hash/)
   assert.match((await ctl('access', 'deny', 'list')).out, new RegExp(HASH))
@@ -128,7 +128,13 @@ test('a corrupt log exits with 74 and explains what to do', async (t) => {
 
 test('skep start prints announce URLs, and --purge-on-stop deletes the log', async (t) => {
   const dataDir = tempDir(t)
-  const { child, waitForOutput, ended } = skep(t, ['start', ...LOCAL_FLAGS, '--data-dir', dataDir, '--purge-on-stop'])
+  const { child, waitForOutput, ended } = spawnSkep(t, [
+    'start',
+    ...LOCAL_FLAGS,
+    '--data-dir',
+    dataDir,
+    '--purge-on-stop',
+  ])
   await waitForOutput(/Press Ctrl-C to stop/)
   child.kill('SIGINT')
   const { code, out } = await ended

@@ -19,16 +19,16 @@ import { UdpOpenError } from '../../frontend/udp/start.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 import { UdpEngineUnavailable } from '../components.ts'
 import { exitIfReadsHang } from '../startup/exit.ts'
-import { type RunningReplica, run } from '../startup/replica.ts'
+import { type RunningReplica, runReplica } from '../startup/replica.ts'
 import type { StandbyReplica } from '../startup/standby.ts'
 import { setUpXdp } from '../startup/xdp-engine.ts'
 import { addAgentFlags, agentArgs, announceUrls, type LocalAgent, startAgent } from './agent.ts'
 import { singleReplicaBanner, startingMessage, version } from './banner.ts'
-import { addReplicasFlag, type ReplicaReady, replicasOf, runCluster } from './cluster.ts'
+import { addReplicasFlag, type ReplicaReady, replicaCountOf, runCluster } from './cluster.ts'
 
 /** Runs `skep tracker`, the server command. It logs its addresses in one line when it is ready. */
 export const trackerCommand = (args: string[]): Promise<number> =>
-  command(
+  runServerCommand(
     'skep tracker',
     'Run one tracker replica as a service.',
     args,
@@ -44,7 +44,7 @@ export const trackerCommand = (args: string[]): Promise<number> =>
 
 /** Runs `skep start`, the interactive command. It prints a welcome banner followed by the log. */
 export const startCommand = (args: string[]): Promise<number> =>
-  command(
+  runServerCommand(
     'skep start',
     'Run a tracker in this terminal. Ctrl-C stops it.',
     args,
@@ -57,7 +57,7 @@ export const startCommand = (args: string[]): Promise<number> =>
 /** Called once the replica is serving. `id` is its short ID (`--id`). */
 type OnServing = (running: RunningReplica, id: number, config: TrackerConfig, log: Logger) => void
 
-async function command(
+async function runServerCommand(
   name: string,
   description: string,
   args: string[],
@@ -74,7 +74,7 @@ async function command(
     process.stdout.write(configText)
     return OK
   }
-  const replicas = format === 'pretty' ? replicasOf(parsed) : 1
+  const replicas = format === 'pretty' ? replicaCountOf(parsed) : 1
   const agent = format === 'pretty' ? agentArgs(parsed, configured, process.env) : null
   if (replicas > 1) {
     for (const warning of warnings) printErrorLines(warning)
@@ -95,7 +95,7 @@ async function command(
   try {
     const { startupSignal: signal } = signals
     const running = await Promise.race([
-      run({ setup: new LiveConfig(configured), version: version(), log, signal, xdp }),
+      runReplica({ setup: new LiveConfig(configured), version: version(), log, signal, xdp }),
       signals.second,
     ])
     const early = Promise.race([running.failed, running.lifecycleRequested, signals.first]).then(() => false)

@@ -7,29 +7,43 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { networkKeyName } from '../../admin/keys/network-key.ts'
-import { announce, ctl, get, LOCAL, type Skep, skep, tempDir } from './process.case.ts'
+import {
+  announceUrl,
+  ctl,
+  get,
+  LOCAL_JSON_FLAGS,
+  type SkepProcess,
+  spawnSkep,
+  tempDir,
+} from './process.case.ts'
 
 type Member = { readonly name: string; readonly number: number; readonly connection: string }
-type Refused = {
+type RejectedConnection = {
   readonly from: string
   readonly name: string
   readonly key: string
   readonly outgoing: boolean
 }
 type Status = {
-  readonly raft?: { readonly members: Member[]; readonly rejectedConnections: Refused[] }
+  readonly raft?: { readonly members: Member[]; readonly rejectedConnections: RejectedConnection[] }
   readonly warnings: readonly string[]
   readonly bootstrapPendingReason: string
 }
 
 const KEYS = { right: 'r'.repeat(40), wrong: 'w'.repeat(40) }
 
-function replicas(t: TestContext) {
+function setUpReplicas(t: TestContext) {
   const dir = tempDir(t)
   for (const [name, key] of Object.entries(KEYS)) writeFileSync(join(dir, name), key, { mode: 0o600 })
-  const start = (name: string, port: number, more: readonly string[], key = 'right'): Skep =>
-    skep(t, [
-      ...['tracker', ...LOCAL, `--name=${name}`, `--data-dir=${join(dir, name)}`, '--keepalive=300ms'],
+  const start = (name: string, port: number, more: readonly string[], key = 'right'): SkepProcess =>
+    spawnSkep(t, [
+      ...[
+        'tracker',
+        ...LOCAL_JSON_FLAGS,
+        `--name=${name}`,
+        `--data-dir=${join(dir, name)}`,
+        '--keepalive=300ms',
+      ],
       ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${join(dir, key)}`],
       ...more,
     ])
@@ -50,7 +64,7 @@ function replicas(t: TestContext) {
 test('a replica joins through a peers file, and one with the wrong key is rejected and reported', {
   timeout: 90_000,
 }, async (t) => {
-  const { dir, start, until } = replicas(t)
+  const { dir, start, until } = setUpReplicas(t)
   const port = await freePortSeries()
   const first = start('r0', port, [`--initial-members=r0=127.0.0.1:${port}`])
   const { http, control } = await first.waitForLog(/^serving$/)
@@ -90,7 +104,7 @@ test('a replica joins through a peers file, and one with the wrong key is reject
     ['r0', 1],
     ['r1', 7],
   ])
-  assert.match((await get(http, announce(7001))).text, /8:interval/)
+  assert.match((await get(http, announceUrl(7001))).text, /8:interval/)
   outsider.child.kill('SIGTERM')
   assert.equal((await outsider.ended).code, 0)
 
@@ -103,7 +117,7 @@ test('a replica joins through a peers file, and one with the wrong key is reject
 test('members that all moved find each other through the peers file, and an invalid file is reported', {
   timeout: 90_000,
 }, async (t) => {
-  const { dir, start, until } = replicas(t)
+  const { dir, start, until } = setUpReplicas(t)
   const port = await freePortSeries()
   const [at0, at1] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 10}`]
   const members = `--initial-members=r0=${at0},r1=${at1}`

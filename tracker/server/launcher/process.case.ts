@@ -13,7 +13,7 @@ import { SKEP } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 
-export const LOCAL = [...LOCAL_FLAGS, '--log-format=json']
+export const LOCAL_JSON_FLAGS = [...LOCAL_FLAGS, '--log-format=json']
 export const HASH = '0123456789abcdef0123456789abcdef01234567'
 
 export function tempDir(t: TestContext): string {
@@ -22,31 +22,31 @@ export function tempDir(t: TestContext): string {
   return path
 }
 
-export const announce = (port: number, more = '', hash = HASH): string =>
+export const announceUrl = (port: number, more = '', hash = HASH): string =>
   `/announce?info_hash=${hash.replace(/../g, '%$&')}&peer_id=-TS0000-${String(port).padStart(12, '0')}` +
   `&port=${port}&left=0&event=started&compact=1${more}`
 
-export type Line = Readonly<Record<string, unknown>> & { readonly msg: string }
+export type LogLine = Readonly<Record<string, unknown>> & { readonly msg: string }
 
-export type Skep = WatchedProcess & {
+export type SkepProcess = WatchedProcess & {
   /** Resolves with the first past or future log line that matches. Rejects if the process exits first. */
-  waitForLog(pattern: RegExp): Promise<Line>
+  waitForLog(pattern: RegExp): Promise<LogLine>
   /** Resolves with the first match in the combined output. */
   waitForOutput(pattern: RegExp): Promise<string>
 }
 
-type Start = (program: string, args: readonly string[], options: SpawnOptions) => ChildProcess
+type SpawnFunction = (program: string, args: readonly string[], options: SpawnOptions) => ChildProcess
 
 /**
  * Starts skep with these arguments and kills it when the test ends. `start` replaces `spawn`, for example to
  * run as another user.
  */
-export function skep(
+export function spawnSkep(
   t: TestContext,
   args: readonly string[],
   options: SpawnOptions = {},
-  start: Start = spawn,
-): Skep {
+  start: SpawnFunction = spawn,
+): SkepProcess {
   const child = start(process.execPath, [SKEP, ...args], {
     env: bareEnvironment(),
     stdio: ['ignore', 'pipe', 'pipe'],
@@ -54,8 +54,8 @@ export function skep(
   })
   t.after(() => child.kill('SIGKILL'))
   const watched = watchProcess(child)
-  const lines = (): Line[] =>
-    (watched.text().match(/^\{.*\n/gm) ?? []).map((line) => JSON.parse(line) as Line)
+  const lines = (): LogLine[] =>
+    (watched.text().match(/^\{.*\n/gm) ?? []).map((line) => JSON.parse(line) as LogLine)
   return {
     ...watched,
     waitForLog: (pattern) =>
@@ -88,8 +88,13 @@ export async function ctl(...args: string[]) {
 }
 
 /** Starts a tracker on free ports and resolves once it logs a message that matches `ready` and names them. */
-export async function trackerUntil(t: TestContext, ready: RegExp, dataDir: string, ...more: string[]) {
-  const tracker = skep(t, ['tracker', ...LOCAL, `--data-dir=${dataDir}`, ...more])
+export async function startTrackerUntilLogged(
+  t: TestContext,
+  ready: RegExp,
+  dataDir: string,
+  ...more: string[]
+) {
+  const tracker = spawnSkep(t, ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, ...more])
   const ports = await tracker.waitForLog(ready)
   return {
     ...tracker,
@@ -103,4 +108,4 @@ export async function trackerUntil(t: TestContext, ready: RegExp, dataDir: strin
 
 /** Starts a tracker on free ports and resolves once it is serving. */
 export const startServing = (t: TestContext, dataDir: string, ...more: string[]) =>
-  trackerUntil(t, /^serving$/, dataDir, ...more)
+  startTrackerUntilLogged(t, /^serving$/, dataDir, ...more)

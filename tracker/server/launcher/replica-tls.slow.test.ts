@@ -7,7 +7,15 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { clusterCa, foreignCa, replicaPem } from '../../replica/transport/auth/certificates.case.ts'
-import { announce, ctl, get, LOCAL, type Skep, skep, tempDir } from './process.case.ts'
+import {
+  announceUrl,
+  ctl,
+  get,
+  LOCAL_JSON_FLAGS,
+  type SkepProcess,
+  spawnSkep,
+  tempDir,
+} from './process.case.ts'
 
 type Status = {
   readonly raft?: {
@@ -26,7 +34,7 @@ type Status = {
   readonly bootstrapPendingReason: string
 }
 
-function replicas(t: TestContext) {
+function setUpReplicas(t: TestContext) {
   const dir = tempDir(t)
   const key = join(dir, 'network.key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
@@ -36,9 +44,15 @@ function replicas(t: TestContext) {
       writeFileSync(path, pem[label], { mode: 0o600 })
       return `--replica-tls-${label}=${path}`
     })
-  const start = (name: string, port: number, more: readonly string[], by = tls(name)): Skep =>
-    skep(t, [
-      ...['tracker', ...LOCAL, `--name=${name}`, `--data-dir=${join(dir, name)}`, '--keepalive=300ms'],
+  const start = (name: string, port: number, more: readonly string[], by = tls(name)): SkepProcess =>
+    spawnSkep(t, [
+      ...[
+        'tracker',
+        ...LOCAL_JSON_FLAGS,
+        `--name=${name}`,
+        `--data-dir=${join(dir, name)}`,
+        '--keepalive=300ms',
+      ],
       ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${key}`],
       ...[...by, '--replica-tls=required', `--replica-tls-port=${port + 1}`, ...more],
     ])
@@ -59,7 +73,7 @@ function replicas(t: TestContext) {
 test('with replica TLS required, a cluster bootstraps, grows by snapshot, rejects a foreign CA and recovers', {
   timeout: 400_000,
 }, async (t) => {
-  const { dir, start, tls, lifecycleRequested, until } = replicas(t)
+  const { dir, start, tls, lifecycleRequested, until } = setUpReplicas(t)
   const port = await freePortSeries()
   const named = `--initial-members=r0=127.0.0.1:${port},r1=127.0.0.1:${port + 10}`
   const first = start('r0', port, [named])
@@ -69,12 +83,12 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
 
   // Announces at either replica must reach both, and also a new member through a snapshot.
   for (const [i, { http }] of [a, b].entries())
-    assert.match((await get(http, announce(7001 + i))).text, /8:interval/)
+    assert.match((await get(http, announceUrl(7001 + i))).text, /8:interval/)
   for (const { control } of [a, b])
     assert.equal((await ctl('snapshot', 'take', ...lifecycleRequested(control))).code, 0)
   const third = start('r2', port + 20, [`--join=127.0.0.1:${port}`])
   const c = await third.waitForLog(/^serving$/)
-  assert.match((await get(c.http, announce(7003))).text, /8:completei3e/)
+  assert.match((await get(c.http, announceUrl(7003))).text, /8:completei3e/)
   const { raft } = await until(
     a.control,
     (s) => s.raft!.members.filter((m) => m.connectionDetail === 'connected by certificate').length === 2,
@@ -103,11 +117,11 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   await first.ended
   assert.equal((await ctl('recover', '--force', `--data-dir=${join(dir, 'r0')}`)).code, 0)
   const alone = await start('r0', port, [named]).waitForLog(/^serving$/)
-  assert.match((await get(alone.http, announce(7004))).text, /8:completei4e/)
+  assert.match((await get(alone.http, announceUrl(7004))).text, /8:completei4e/)
 })
 
 test('a replica does not start with a certificate that the others would reject', async (t) => {
-  const { start, tls } = replicas(t)
+  const { start, tls } = setUpReplicas(t)
   const members = '--initial-members=r0=127.0.0.1:1'
   for (const [pem, expected] of [
     [replicaPem('r7'), /it was issued for r7, but this replica is r0/],

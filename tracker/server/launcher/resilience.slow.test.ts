@@ -12,18 +12,18 @@ import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
-import { get, type Line, LOCAL, skep, startServing, tempDir } from './process.case.ts'
+import { get, LOCAL_JSON_FLAGS, type LogLine, spawnSkep, startServing, tempDir } from './process.case.ts'
 
-const POSIX =
+const POSIX_ONLY =
   process.platform === 'win32' ? { skip: 'posix: Windows has neither named pipes nor SIGUSR1' } : {}
-const FULL = existsSync('/dev/full') ? {} : { skip: 'linux: needs /dev/full' }
+const NEEDS_DEV_FULL = existsSync('/dev/full') ? {} : { skip: 'linux: needs /dev/full' }
 
 /** Reads log lines from a named pipe until one matches, then closes the pipe. */
-async function readUntil(path: string, pattern: RegExp): Promise<Line> {
+async function readUntil(path: string, pattern: RegExp): Promise<LogLine> {
   const socket = new Socket({ fd: openSync(path, constants.O_RDONLY | constants.O_NONBLOCK) })
   try {
     for await (const text of createInterface({ input: socket })) {
-      const line = JSON.parse(text) as Line
+      const line = JSON.parse(text) as LogLine
       if (pattern.test(line.msg)) return line
     }
   } finally {
@@ -32,12 +32,12 @@ async function readUntil(path: string, pattern: RegExp): Promise<Line> {
   throw new Error(`the log ended without ${pattern}`)
 }
 
-const lostLines = async (http: unknown): Promise<number> =>
+const lostLogLineCount = async (http: unknown): Promise<number> =>
   Number(/^skep_lost_log_lines_total (\d+)$/m.exec((await get(http, '/metrics')).text)?.[1] ?? 'NaN')
 
 test(
   'when the log reader disconnects, the tracker keeps serving and reports the lost lines to the next reader',
-  POSIX,
+  POSIX_ONLY,
   async (t) => {
     const dataDir = tempDir(t)
     const [pipe, list] = [join(dataDir, 'pipe'), join(dataDir, 'list')]
@@ -47,12 +47,12 @@ test(
     change()
     const reading = readUntil(pipe, /^serving$/)
     const out = openSync(pipe, 'w')
-    const args = ['tracker', ...LOCAL, `--data-dir=${dataDir}`, `--deny-list=${list}`]
-    const { child, ended } = skep(t, args, { stdio: ['ignore', out, 'ignore'] })
+    const args = ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, `--deny-list=${list}`]
+    const { child, ended } = spawnSkep(t, args, { stdio: ['ignore', out, 'ignore'] })
     closeSync(out)
     const { http } = await reading
     change()
-    while ((await lostLines(http)) === 0);
+    while ((await lostLogLineCount(http)) === 0);
     assert.equal((await get(http, '/readyz')).status, 200)
     const lossReport = readUntil(pipe, /log lines were dropped/)
     change()
@@ -62,36 +62,40 @@ test(
   },
 )
 
-test('the tracker starts, serves and stops while its log output is on a full disk', FULL, async (t) => {
-  const full = openSync('/dev/full', 'w')
-  const [port] = (await freePorts(1)) as [number]
-  const args = ['tracker', ...LOCAL, `--data-dir=${tempDir(t)}`, `--http-port=${port}`]
-  const { child, ended } = skep(t, args, { stdio: ['ignore', full, full] })
-  closeSync(full)
-  for (let status = 0; status !== 200; )
-    status = (await get(port, '/readyz').catch(() => ({ status: 0 }))).status
-  child.kill('SIGTERM')
-  assert.equal((await ended).code, 0)
-})
+test(
+  'the tracker starts, serves and stops while its log output is on a full disk',
+  NEEDS_DEV_FULL,
+  async (t) => {
+    const full = openSync('/dev/full', 'w')
+    const [port] = (await freePorts(1)) as [number]
+    const args = ['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${tempDir(t)}`, `--http-port=${port}`]
+    const { child, ended } = spawnSkep(t, args, { stdio: ['ignore', full, full] })
+    closeSync(full)
+    for (let status = 0; status !== 200; )
+      status = (await get(port, '/readyz').catch(() => ({ status: 0 }))).status
+    child.kill('SIGTERM')
+    assert.equal((await ended).code, 0)
+  },
+)
 
 /** Node prints this to standard error when it opens its inspector. */
-const OPENED = /Debugger listening/
+const DEBUGGER_OPENED = /Debugger listening/
 
 test(
   'SIGUSR1 does not open the debugger in a tracker, a cluster parent or its replicas',
-  POSIX,
+  POSIX_ONLY,
   async (t) => {
     const alone = await startServing(t, tempDir(t))
     alone.child.kill('SIGUSR1')
     assert.equal((await alone.get('/livez')).status, 200)
     alone.child.kill('SIGTERM')
     assert.equal((await alone.ended).code, 0)
-    assert.doesNotMatch(alone.text(), OPENED)
+    assert.doesNotMatch(alone.text(), DEBUGGER_OPENED)
 
-    const cluster = skep(t, [
+    const cluster = spawnSkep(t, [
       'start',
       '--replicas=3',
-      ...LOCAL,
+      ...LOCAL_JSON_FLAGS,
       `--replica-port=${await freePortSeries()}`,
       `--data-dir=${tempDir(t)}`,
     ])
@@ -101,11 +105,11 @@ test(
     for (const pid of [cluster.child.pid!, ...pids]) process.kill(pid, 'SIGUSR1')
     cluster.child.kill('SIGTERM')
     assert.equal((await cluster.ended).code, 0)
-    assert.doesNotMatch(cluster.text(), OPENED)
+    assert.doesNotMatch(cluster.text(), DEBUGGER_OPENED)
   },
 )
 
-test('SIGUSR1 does not open the debugger in the operator or a client command', POSIX, async (t) => {
+test('SIGUSR1 does not open the debugger in the operator or a client command', POSIX_ONLY, async (t) => {
   // An API server that never responds.
   const api = createServer(() => {}).listen(0, '127.0.0.1')
   t.after(() => api.closeAllConnections())
@@ -122,18 +126,18 @@ test('SIGUSR1 does not open the debugger in the operator or a client command', P
   const environment = bareEnvironment({ KUBECONFIG: kubeconfig })
   const [metrics] = (await freePorts(1)) as [number]
   const args = ['operator', '--leader-elect=off', `--metrics-port=${metrics}`]
-  const operator = skep(t, args, { env: environment })
+  const operator = spawnSkep(t, args, { env: environment })
   await operator.waitForLog(/^started/)
   operator.child.kill('SIGUSR1')
   operator.child.kill('SIGTERM')
   await operator.ended
-  assert.doesNotMatch(operator.text(), OPENED)
+  assert.doesNotMatch(operator.text(), DEBUGGER_OPENED)
 
   const requestReceived = once(api, 'request')
-  const announce = skep(t, ['announce', `http://127.0.0.1:${port}/announce`])
+  const announce = spawnSkep(t, ['announce', `http://127.0.0.1:${port}/announce`])
   await requestReceived
   announce.child.kill('SIGUSR1')
   announce.child.kill('SIGTERM')
   await announce.ended
-  assert.doesNotMatch(announce.text(), OPENED)
+  assert.doesNotMatch(announce.text(), DEBUGGER_OPENED)
 })

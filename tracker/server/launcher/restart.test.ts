@@ -12,7 +12,7 @@ import { test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 
-const SKEP = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
+const SKEP_SCRIPT = fileURLToPath(new URL('../../../skep.ts', import.meta.url))
 const ANNOUNCE = '/announce?info_hash=aaaaaaaaaaaaaaaaaaaa&left=0&event=started&compact=1'
 
 test('announced peers survive a stop and restart', async (t) => {
@@ -24,7 +24,7 @@ test('announced peers survive a stop and restart', async (t) => {
     [7001, 1],
     [7002, 2],
   ] as const) {
-    const command = [SKEP, ...args, '--log-format', 'json']
+    const command = [SKEP_SCRIPT, ...args, '--log-format', 'json']
     const child = spawn(process.execPath, command, {
       env: bareEnvironment(),
       stdio: ['ignore', 'pipe', 2],

@@ -18,9 +18,9 @@ import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { PUT, SEEDER } from '../../swarm/table/change.ts'
 import { limitsFor } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { announce, ctl, HASH, LOCAL, skep, startServing, tempDir } from './process.case.ts'
+import { announceUrl, ctl, HASH, LOCAL_JSON_FLAGS, spawnSkep, startServing, tempDir } from './process.case.ts'
 
-const OTHER = 'f'.repeat(40)
+const OTHER_HASH = 'f'.repeat(40)
 const KEY = 'k'.repeat(40)
 
 test('restoring into a running cluster previews the loss and requires the cluster ID', async (t) => {
@@ -28,18 +28,18 @@ test('restoring into a running cluster previews the loss and requires the cluste
   const [file, data] = [join(dir, 'table.skep'), join(dir, 'data')]
   const { control, get } = await startServing(t, data)
   const here = [`--data-dir=${data}`, `--control-port=${control}`]
-  for (const port of [7001, 7002, 7003]) await get(announce(port))
+  for (const port of [7001, 7002, 7003]) await get(announceUrl(port))
   assert.equal((await ctl('snapshot', 'save', file, ...here)).code, 0)
-  await get(announce(7001, '').replace('event=started', 'event=stopped'))
-  await get(announce(7004))
-  await get(announce(7005, '', OTHER))
+  await get(announceUrl(7001, '').replace('event=started', 'event=stopped'))
+  await get(announceUrl(7004))
+  await get(announceUrl(7005, '', OTHER_HASH))
   const restore = (...more: string[]) => ctl('snapshot', 'restore', file, ...here, ...more)
 
   const dry = await restore('--dry-run')
   assert.deepEqual([dry.code, /removes 2 peers .*, keeps 2 and adds 1/.test(dry.text)], [0, true], dry.text)
   assert.match(
     dry.text,
-    new RegExp(`${HASH} +loses 1 peer: 127.0.0.1:7004\n +${OTHER} +loses 1 peer: 127.0.0.1:7005\n$`),
+    new RegExp(`${HASH} +loses 1 peer: 127.0.0.1:7004\n +${OTHER_HASH} +loses 1 peer: 127.0.0.1:7005\n$`),
   )
   const unnamed = await restore()
   assert.deepEqual(
@@ -56,13 +56,16 @@ test('restoring into a running cluster previews the loss and requires the cluste
   assert.deepEqual([there.code, readdirSync(beside)], [1, ['network.key']], there.text)
   const wrong = await restore(`--yes-replace=${'0'.repeat(32)}`)
   assert.deepEqual([wrong.code, /not the ID.*skep ctl status/s.test(wrong.text)], [64, true], wrong.text)
-  assert.match((await get(`/scrape?info_hash=${OTHER.replace(/../g, '%$&')}`)).text, /8:completei1e/)
+  assert.match((await get(`/scrape?info_hash=${OTHER_HASH.replace(/../g, '%$&')}`)).text, /8:completei1e/)
 
   const { clusterId } = JSON.parse((await get('/stats')).text) as { clusterId: string }
   const done = await restore(`--yes-replace=${clusterId}`)
   assert.deepEqual([done.code, /now has 1 torrent and 3 peers/.test(done.text)], [0, true], done.text)
-  assert.match((await get(announce(7006))).text, /8:completei4e/)
-  assert.doesNotMatch((await get(`/scrape?info_hash=${OTHER.replace(/../g, '%$&')}`)).text, /8:completei1e/)
+  assert.match((await get(announceUrl(7006))).text, /8:completei4e/)
+  assert.doesNotMatch(
+    (await get(`/scrape?info_hash=${OTHER_HASH.replace(/../g, '%$&')}`)).text,
+    /8:completei1e/,
+  )
 
   // An empty cluster needs no confirmation.
   const fresh = await startServing(t, join(dir, 'fresh'))
@@ -71,7 +74,7 @@ test('restoring into a running cluster previews the loss and requires the cluste
     ...[`--data-dir=${join(dir, 'fresh')}`, `--control-port=${fresh.control}`],
   )
   assert.equal(into.code, 0, into.text)
-  assert.match((await fresh.get(announce(7006))).text, /8:completei4e/)
+  assert.match((await fresh.get(announceUrl(7006))).text, /8:completei4e/)
 })
 
 test('--restore-from initializes a new cluster, is ignored by an existing one, and rejects an invalid file', async (t) => {
@@ -79,7 +82,7 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   const [backups, data] = [join(dir, 'saves'), join(dir, 'data')]
   mkdirSync(backups)
   const before = await startServing(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
-  for (const port of [7001, 7002, 7003]) await before.get(announce(port))
+  for (const port of [7001, 7002, 7003]) await before.get(announceUrl(port))
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${before.control}`]
   while (
     !/^warning +backup to .* failed: the directory does not exist$/m.test((await ctl('status', ...here)).text)
@@ -92,20 +95,25 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   while (!/^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text));
 
   const to = await startServing(t, data, `--restore-from=${file}`)
-  assert.match((await to.get(announce(7004))).text, /8:completei4e/)
+  assert.match((await to.get(announceUrl(7004))).text, /8:completei4e/)
   to.child.kill('SIGTERM')
   await to.ended
   const again = await startServing(t, data, `--restore-from=${file}`)
   await again.waitForLog(/ignoring --restore-from .*: this data directory already belongs to a cluster/)
-  assert.match((await again.get(announce(7005))).text, /8:completei5e/)
+  assert.match((await again.get(announceUrl(7005))).text, /8:completei5e/)
   writeFileSync(file, 'no table')
-  const refused = skep(t, ['tracker', ...LOCAL, `--data-dir=${join(dir, 'none')}`, `--restore-from=${file}`])
+  const refused = spawnSkep(t, [
+    'tracker',
+    ...LOCAL_JSON_FLAGS,
+    `--data-dir=${join(dir, 'none')}`,
+    `--restore-from=${file}`,
+  ])
   assert.equal((await refused.ended).code, 64, refused.text())
   assert.match(refused.text(), /--restore-from .*: invalid backup file/)
 })
 
 /** Returns a table with `peers` peers in 100 swarms. */
-function tableWith(peers: number): Store {
+function storeWithPeers(peers: number): Store {
   const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
   const writer = new BatchWriter(1 << 20)
   const words = new Int32Array(24 * 1000)
@@ -124,7 +132,7 @@ function tableWith(peers: number): Store {
 }
 
 /** Starts three replicas that can be killed and restarted. */
-async function three(t: TestContext, ...all: string[]) {
+async function setUpThreeReplicas(t: TestContext, ...all: string[]) {
   const dir = tempDir(t)
   const port = await freePortSeries()
   const key = join(dir, 'key')
@@ -150,7 +158,7 @@ async function three(t: TestContext, ...all: string[]) {
   return { start, replicas: await Promise.all([0, 1, 2].map(start)) }
 }
 
-type Replica = Awaited<ReturnType<Awaited<ReturnType<typeof three>>['start']>>
+type Replica = Awaited<ReturnType<Awaited<ReturnType<typeof setUpThreeReplicas>>['start']>>
 
 async function leaderOf(replicas: readonly Replica[]): Promise<Replica> {
   for (;;)
@@ -168,12 +176,12 @@ async function differenceAt({ client }: Replica, expected: Store): Promise<Resto
 test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {
   timeout: 300_000,
 }, async (t) => {
-  const { start, replicas } = await three(t)
-  const table = tableWith(20_000)
+  const { start, replicas } = await setUpThreeReplicas(t)
+  const table = storeWithPeers(20_000)
   const chunks = [...restoreChunksOf(table)].map((chunk) => new Uint8Array(chunk.buffer))
   assert.ok(chunks.length > 1)
   const first = await leaderOf(replicas)
-  for (const port of [7001, 7002]) await first.get(announce(port))
+  for (const port of [7001, 7002]) await first.get(announceUrl(port))
   const replaceClusterId = (await first.client.status({})).raft!.clusterId
   const [away, slow] = replicas.filter((replica) => replica !== first) as [Replica, Replica]
   await away.kill()
@@ -193,7 +201,7 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   await assert.rejects(cut)
   const back = await start(away.i)
   const second = await leaderOf([back, slow])
-  assert.match((await second.get(announce(7003))).text, /8:completei3e/)
+  assert.match((await second.get(announceUrl(7003))).text, /8:completei3e/)
   assert.equal((await second.client.status({})).table!.torrents, 1n)
 
   const other = second === back ? slow : back
@@ -229,16 +237,16 @@ test('with --restore-from, all initial members form one cluster that holds the l
 }, async (t) => {
   const dir = tempDir(t)
   const from = await startServing(t, join(dir, 'from'))
-  for (const port of [7001, 7002]) await from.get(announce(port))
+  for (const port of [7001, 7002]) await from.get(announceUrl(port))
   const file = join(dir, 'table.skep')
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${from.control}`]
   assert.equal((await ctl('snapshot', 'save', file, ...here)).code, 0)
-  const { replicas } = await three(t, `--restore-from=${file}`)
+  const { replicas } = await setUpThreeReplicas(t, `--restore-from=${file}`)
   for (const replica of replicas) while ((await replica.client.status({})).table?.peers !== 2n) await wait(50)
   const ids = await Promise.all(replicas.map(async ({ client }) => (await client.status({})).raft!.clusterId))
   assert.equal(new Set(ids).size, 1)
   const voters = async () =>
     (await replicas[0]!.client.status({})).raft!.members.filter((m) => m.voter).length
   while ((await voters()) < 3) await wait(50)
-  assert.match((await (await leaderOf(replicas)).get(announce(7003))).text, /8:completei3e/)
+  assert.match((await (await leaderOf(replicas)).get(announceUrl(7003))).text, /8:completei3e/)
 })

@@ -11,14 +11,14 @@ import { test } from 'node:test'
 import { connect } from 'node:tls'
 import { createCertificateAuthority } from '@skep/cli/tls/certificate-authority.ts'
 import { WebSocket } from 'ws'
-import { announce, LOCAL, skep, tempDir } from './process.case.ts'
+import { announceUrl, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
 
 const ROUNDS = 50
 const authority = createCertificateAuthority('Test', 2)
 const ca = authority.pair.cert
 
 /** Installs certificate number `n` by replacing the key and then the certificate, as renewal tools do. */
-function renew(path: string, n: number): void {
+function renewCertificate(path: string, n: number): void {
   const pair = authority.issue({ names: [`n${n}`, '127.0.0.1'], days: 1 })
   for (const part of ['key', 'cert'] as const) {
     writeFileSync(`${path}.new`, pair[part])
@@ -31,9 +31,9 @@ function renew(path: string, n: number): void {
 test(`${ROUNDS} certificate renewals under load cause no failed requests or closed connections`, async (t) => {
   const dataDir = tempDir(t)
   const path = join(dataDir, 'tls')
-  renew(path, 0)
-  const replica = skep(t, [
-    ...['tracker', ...LOCAL, `--data-dir=${dataDir}`, '--allow-private-ips=on'],
+  renewCertificate(path, 0)
+  const replica = spawnSkep(t, [
+    ...['tracker', ...LOCAL_JSON_FLAGS, `--data-dir=${dataDir}`, '--allow-private-ips=on'],
     ...[`--tls-cert=${path}.cert`, `--tls-key=${path}.key`, '--tls=required'],
   ])
   const port = Number((await replica.waitForLog(/^serving$/)).http)
@@ -46,7 +46,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
 
   const byHttp = (agent: Agent | false, n: number): Promise<void> =>
     new Promise((resolve, reject) => {
-      get({ ...target, path: announce(1000 + (n % 1000)), agent }, (response) => {
+      get({ ...target, path: announceUrl(1000 + (n % 1000)), agent }, (response) => {
         assert.equal(response.statusCode, 200)
         response.resume().once('end', resolve).once('error', reject)
       }).once('error', reject)
@@ -57,7 +57,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
 
   const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
   const byHttp2 = async (n: number): Promise<void> => {
-    const stream = session.request({ ':path': announce(3000 + (n % 1000)) })
+    const stream = session.request({ ':path': announceUrl(3000 + (n % 1000)) })
     const [headers] = await once(stream, 'response')
     assert.equal(headers[':status'], 200)
     await once(stream.resume(), 'end')
@@ -88,7 +88,7 @@ test(`${ROUNDS} certificate renewals under load cause no failed requests or clos
   }
   const replace = async (): Promise<void> => {
     for (let n = 1; n <= ROUNDS; n++) {
-      renew(path, n)
+      renewCertificate(path, n)
       let name: string
       do name = await servedName()
       while (name !== `n${n}`)

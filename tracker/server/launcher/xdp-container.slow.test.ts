@@ -9,9 +9,9 @@ import { after, type TestContext, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { openNamespaces, SERVER_INTERFACE } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { LOCAL, type Skep, skep, tempDir } from './process.case.ts'
+import { LOCAL_JSON_FLAGS, type SkepProcess, spawnSkep, tempDir } from './process.case.ts'
 
-const USER = 10001
+const CONTAINER_UID = 10001
 const CAPABILITIES = '-all,+net_admin,+net_raw,+bpf,+ipc_lock,+setuid'
 const IPC_LOCK = 1n << 14n
 
@@ -19,20 +19,25 @@ const { reason, atServer, close } = await openNamespaces()
 after(() => close?.())
 
 const mayRun = (): boolean =>
-  spawnSync('setpriv', [`--reuid=${USER}`, '--clear-groups', process.execPath, SKEP, '--version']).status ===
-  0
+  spawnSync('setpriv', [`--reuid=${CONTAINER_UID}`, '--clear-groups', process.execPath, SKEP, '--version'])
+    .status === 0
 const skip = atServer === undefined ? reason : !mayRun() && 'readable-checkout: other users may not read it'
 
-const contained = (t: TestContext, words: string[], capabilities = CAPABILITIES): Skep =>
-  skep(t, words, { env: { ...bareEnvironment(), XDP_USER: String(USER) } }, (program, args, options) => {
-    const restrictions = [
-      `--regid=${USER}`,
-      '--clear-groups',
-      '--no-new-privs',
-      `--bounding-set=${capabilities}`,
-    ]
-    return spawn('prlimit', ['--memlock=0', 'setpriv', ...restrictions, program, ...args], options)
-  })
+const spawnAsInContainer = (t: TestContext, words: string[], capabilities = CAPABILITIES): SkepProcess =>
+  spawnSkep(
+    t,
+    words,
+    { env: { ...bareEnvironment(), XDP_USER: String(CONTAINER_UID) } },
+    (program, args, options) => {
+      const restrictions = [
+        `--regid=${CONTAINER_UID}`,
+        '--clear-groups',
+        '--no-new-privs',
+        `--bounding-set=${capabilities}`,
+      ]
+      return spawn('prlimit', ['--memlock=0', 'setpriv', ...restrictions, program, ...args], options)
+    },
+  )
 
 /** Returns the /proc status of each live thread. */
 const threadsOf = (pid: number): string[] =>
@@ -54,26 +59,33 @@ for (const [label, name, warning] of [
     const dataDir = tempDir(t)
     // This file is read early, together with the options.
     writeFileSync(join(dataDir, 'changed.json'), '{}', { mode: 0o600 })
-    for (const path of [dataDir, join(dataDir, 'changed.json')]) chownSync(path, USER, USER)
-    const words = ['tracker', ...LOCAL, '--udp-port=6969', `--data-dir=${dataDir}`, '--udp-engine=xdp']
-    const running = await atServer!(async () => contained(t, [...words, `--udp-interface=${name}`]))
+    for (const path of [dataDir, join(dataDir, 'changed.json')]) chownSync(path, CONTAINER_UID, CONTAINER_UID)
+    const words = [
+      'tracker',
+      ...LOCAL_JSON_FLAGS,
+      '--udp-port=6969',
+      `--data-dir=${dataDir}`,
+      '--udp-engine=xdp',
+    ]
+    const running = await atServer!(async () => spawnAsInContainer(t, [...words, `--udp-interface=${name}`]))
     assert.match((await running.waitForLog(/udp-engine xdp|^serving/)).msg, warning, running.text())
     await running.waitForLog(/^serving/)
     for (const status of threadsOf(running.child.pid!)) {
-      assert.match(status, new RegExp(`^Uid:(\\s+${USER}){4}$`, 'm'))
+      assert.match(status, new RegExp(`^Uid:(\\s+${CONTAINER_UID}){4}$`, 'm'))
       const sets = [...status.matchAll(/^Cap(?:Inh|Prm|Eff|Amb):\s*(\w+)$/gm)]
       assert.deepEqual(
         sets.map(([, set]) => BigInt(`0x${set}`)),
         Array(4).fill(IPC_LOCK),
       )
     }
-    for (const file of readdirSync(dataDir)) assert.equal(statSync(join(dataDir, file)).uid, USER, file)
+    for (const file of readdirSync(dataDir))
+      assert.equal(statSync(join(dataDir, file)).uid, CONTAINER_UID, file)
     running.child.kill('SIGKILL')
     await running.ended
   })
 
 test('a command fails instead of running as root if it cannot switch users', { skip }, async (t) => {
-  const running = contained(t, ['--version'], '-all')
+  const running = spawnAsInContainer(t, ['--version'], '-all')
   assert.notEqual((await running.ended).code, 0)
   assert.match(running.text(), /cannot switch to user 10001.*CAP_SETUID/)
 })

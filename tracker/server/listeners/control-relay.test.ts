@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ROOT, startFixture } from '../../admin/control/fixture.case.ts'
+import { ROOT_TOKEN, startFixture } from '../../admin/control/fixture.case.ts'
 import { parseAddress } from '../../frontend/http/common/address.ts'
 import type { CallRequest } from '../../frontend/http/common/messages.ts'
 import { ControlRelay } from './control-relay.ts'
@@ -17,7 +17,7 @@ type CallOptions = {
 }
 
 /** Starts two replicas with a control API each, and a relay on r0. */
-async function relayed(t: TestContext) {
+async function setUpRelay(t: TestContext) {
   const [r0, r1] = [
     await startFixture(t, { status: { name: 'r0' } }),
     await startFixture(t, { status: { name: 'r1' } }),
@@ -66,7 +66,7 @@ async function relayed(t: TestContext) {
 }
 
 test('routes to this replica or the named member, and reports unreachable or unknown members', async (t) => {
-  const { ask: send } = await relayed(t)
+  const { ask: send } = await setUpRelay(t)
   assert.equal((await send({ token: 'anna' })).body.name, 'r0')
   assert.equal((await send({ token: 'anna', fields: { 'skep-member': 'r0' } })).body.name, 'r0')
   // In this test r1 belongs to another cluster, so it rejects the token.
@@ -76,7 +76,7 @@ test('routes to this replica or the named member, and reports unreachable or unk
 })
 
 test("enforces the token's role and audits the original client address", async (t) => {
-  const { ask: send, r0 } = await relayed(t)
+  const { ask: send, r0 } = await setUpRelay(t)
   assert.equal((await send({ token: 'anna', call: 'Stop' })).body.code, 'permission_denied')
   assert.equal((await send({ token: 'otto', call: 'Stop', from: '192.0.2.7', secure: true })).status, 200)
   assert.deepEqual(
@@ -89,7 +89,7 @@ test("enforces the token's role and audits the original client address", async (
 })
 
 test('rejects remote plaintext calls, the root token, unknown tokens and cross-origin calls', async (t) => {
-  const { ask: send } = await relayed(t)
+  const { ask: send } = await setUpRelay(t)
   const rejectionMessage = async (callOptions: CallOptions): Promise<string | undefined> => {
     const { status, body } = await send(callOptions)
     assert.ok(status >= 400)
@@ -100,7 +100,7 @@ test('rejects remote plaintext calls, the root token, unknown tokens and cross-o
     (await rejectionMessage({ token: 'otto', fields: { 'x-forwarded-for': '192.0.2.7' } }))!,
     /requires HTTPS/,
   )
-  assert.match((await rejectionMessage({ token: ROOT }))!, /network key/)
+  assert.match((await rejectionMessage({ token: ROOT_TOKEN }))!, /network key/)
   assert.match((await rejectionMessage({ token: 'unknown' }))!, /skep ctl token add/)
   assert.match(
     (await rejectionMessage({ token: 'otto', fields: { origin: 'http://evil.example' } }))!,

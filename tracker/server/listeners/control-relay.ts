@@ -22,7 +22,7 @@ import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
  */
 const MAX_CONCURRENT_CALLS = 40
 /** Idle timeout of outgoing connections. It is shorter than the server's, so that this side closes first. */
-const IDLE_MS = 30_000
+const IDLE_TIMEOUT_MS = 30_000
 const LOOPBACK = /^127\.|^::1$/
 /** Request headers that are forwarded to the control API. */
 const FORWARDED_HEADERS = /^(authorization|content-type|accept|connect-.*|x-grpc-web|grpc-timeout)$/
@@ -43,17 +43,17 @@ export type ControlRelayOptions = {
 
 export class ControlRelay {
   private readonly options: ControlRelayOptions
-  private readonly plain = new Agent({ keepAlive: true, timeout: IDLE_MS })
-  private readonly secure: Agent | null
+  private readonly plainAgent = new Agent({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
+  private readonly tlsAgent: Agent | null
   private inFlight = 0
 
   constructor(options: ControlRelayOptions) {
     this.options = options
     const { certificate } = options
-    this.secure =
+    this.tlsAgent =
       certificate === null
         ? null
-        : createPinnedAgent(() => [certificate.pem.cert], { keepAlive: true, timeout: IDLE_MS })
+        : createPinnedAgent(() => [certificate.pem.cert], { keepAlive: true, timeout: IDLE_TIMEOUT_MS })
   }
 
   /** Forwards one call. Failures become error responses, so it never rejects. */
@@ -74,8 +74,8 @@ export class ControlRelay {
   }
 
   stop(): void {
-    this.plain.destroy()
-    this.secure?.destroy()
+    this.plainAgent.destroy()
+    this.tlsAgent?.destroy()
   }
 
   /** Returns an error response if the call is not allowed, or null if it may be forwarded. */
@@ -84,11 +84,11 @@ export class ControlRelay {
     // A request from a local proxy may have originated anywhere.
     const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
     if (request.secure !== true && (proxied || !LOOPBACK.test(address)))
-      return denied('managing the cluster from another machine requires HTTPS')
+      return permissionDeniedResponse('managing the cluster from another machine requires HTTPS')
     const origin = headerOf(request, 'origin')
     const host = headerOf(request, 'host') || headerOf(request, ':authority')
     if (origin !== '' && URL.parse(origin)?.host !== host)
-      return denied('cross-origin requests to the control API are not allowed')
+      return permissionDeniedResponse('cross-origin requests to the control API are not allowed')
     const authorization = headerOf(request, 'authorization')
     const token = this.options.tokens.authenticate(parseBearerToken(authorization) ?? '')
     if (token === null) {
@@ -101,7 +101,7 @@ export class ControlRelay {
       )
     }
     if (token.caller.name === ROOT_TOKEN_NAME)
-      return denied(
+      return permissionDeniedResponse(
         'tokens derived from the network key are not accepted here, because they have full access and never expire; create a personal token with skep ctl token add',
       )
     if (request.method === 'POST') return null
@@ -127,8 +127,8 @@ export class ControlRelay {
     const headers = Object.fromEntries(request.fields.filter(([name]) => FORWARDED_HEADERS.test(name)))
     if (request.client !== null) headers[RELAYED_HEADER] = addressText(request.client)
     const { path, body, signal } = request
-    const useTls = this.secure !== null && !LOOPBACK.test(host) && host !== 'localhost'
-    const agent = useTls ? this.secure! : this.plain
+    const useTls = this.tlsAgent !== null && !LOOPBACK.test(host) && host !== 'localhost'
+    const agent = useTls ? this.tlsAgent! : this.plainAgent
     const { promise, resolve } = Promise.withResolvers<CallResponse>()
     const upstream = (useTls ? requestSecure : requestPlain)(
       { host, port, path, method: 'POST', headers, agent, signal },
@@ -145,7 +145,8 @@ export class ControlRelay {
   }
 }
 
-const denied = (message: string): CallResponse => errorCallResponse(403, 'permission_denied', message)
+const permissionDeniedResponse = (message: string): CallResponse =>
+  errorCallResponse(403, 'permission_denied', message)
 
 const headerOf = ({ fields }: CallRequest, name: string): string =>
   fields.find((each) => each[0] === name)?.[1] ?? ''

@@ -38,7 +38,7 @@ export function openStartupServer(
   const servers: Server[] = []
   let opening: Promise<void> | null = null
   const timer = setTimeout(() => {
-    opening = open(options, servers)
+    opening = openServers(options, servers)
     opening.then(() => options.opened(portOf(servers)), reject)
   }, OPEN_DELAY_MS)
   return {
@@ -47,7 +47,7 @@ export function openStartupServer(
       clearTimeout(timer)
       await opening?.catch(() => {})
       const port = portOf(servers)
-      await Promise.all(servers.map(closed))
+      await Promise.all(servers.map(closeServer))
       return port
     },
   }
@@ -56,13 +56,16 @@ export function openStartupServer(
 const portOf = (servers: readonly Server[]): number =>
   (servers[0]?.address() as AddressInfo | null | undefined)?.port ?? 0
 
-const closed = (server: Server): Promise<void> =>
+const closeServer = (server: Server): Promise<void> =>
   new Promise((resolve) => {
     server.close(() => resolve())
     server.closeAllConnections()
   })
 
-async function open({ hosts, port, pendingReason }: StartupServerOptions, servers: Server[]): Promise<void> {
+async function openServers(
+  { hosts, port, pendingReason }: StartupServerOptions,
+  servers: Server[],
+): Promise<void> {
   const handleRequest: RequestListener = (request, response) => {
     const alive = (request.url ?? '').replace(/\?.*$/, '') === '/livez'
     response.writeHead(alive ? 200 : 503, {

@@ -79,7 +79,7 @@ export async function openReplicaTls(
 }
 
 /** Required extended key usages (RFC 5280, section 4.2.1.12). Every replica is both a client and a server. */
-const USAGES = { serverAuth: '1.3.6.1.5.5.7.3.1', clientAuth: '1.3.6.1.5.5.7.3.2' }
+const KEY_USAGE_OIDS = { serverAuth: '1.3.6.1.5.5.7.3.1', clientAuth: '1.3.6.1.5.5.7.3.2' }
 
 /**
  * Returns the reason why replicas that trust the same CAs would reject this certificate, or '' if they would
@@ -94,7 +94,7 @@ export function replicaCertificateError(pem: Pem, identity: MemberName): string 
       `${identity.name} or start with "${identity.name}." (create one with skep ctl certs)`
     )
   const usages = leaf!.keyUsage as readonly string[] | undefined
-  for (const [usage, id] of Object.entries(USAGES))
+  for (const [usage, id] of Object.entries(KEY_USAGE_OIDS))
     if (usages !== undefined && !usages.includes(id)) return `its extended key usage lacks ${usage}`
   return chainsTo(leaf!, intermediates, certificatesIn(pem.ca))
     ? ''

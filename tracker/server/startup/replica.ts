@@ -59,19 +59,19 @@ export type RunningReplica = {
 }
 
 /** The stop function of each started part, in start order. */
-type Stops = ((purge: boolean) => unknown)[]
+type StopCallbacks = ((purge: boolean) => unknown)[]
 
 /**
  * Starts a replica. If a part fails to start, stops those already started and rejects. When restarting from
  * standby, the second argument holds the base services that are still running; they stay up on failure.
  */
-export async function run(
+export async function runReplica(
   options: RunOptions,
   existingBase: BaseServices | null = null,
 ): Promise<RunningReplica> {
   const base = existingBase ?? (await openBaseServices(options))
   const { controlListener, health, networkKey } = base
-  const stops: Stops = []
+  const stops: StopCallbacks = []
   const stop = async (purge: boolean): Promise<void> => {
     for (const each of stops.splice(0).reverse()) await each(purge)
   }
@@ -100,7 +100,7 @@ export async function run(
           hosts: http.hosts,
         }
         await stop(false)
-        return await enterStandby(base, options, lastRun, () => run(options, base))
+        return await enterStandby(base, options, lastRun, () => runReplica(options, base))
       },
     }
   } catch (error) {
@@ -113,76 +113,76 @@ export async function run(
 type Core = Awaited<ReturnType<typeof startCore>>
 
 /** Starts the replica thread and the UDP workers, and allocates the memory that they share. */
-async function startCore(options: RunOptions, { controlListener }: BaseServices, stops: Stops) {
+async function startCore(options: RunOptions, { controlListener }: BaseServices, stops: StopCallbacks) {
   const { setup, version, log, signal } = options
   const { config, sources } = setup
   const hosts = listenHostsOf(config, sources)
-    const lists = await openAccessFiles(config, log, signal)
-    stops.push(lists.stop)
+  const lists = await openAccessFiles(config, log, signal)
+  stops.push(lists.stop)
 
-    // Memory shared by all threads: a few control words, and three ring buffers for each front end.
-    const { buffer, control, workers, main, relays, useDgram, close } = await allocateSharedMemory(config)
-    stops.push(close)
+  // Memory shared by all threads: a few control words, and three ring buffers for each front end.
+  const { buffer, control, workers, main, relays, useDgram, close } = await allocateSharedMemory(config)
+  stops.push(close)
 
-    // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
-    const producers = [...workers, main.producer, main.web]
-    const opening = {
-      config,
-      hosts,
-      version,
-      log,
-      signal,
-      controlListener,
-      control: buffer,
-      producers,
-      relays,
-      lists,
-    }
-    const { replica, httpPort } = await openMember(opening)
-    stops.push((purge) => replica.stop({ purge }))
-    const store = new Store(replica.store)
-    const talkers = talkersBuffer()
-    const shared = { talkers, store: replica.store, buffers: replica.store, control: buffer, hosts, version }
+  // The replica thread runs Raft, the log and the transport. Only it writes to the swarm table.
+  const producers = [...workers, main.producer, main.web]
+  const opening = {
+    config,
+    hosts,
+    version,
+    log,
+    signal,
+    controlListener,
+    control: buffer,
+    producers,
+    relays,
+    lists,
+  }
+  const { replica, httpPort } = await openMember(opening)
+  stops.push((purge) => replica.stop({ purge }))
+  const store = new Store(replica.store)
+  const talkers = talkersBuffer()
+  const shared = { talkers, store: replica.store, buffers: replica.store, control: buffer, hosts, version }
 
-    // UDP workers respond from the table. Requests that change it wait for their commit.
-    const xdp = options.xdp?.takeAttachment() ?? null
-    const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers), useDgram, xdp })
-    stops.push(() => udp.stop())
+  // UDP workers respond from the table. Requests that change it wait for their commit.
+  const xdp = options.xdp?.takeAttachment() ?? null
+  const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers), useDgram, xdp })
+  stops.push(() => udp.stop())
   return { lists, control, main, replica, httpPort, store, shared, udp }
 }
 
 /**
  * Starts periodic backups, metrics, status, probes and the once-per-second tick. Collects startup warnings.
  */
-function startReporting(options: RunOptions, base: BaseServices, core: Core, stops: Stops) {
+function startReporting(options: RunOptions, base: BaseServices, core: Core, stops: StopCallbacks) {
   const { setup, version, log } = options
   const { config, sources } = setup
   const { controlListener, health, networkKey } = base
   const { lists, control, replica, store, udp } = core
-    const warnings = [
-      ...[networkKey, health].flatMap((part) => part.warnings),
-      ...udpWarnings(config, udp, options.xdp?.error),
-      ...bootstrapWarnings(config, sources, store),
-    ]
-    const backups = startPeriodicBackups(config, replica, () => control.state === SERVING, log)
-    stops.push(backups.stop)
-    const report = startReport({
-      config,
-      version,
-      store,
-      control,
-      replica,
-      backups,
-      udp: udp.counters,
-      floodWarnings: udp.floodWarnings,
-      controlApi: () => controlListener.counts(),
-      log,
-      warnings,
-      certificates: () => controlListener.certificates(),
-      isDraining: () => controlListener.draining,
-      listErrors: lists.errors,
-    })
-    stops.push(report.stop)
+  const warnings = [
+    ...[networkKey, health].flatMap((part) => part.warnings),
+    ...udpWarnings(config, udp, options.xdp?.error),
+    ...bootstrapWarnings(config, sources, store),
+  ]
+  const backups = startPeriodicBackups(config, replica, () => control.state === SERVING, log)
+  stops.push(backups.stop)
+  const report = startReport({
+    config,
+    version,
+    store,
+    control,
+    replica,
+    backups,
+    udp: udp.counters,
+    floodWarnings: udp.floodWarnings,
+    controlApi: () => controlListener.counts(),
+    log,
+    warnings,
+    certificates: () => controlListener.certificates(),
+    isDraining: () => controlListener.draining,
+    listErrors: lists.errors,
+  })
+  stops.push(report.stop)
   return { report, warnings }
 }
 
@@ -192,31 +192,31 @@ async function startApis(
   { controlListener, tls }: BaseServices,
   { main, replica, httpPort, store, shared, udp }: Core,
   report: Report,
-  stops: Stops,
+  stops: StopCallbacks,
 ) {
   const named = new NamedPeers()
-    // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
-    const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
-    const http = await openHttp(
-      { ...config, ...shared, ...report.handlers, ...limits, named },
-      controlListener,
-      replica,
-    )
-    report.attachHttp(http, udp.ports.udp)
-    stops.push(() => http.stop())
+  // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
+  const limits = { ...httpLimitsOf(config), port: httpPort, udpPort: udp.ports.udp, ...main, log, tls }
+  const http = await openHttp(
+    { ...config, ...shared, ...report.handlers, ...limits, named },
+    controlListener,
+    replica,
+  )
+  report.attachHttp(http, udp.ports.udp)
+  stops.push(() => http.stop())
 
-    // Enable the full control API.
-    const changes = createChanges(store, replica.propose, () => redirectToLeader(replica))
-    const top = () => topOf([...udp.talkers, shared.talkers], named, monotonicMs())
-    const { snapshot, backup } = replica
-    const reporting = { status: report.status, ...report.handlers, live: report.live, top }
-    controlListener.attachMember({
-      ...reporting,
-      changes,
-      members: replica,
-      replica,
-      snapshot,
-      streamBackup: backup,
-    })
+  // Enable the full control API.
+  const changes = createChanges(store, replica.propose, () => redirectToLeader(replica))
+  const top = () => topOf([...udp.talkers, shared.talkers], named, monotonicMs())
+  const { snapshot, backup } = replica
+  const reporting = { status: report.status, ...report.handlers, live: report.live, top }
+  controlListener.attachMember({
+    ...reporting,
+    changes,
+    members: replica,
+    replica,
+    snapshot,
+    streamBackup: backup,
+  })
   return http
 }

@@ -17,7 +17,7 @@ import type { BaseServices, RunOptions } from './base-services.ts'
 /** Size of the placeholder table, which is never accessed. */
 const TABLE_BYTES = 1024 * 1024
 /** Capacity of the placeholder ring buffers, which stay empty. */
-const RING = 64
+const PLACEHOLDER_RING_CAPACITY = 64
 
 /** The replica's state at the time it stopped. */
 type LastRunState = {
@@ -95,7 +95,7 @@ async function openStandbyHttp(
     tls,
     control,
     store: allocate(limitsFor(TABLE_BYTES, false), true),
-    producer: producerBuffers(RING, RING),
+    producer: producerBuffers(PLACEHOLDER_RING_CAPACITY, PLACEHOLDER_RING_CAPACITY),
     rpc: trackerRpc({
       publish: async () => 'refused',
       list: async () => errorCallResponse(503, 'unavailable', controlListener.pendingReason()),

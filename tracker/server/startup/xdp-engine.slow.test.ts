@@ -9,24 +9,24 @@ import { after, test } from 'node:test'
 import { SKEP } from '@skep/testing/harness/skep.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { openNamespaces, SERVER_INTERFACE, TEST_ADDRESSES } from '../../frontend/udp/xdp/namespaces.case.ts'
-import { LOCAL, skep, tempDir } from '../launcher/process.case.ts'
+import { LOCAL_JSON_FLAGS, spawnSkep, tempDir } from '../launcher/process.case.ts'
 
 const UNPRIVILEGED_UID = 65534
 const PORT = 6969
 const CAPABILITIES = ['net_admin', 'net_raw', 'bpf']
 /** Bit mask of those capabilities and CAP_PERFMON. */
-const BITS = (1n << 12n) | (1n << 13n) | (1n << 38n) | (1n << 39n)
+const CAPABILITY_BITS = (1n << 12n) | (1n << 13n) | (1n << 38n) | (1n << 39n)
 
 const { reason, atServer, server, close } = await openNamespaces()
 after(() => close?.())
 
-const attached = (): boolean =>
+const isXdpAttached = (): boolean =>
   spawnSync('ip', ['-n', server!, 'link', 'show', SERVER_INTERFACE], { encoding: 'utf8' }).stdout.includes(
     'xdp',
   )
 
 /** Returns the number of UDP datagrams that the kernel delivered to sockets in the server's namespace. */
-const throughKernel = (): Promise<string> =>
+const kernelDatagramCount = (): Promise<string> =>
   atServer!(async () => /^Udp: (\d+)/m.exec(readFileSync('/proc/thread-self/net/snmp', 'utf8'))![1]!)
 
 /** True if the user can run Skep. A checkout in a home directory may be unreadable for others. */
@@ -47,14 +47,20 @@ for (const [description, uid] of [
     writeFileSync(networks, `${TEST_ADDRESSES.othersNetwork}\n`)
     const caps = `-all,${CAPABILITIES.map((capability) => `+${capability}`).join()}`
     const words = [
-      ...['tracker', ...LOCAL.slice(1), '--host=0.0.0.0', `--udp-port=${PORT}`, '--allow-private-ips=on'],
+      ...[
+        'tracker',
+        ...LOCAL_JSON_FLAGS.slice(1),
+        '--host=0.0.0.0',
+        `--udp-port=${PORT}`,
+        '--allow-private-ips=on',
+      ],
       ...[`--data-dir=${join(dataDir, 'data')}`, '--udp-engine=xdp', `--udp-interface=${SERVER_INTERFACE}`],
       `--deny-networks=${networks}`,
     ]
     const running = await atServer!(async () =>
       uid === 0
-        ? skep(t, words)
-        : skep(t, words, {}, (program, args, options) =>
+        ? spawnSkep(t, words)
+        : spawnSkep(t, words, {}, (program, args, options) =>
             spawn(
               'setpriv',
               [
@@ -68,7 +74,7 @@ for (const [description, uid] of [
     const { msg } = await running.waitForLog(/udp-engine xdp|^serving/)
     assert.match(msg, /bypass this machine's firewall/, running.text())
     await running.waitForLog(/^serving/)
-    assert.ok(attached())
+    assert.ok(isXdpAttached())
     const { pid } = running.child
     for (const task of readdirSync(`/proc/${pid}/task`)) {
       let status: string
@@ -79,32 +85,33 @@ for (const [description, uid] of [
       }
       const sets = [...status.matchAll(/^Cap(Inh|Prm|Eff|Amb):\s*(\w+)$/gm)]
       assert.equal(sets.length, 4)
-      for (const [line, , set] of sets) assert.equal(BigInt(`0x${set}`) & BITS, 0n, `thread ${task}: ${line}`)
+      for (const [line, , set] of sets)
+        assert.equal(BigInt(`0x${set}`) & CAPABILITY_BITS, 0n, `thread ${task}: ${line}`)
     }
 
     const client = await UdpClient.open(TEST_ADDRESSES.server, PORT)
     t.after(() => client.close())
-    const before = Number(await throughKernel())
+    const before = Number(await kernelDatagramCount())
     await client.connect()
     assert.equal(
-      Number(await throughKernel()),
+      Number(await kernelDatagramCount()),
       before + 1,
       'a connect request passes through the kernel and its firewall',
     )
     assert.equal((await client.announce({ infoHash: hashFromNumber(1) })).kind, 'announce')
-    assert.equal(Number(await throughKernel()), before + 1, 'an announce bypasses the kernel')
+    assert.equal(Number(await kernelDatagramCount()), before + 1, 'an announce bypasses the kernel')
 
     // The deny list reaches the XDP program without capabilities. Once it does, the kernel sees only one of
     // the two datagrams.
     const denied = await UdpClient.open(TEST_ADDRESSES.server, PORT, TEST_ADDRESSES.other)
     t.after(() => denied.close())
     for (let seen = 2; seen > 1; ) {
-      const earlier = Number(await throughKernel())
+      const earlier = Number(await kernelDatagramCount())
       denied.sendRaw(new Uint8Array(16))
       await client.connect()
-      seen = Number(await throughKernel()) - earlier
+      seen = Number(await kernelDatagramCount()) - earlier
     }
     running.child.kill('SIGKILL')
     await running.ended
-    assert.equal(attached(), false)
+    assert.equal(isXdpAttached(), false)
   })

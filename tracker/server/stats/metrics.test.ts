@@ -65,7 +65,7 @@ const sources = (replica: () => Promise<ReplicaStats>): MetricSources => ({
 })
 
 /** Parses the text format into a map from name and labels to value. */
-function samples(text: string): Map<string, number> {
+function parseSamples(text: string): Map<string, number> {
   const found = new Map<string, number>()
   for (const line of text.split('\n')) {
     if (line === '' || line.startsWith('#')) continue
@@ -80,7 +80,7 @@ test('every value is exported under its name, also on a second scrape', async ()
   const metrics = createMetrics(sources(async () => REPLICA))
   try {
     await metrics.text()
-    const found = samples(await metrics.text())
+    const found = parseSamples(await metrics.text())
     const expected: Record<string, number> = {
       'skep_info{version="1.2.3"}': 1,
       'skep_peers{family="ipv6"}': 4,
@@ -113,7 +113,7 @@ test('every value is exported under its name, also on a second scrape', async ()
 test('event labels match the documented ones', async () => {
   const metrics = createMetrics(sources(async () => REPLICA))
   try {
-    const found = [...samples(await metrics.text()).keys()]
+    const found = [...parseSamples(await metrics.text()).keys()]
     for (const [name, events] of Object.entries(EVENTS)) {
       const labels = found.filter((sample) => sample.startsWith(`${name}{`)).map((s) => /"(.*)"/.exec(s)![1]!)
       assert.deepEqual(labels.sort(), [...events].sort())
@@ -126,7 +126,7 @@ test('event labels match the documented ones', async () => {
 test('an unresponsive replica thread omits only its own metrics', async () => {
   const metrics = createMetrics(sources(() => Promise.reject(new Error('silent'))))
   try {
-    const found = samples(await metrics.text())
+    const found = parseSamples(await metrics.text())
     assert.equal(found.get('skep_torrents'), 2)
     assert.equal(found.has('skep_raft_term'), false)
     assert.equal(found.has('skep_serving'), false)
@@ -135,10 +135,10 @@ test('an unresponsive replica thread omits only its own metrics', async () => {
   }
 })
 
-const DOC = new URL('../../../docs/reference/metrics.md', import.meta.url)
-const BEGIN = '<!-- list: written by REWRITE=1 node --test tracker/server/stats/metrics.test.ts -->'
+const METRICS_DOC_URL = new URL('../../../docs/reference/metrics.md', import.meta.url)
+const BEGIN_MARKER = '<!-- list: written by REWRITE=1 node --test tracker/server/stats/metrics.test.ts -->'
 
-function list(): string {
+function formatMetricList(): string {
   const rows = METRICS.map(
     ({ name, kind, label, help }) => `| \`${name}\` | ${kind} | ${label ? `\`${label}\`` : ''} | ${help} |`,
   )
@@ -166,10 +166,10 @@ function list(): string {
 }
 
 test('docs/reference/metrics.md lists exactly what is exported', () => {
-  const doc = readFileSync(DOC, 'utf8')
-  const at = doc.indexOf(BEGIN)
+  const doc = readFileSync(METRICS_DOC_URL, 'utf8')
+  const at = doc.indexOf(BEGIN_MARKER)
   assert(at >= 0, 'the marker is missing')
-  const wanted = `${doc.slice(0, at)}${BEGIN}\n\n${list()}`
-  if (process.env.REWRITE === '1') writeFileSync(DOC, wanted)
+  const wanted = `${doc.slice(0, at)}${BEGIN_MARKER}\n\n${formatMetricList()}`
+  if (process.env.REWRITE === '1') writeFileSync(METRICS_DOC_URL, wanted)
   else assert.equal(doc, wanted)
 })

@@ -117,21 +117,21 @@ const ROLES = ['leader', 'follower', 'candidate', 'pre-candidate'] as const
 export const snakeCase = (name: string): string => name.replace(/[A-Z]/g, (c) => `_${c.toLowerCase()}`)
 
 /** False for names that end in `Now`, which are gauges and not event counters. */
-const isEvent = (name: string) => !name.endsWith('Now')
+const isEventCounter = (name: string) => !name.endsWith('Now')
 
 /** Values of the `event` label, by metric. */
 export const EVENTS = {
   skep_table_events_total: [...COUNTERS],
-  skep_udp_events_total: UDP_COUNTERS.filter(isEvent).map(snakeCase),
+  skep_udp_events_total: UDP_COUNTERS.filter(isEventCounter).map(snakeCase),
   skep_http_events_total: Object.keys(HTTP_COUNTERS).map(snakeCase),
   skep_websocket_events_total: Object.keys(WEB_COUNTERS).map(snakeCase),
   skep_control_events_total: Object.keys(CONTROL_COUNTERS).map(snakeCase),
 } as const
 
-const events = (counts: Record<string, number>): Record<string, number> =>
+const eventCountsOf = (counts: Record<string, number>): Record<string, number> =>
   Object.fromEntries(
     Object.entries(counts)
-      .filter(([name]) => isEvent(name))
+      .filter(([name]) => isEventCounter(name))
       .map(([name, value]) => [snakeCase(name), value]),
   )
 
@@ -147,12 +147,12 @@ const counter = (name: string, help: string, read: Metric['read'], label?: strin
   ...gauge(name, help, read, label),
   kind: 'counter',
 })
-const ofReplica =
+const fromReplicaStats =
   (read: (replica: ReplicaStats) => number): Metric['read'] =>
   ({ replica }) =>
     replica === null ? null : read(replica)
 
-const ofCertificates =
+const perCertificate =
   (read: (certificate: CertificateState) => number): Metric['read'] =>
   ({ certificates }) =>
     Object.fromEntries(Object.entries(certificates).map(([use, certificate]) => [use, read(certificate)]))
@@ -198,22 +198,27 @@ export const METRICS: readonly Metric[] = [
   counter(
     'skep_refused_copies_total',
     'Connections rejected because they came from a stale or duplicate copy of a data directory',
-    ofReplica((r) => r.rejectedIncarnations),
+    fromReplicaStats((r) => r.rejectedIncarnations),
   ),
-  counter('skep_udp_events_total', 'UDP front end events', (f) => events(f.udp), 'event'),
-  counter('skep_http_events_total', 'HTTP front end events', (f) => events(f.http), 'event'),
-  counter('skep_websocket_events_total', 'WebSocket front end events', (f) => events(f.web), 'event'),
-  counter('skep_control_events_total', 'Control API listener events', (f) => events(f.controlApi), 'event'),
+  counter('skep_udp_events_total', 'UDP front end events', (f) => eventCountsOf(f.udp), 'event'),
+  counter('skep_http_events_total', 'HTTP front end events', (f) => eventCountsOf(f.http), 'event'),
+  counter('skep_websocket_events_total', 'WebSocket front end events', (f) => eventCountsOf(f.web), 'event'),
+  counter(
+    'skep_control_events_total',
+    'Control API listener events',
+    (f) => eventCountsOf(f.controlApi),
+    'event',
+  ),
   gauge(
     'skep_tls_certificate_expiry_seconds',
     'Unix time at which the active certificate expires; use is public (HTTP and control API) or replica',
-    ofCertificates(({ expiresAt }) => expiresAt / 1000),
+    perCertificate(({ expiresAt }) => expiresAt / 1000),
     'use',
   ),
   gauge(
     'skep_tls_certificate_error',
     '1 while the certificate files are unusable and the previous certificate stays active',
-    ofCertificates(({ error }) => (error === '' ? 0 : 1)),
+    perCertificate(({ error }) => (error === '' ? 0 : 1)),
     'use',
   ),
   gauge(
@@ -248,12 +253,12 @@ export const METRICS: readonly Metric[] = [
   gauge(
     'skep_serving',
     '1 while the replica has a valid lease and serves announces',
-    ofReplica((r) => Number(r.serving)),
+    fromReplicaStats((r) => Number(r.serving)),
   ),
   gauge(
     'skep_replica_id',
     'Short ID of this replica (--id); the highest is preferred as leader',
-    ofReplica((r) => r.number),
+    fromReplicaStats((r) => r.number),
   ),
   gauge(
     'skep_role',
@@ -267,37 +272,37 @@ export const METRICS: readonly Metric[] = [
   gauge(
     'skep_raft_members',
     'Members of the Raft group',
-    ofReplica((r) => r.members),
+    fromReplicaStats((r) => r.members),
   ),
   gauge(
     'skep_raft_term',
     'Raft term',
-    ofReplica((r) => r.term),
+    fromReplicaStats((r) => r.term),
   ),
   gauge(
     'skep_raft_commit_index',
     'Highest log index known to be committed',
-    ofReplica((r) => r.commit),
+    fromReplicaStats((r) => r.commit),
   ),
   gauge(
     'skep_raft_applied_index',
     'Highest log index applied to the swarm table',
-    ofReplica((r) => r.applied),
+    fromReplicaStats((r) => r.applied),
   ),
   gauge(
     'skep_log_last_index',
     'Highest index in the log on disk',
-    ofReplica((r) => r.lastIndex),
+    fromReplicaStats((r) => r.lastIndex),
   ),
   gauge(
     'skep_log_snapshot_index',
     'Index of the newest snapshot on disk',
-    ofReplica((r) => r.snapshotIndex),
+    fromReplicaStats((r) => r.snapshotIndex),
   ),
   gauge(
     'skep_log_bytes',
     'Bytes of entries in the log on disk',
-    ofReplica((r) => r.logBytes),
+    fromReplicaStats((r) => r.logBytes),
   ),
   counter(
     'skep_link_bytes_total',
@@ -308,22 +313,22 @@ export const METRICS: readonly Metric[] = [
   counter(
     'skep_replica_loop_iterations_total',
     'Iterations of the replica loop that did work',
-    ofReplica((r) => r.busyIterations),
+    fromReplicaStats((r) => r.busyIterations),
   ),
   counter(
     'skep_log_syncs_total',
     'Synced writes of the log',
-    ofReplica((r) => r.syncs),
+    fromReplicaStats((r) => r.syncs),
   ),
   counter(
     'skep_log_sync_seconds_total',
     'Seconds spent in synced writes of the log',
-    ofReplica((r) => r.syncSeconds),
+    fromReplicaStats((r) => r.syncSeconds),
   ),
   gauge(
     'skep_disk_full',
     '1 while the log cannot be written and changes are rejected',
-    ofReplica((r) => Number(r.diskFull)),
+    fromReplicaStats((r) => Number(r.diskFull)),
   ),
   gauge(
     'skep_access_list_error',
@@ -390,13 +395,13 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
         replica,
         memory: process.memoryUsage(),
         delay: {
-          p50: seconds(delay.percentile(50)),
-          p99: seconds(delay.percentile(99)),
-          max: seconds(delay.max),
+          p50: nanosecondsToSeconds(delay.percentile(50)),
+          p99: nanosecondsToSeconds(delay.percentile(99)),
+          max: nanosecondsToSeconds(delay.max),
         },
       }
       delay.reset()
-      for (const { metric, instrument } of instruments) fill(metric, instrument, values)
+      for (const { metric, instrument } of instruments) updateInstrument(metric, instrument, values)
       return registry.metrics()
     },
     stop() {
@@ -406,10 +411,10 @@ export function createMetrics(sources: MetricSources): { text(): Promise<string>
 }
 
 /** Converts a delay sample from nanoseconds to seconds and subtracts the 20 ms sampling interval. */
-const seconds = (nanoseconds: number): number =>
+const nanosecondsToSeconds = (nanoseconds: number): number =>
   Number.isFinite(nanoseconds) ? Math.max(0, nanoseconds / 1e9 - 0.02) : 0
 
-function fill(metric: Metric, instrument: Counter | Gauge, values: MetricValues): void {
+function updateInstrument(metric: Metric, instrument: Counter | Gauge, values: MetricValues): void {
   const value = metric.read(values)
   instrument.reset()
   if (value === null) {

@@ -1,8 +1,8 @@
 // Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
 
 import type { Logger } from '@skep/cli/log.ts'
-import type { RejectedConnectionRecord } from '../../replica/transport/frames/types.ts'
 import type { ReplicaStatus } from '../../replica/thread/common/messages.ts'
+import type { RejectedConnectionRecord } from '../../replica/transport/frames/types.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
 /** How long a rejected connection is reported in warnings. */
@@ -19,7 +19,10 @@ export const rejectedConnectionWarnings = ({ rejectedConnections, networkKey }: 
 const describeRejection = (dial: RejectedConnectionRecord, ownKeyName: string): string => {
   const { from, name, message, wrongKey, outgoing } = dial
   const description = name === '' ? from : outgoing ? `${name} at ${from}` : `${from} (reported name ${name})`
-  if (!wrongKey) return outgoing ? `cannot connect to ${description}: ${message}` : `rejected a connection from ${from}: ${message}`
+  if (!wrongKey)
+    return outgoing
+      ? `cannot connect to ${description}: ${message}`
+      : `rejected a connection from ${from}: ${message}`
   if (outgoing)
     return `${description} has a different network key than this replica (${ownKeyName}); give both the same --network-key-file`
   const keyNames = dial.key === '' || dial.key === ownKeyName ? '' : ` (${dial.key}, expected ${ownKeyName})`
@@ -45,9 +48,10 @@ export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => v
   return ({ rejectedConnections, networkKey }) => {
     const rejected = rejectedConnections
       .filter((dial) => dial.wrongKey || dial.certificate)
-      .map((dial) => ({ dial, who: dialKeyOf(dial) }))
+      .map((dial) => ({ dial, who: connectionKeyOf(dial) }))
     // Forget replicas that the transport no longer lists.
-    for (const description of logged) if (!rejected.some((k) => k.who === description)) logged.delete(description)
+    for (const description of logged)
+      if (!rejected.some((k) => k.who === description)) logged.delete(description)
     const next = rejected.find(({ who: description }) => !logged.has(description))
     if (next === undefined || monotonicMs() < loggedMs + LOG_INTERVAL_MS) return
     loggedMs = monotonicMs()
@@ -56,4 +60,5 @@ export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => v
   }
 }
 
-const dialKeyOf = ({ from, name, key, outgoing }: RejectedConnectionRecord): string => `${from} ${name} ${key} ${outgoing}`
+const connectionKeyOf = ({ from, name, key, outgoing }: RejectedConnectionRecord): string =>
+  `${from} ${name} ${key} ${outgoing}`

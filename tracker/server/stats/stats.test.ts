@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { mergeLayers, type Source } from '@skep/cli/options/layers.ts'
 import { OPTIONS } from '../../config/options.ts'
-import { TABLE } from '../../config/table.ts'
+import { OPTION_TABLE } from '../../config/table.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/types.ts'
 import { batchEntry, bootstrapEntry, idKeyEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier, MAX_CLOCK_STEP_MS } from '../../swarm/machine/apply.ts'
@@ -35,7 +35,7 @@ function setUp() {
 const config = (
   environment: Record<string, string> = {},
 ): { config: TrackerConfig; sources: ReadonlyMap<ConfigKey, Source> } => {
-  const layered = mergeLayers(TABLE, { flags: new Map(), environment, file: null })
+  const layered = mergeLayers(OPTION_TABLE, { flags: new Map(), environment, file: null })
   assert.ok(layered.ok)
   return layered
 }

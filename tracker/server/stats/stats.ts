@@ -57,11 +57,11 @@ export const responseCountOf = (sources: CounterSources): number =>
 
 type CounterSources = Pick<StatsSources, 'udp' | 'http' | 'web'>
 
-const announcesOf = (sources: CounterSources): number =>
+const announceCountOf = (sources: CounterSources): number =>
   (sources.udp().announces ?? 0) + (sources.http().announces ?? 0) + (sources.web().announces ?? 0)
 
 /** Returns the number of announces from non-public addresses: private, loopback, link-local or unroutable. */
-const privateAnnouncesOf = (sources: CounterSources): number =>
+const privateAnnounceCountOf = (sources: CounterSources): number =>
   (sources.udp().privateAnnounces ?? 0) + (sources.http().privateAnnounces ?? 0)
 
 /** Returns the number of announces rejected for their source address. */
@@ -72,10 +72,10 @@ export const rejectionCountOf = (sources: CounterSources): number =>
 export async function statsOf(sources: StatsSources): Promise<object> {
   const { store, control, peerTotals } = sources
   const status = await sources.status()
-  const table = tableOf(sources)
+  const table = tableStatsOf(sources)
   return {
     name: sources.name,
-    id: numberOf(status, status.id),
+    id: memberNumberOf(status, status.id),
     version: sources.version,
     uptimeSeconds: Math.round(process.uptime()),
     clusterId: status.clusterId,
@@ -114,7 +114,7 @@ export async function statsOf(sources: StatsSources): Promise<object> {
   }
 }
 
-const numberOf = ({ members }: ReplicaStatus, id: number): number =>
+const memberNumberOf = ({ members }: ReplicaStatus, id: number): number =>
   members.find((m) => m.id === id)?.number ?? 0
 
 /** Formats a member as `r1 (ID 2)`, or returns '' if there is no such member. */
@@ -135,7 +135,7 @@ const ROLES = {
 export async function statusMessageOf(sources: StatsSources): Promise<StatusMessage> {
   const { store, control } = sources
   const status = await sources.status()
-  const table = tableOf(sources)
+  const table = tableStatsOf(sources)
   const disk = await statfs(sources.dataDir).catch(() => null)
   const ready = sources.ready()
   const leader = status.members.find((m) => m.id === status.leader)
@@ -194,8 +194,8 @@ export async function statusMessageOf(sources: StatsSources): Promise<StatusMess
       responses: BigInt(responseCountOf(sources)),
       responsesPerSecond: sources.rate(),
       intervalSeconds: control.intervalSeconds,
-      announces: BigInt(announcesOf(sources)),
-      announcesPrivate: BigInt(privateAnnouncesOf(sources)),
+      announces: BigInt(announceCountOf(sources)),
+      announcesPrivate: BigInt(privateAnnounceCountOf(sources)),
       ...commitStatsOf(status),
     },
     ready: ready.ok,
@@ -242,7 +242,7 @@ const transferMessageOf = (t: TransferStatus): MessageInitShape<typeof TransferS
   ...(t.secondsLeft !== null && { secondsLeft: t.secondsLeft }),
 })
 
-function tableOf({ store, peerTotals }: StatsSources): TableStats {
+function tableStatsOf({ store, peerTotals }: StatsSources): TableStats {
   const { limits } = store.buffers
   return {
     torrents: store.torrentCount,
@@ -261,7 +261,7 @@ function tableOf({ store, peerTotals }: StatsSources): TableStats {
 export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
   version: sources.version,
   intervalSeconds: () => sources.control.intervalSeconds,
-  table: () => tableOf(sources),
+  table: () => tableStatsOf(sources),
   udp: sources.udp,
   http: sources.http,
   web: sources.web,
@@ -276,7 +276,7 @@ export const metricSourcesOf = (sources: StatsSources): MetricSources => ({
 const replicaStatsOf = (status: ReplicaStatus): ReplicaStats => ({
   ...status,
   members: status.members.length,
-  number: numberOf(status, status.id),
+  number: memberNumberOf(status, status.id),
   linkBytes: {
     sent: status.members.reduce((sum, { sentBytes }) => sum + sentBytes, 0),
     received: status.members.reduce((sum, { receivedBytes }) => sum + receivedBytes, 0),
@@ -289,7 +289,7 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
     ...sources.warnings,
     ...[...Object.values(sources.listErrors()), sources.backups.error()].filter((error) => error !== ''),
   ]
-  const table = tableOf(sources)
+  const table = tableStatsOf(sources)
   if (status.diskFull) warnings.push('the disk is full: changes are rejected until space is freed')
   if (status.diskError !== '') warnings.push(`disk writes are failing: ${status.diskError}`)
   if (status.removed !== '') warnings.push(status.removed)

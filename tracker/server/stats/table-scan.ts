@@ -5,7 +5,7 @@ import { C_TORRENT_TOP, T_STATE, TORRENT_RECORD_WORDS } from '../../swarm/table/
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Number of torrents per step, which takes about a millisecond. */
-const STEP_TORRENTS = 65_536
+const TORRENTS_PER_STEP = 65_536
 
 export type PeerTotals = {
   readonly seeders: number
@@ -27,7 +27,7 @@ export function createPeerTotals(store: Store): PeerTotals {
     unseededTorrents: 0,
     step() {
       const top = store.control[C_TORRENT_TOP]!
-      const end = Math.min(top, at + STEP_TORRENTS)
+      const end = Math.min(top, at + TORRENTS_PER_STEP)
       for (; at < end; at++) {
         if (store.torrents[at * TORRENT_RECORD_WORDS + T_STATE] !== 1) continue
         seeders += store.seeders(at * TORRENT_RECORD_WORDS)

@@ -36,7 +36,7 @@ export const ID_KEY_MAX_AGE_MS = 86_400_000
 const KEY_CHECK_SECONDS = 60
 
 /** Minimum interval between warnings about a copied data directory. */
-const COPY_WARNING_INTERVAL_MS = 60_000
+const DUPLICATE_MEMBER_WARNING_INTERVAL_MS = 60_000
 
 /** Returns how long a replica stays ready after its last lease, in milliseconds. */
 export function readyGraceMsOf(
@@ -81,7 +81,10 @@ const REJECTION_WARNING_INTERVAL_MS = 60_000
  * Returns a function that periodically warns while announces are rejected for their address. The affected
  * clients have no way to tell the operator.
  */
-function rejectionWarner({ rejectionCount, log }: Pick<TickerOptions, 'rejectionCount' | 'log'>): (nowMs: number) => void {
+function createRejectionWarner({
+  rejectionCount,
+  log,
+}: Pick<TickerOptions, 'rejectionCount' | 'log'>): (nowMs: number) => void {
   let lastWarning = { refused: 0, atMs: Number.NEGATIVE_INFINITY }
   return (nowMs) => {
     const refused = rejectionCount()
@@ -109,10 +112,10 @@ export function startTicker(options: TickerOptions): Ticker {
   let lastResponseMs = monotonicMs()
   let statusPending = false
   let readyGraceMs = READY_GRACE_MS
-  const warnOfCopies = copyWarner(options.log)
+  const warnOfCopies = createDuplicateMemberWarner(options.log)
   const warnOfRejectedPeers = rejectedReplicaWarner(options.log)
   let ticks = 0
-  const warnOfRejections = rejectionWarner(options)
+  const warnOfRejections = createRejectionWarner(options)
 
   const tick = (): void => {
     const now = monotonicMs()
@@ -139,7 +142,8 @@ export function startTicker(options: TickerOptions): Ticker {
           warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
           if (ticks++ % KEY_CHECK_SECONDS === 0) void rotateIdKey(options)
-          if (status.versionUpgrade.to > 0) void raiseClusterVersion(options, status.clusterVersion, status.versionUpgrade.to)
+          if (status.versionUpgrade.to > 0)
+            void raiseClusterVersion(options, status.clusterVersion, status.versionUpgrade.to)
         },
         () => {}, // The thread has exited; `failed` reports why.
       )
@@ -148,14 +152,15 @@ export function startTicker(options: TickerOptions): Ticker {
 
   const timer = setInterval(tick, SECOND_MS)
   const notes = (): string =>
-    [...Object.values(options.listErrors()).filter((error) => error !== ''), ...fullNote(store)].join('; ')
+    [...Object.values(options.listErrors()).filter((error) => error !== ''), ...tableFullNotes(store)].join(
+      '; ',
+    )
   return {
     rate: () => rate,
     ready() {
       const now = monotonicMs()
       if (control.canServeReads(now)) servedMs = now
-      if (options.isDraining())
-        return { ok: false, reason: 'draining: still serving, but about to stop' }
+      if (options.isDraining()) return { ok: false, reason: 'draining: still serving, but about to stop' }
       if (replica.removed() !== '') return { ok: false, reason: replica.removed() }
       if (now - servedMs < readyGraceMs) return { ok: true, reason: 'serving', note: notes() }
       return { ok: false, reason: replica.incarnationRejected() || notReadyReason(servedMs) }
@@ -171,13 +176,13 @@ export function startTicker(options: TickerOptions): Ticker {
 }
 
 /** Returns a function that periodically warns while a copy of a member's data directory tries to connect. */
-function copyWarner(log: Logger): (status: ReplicaStatus) => void {
+function createDuplicateMemberWarner(log: Logger): (status: ReplicaStatus) => void {
   let copies = 0
   let lastWarningMs = Number.NEGATIVE_INFINITY
   return ({ rejectedIncarnations, lastIncarnationRejection }) => {
     if (rejectedIncarnations <= copies) return
     copies = rejectedIncarnations
-    if (monotonicMs() < lastWarningMs + COPY_WARNING_INTERVAL_MS) return
+    if (monotonicMs() < lastWarningMs + DUPLICATE_MEMBER_WARNING_INTERVAL_MS) return
     lastWarningMs = monotonicMs()
     log.warn(`connection rejected: ${lastIncarnationRejection}`)
   }
@@ -187,9 +192,9 @@ function copyWarner(log: Logger): (status: ReplicaStatus) => void {
 export const isIdKeyExpired = (store: Store): boolean =>
   store.timeMs - store.control[C_ID_KEYS + 4]! * WINDOW_MS >= ID_KEY_MAX_AGE_MS
 
-type Proposing = Pick<TickerOptions, 'store' | 'replica' | 'log'>
+type ProposalDependencies = Pick<TickerOptions, 'store' | 'replica' | 'log'>
 
-async function rotateIdKey({ store, replica, log }: Proposing): Promise<void> {
+async function rotateIdKey({ store, replica, log }: ProposalDependencies): Promise<void> {
   if (!isIdKeyExpired(store)) return
   const key = new Int32Array(new Uint8Array(randomBytes(8)).buffer)
   const outcome = await replica.propose(idKeyEntry([key[0]!, key[1]!])).catch(() => 'unknown')
@@ -197,15 +202,22 @@ async function rotateIdKey({ store, replica, log }: Proposing): Promise<void> {
 }
 
 /** Proposes the next cluster version. It is retried on each tick while the upgrade is due. */
-async function raiseClusterVersion({ replica, log }: Proposing, from: number, to: number): Promise<void> {
+async function raiseClusterVersion(
+  { replica, log }: ProposalDependencies,
+  from: number,
+  to: number,
+): Promise<void> {
   const [a, b, c, d] = new Int32Array(new Uint8Array(randomBytes(16)).buffer) as unknown as HashKey
   const outcome = await replica.propose(clusterVersionEntry(to, [a, b, c, d])).catch(() => 'unknown')
   if (outcome === 'committed')
-    log.info({ from, to }, `cluster version raised to ${to}; a rollback to older releases is no longer possible`)
+    log.info(
+      { from, to },
+      `cluster version raised to ${to}; a rollback to older releases is no longer possible`,
+    )
 }
 
 /** Returns a note for the readiness response if the table is nearly full. It does not affect readiness. */
-const fullNote = (store: Store): string[] =>
+const tableFullNotes = (store: Store): string[] =>
   store.isNearlyFull
     ? [
         'the swarm table is nearly full: once it is full, peers of new torrents get a response but are not stored, so ' +

@@ -22,8 +22,8 @@ export function clusterClient(
 ): ClusterClient {
   const interceptors: Interceptor[] = [
     forwardToLeader(() => client.status({})),
-    retryDeprecated,
-    bearer(tokens),
+    retryWithDeprecatedName,
+    bearerInterceptor(tokens),
   ]
   const more = secure === null ? {} : { nodeOptions: secure }
   const client: ClusterClient = createClient(
@@ -34,7 +34,7 @@ export function clusterClient(
 }
 
 /** Retries under a method's deprecated name if an older replica does not know the current one. */
-const retryDeprecated: Interceptor = (next) => (request) =>
+const retryWithDeprecatedName: Interceptor = (next) => (request) =>
   next(request).catch((error: unknown) => {
     const old = DEPRECATED_METHODS[request.method.name]
     if (old === undefined || ConnectError.from(error).code !== Code.Unimplemented) throw error
@@ -45,7 +45,7 @@ const retryDeprecated: Interceptor = (next) => (request) =>
  * Returns an interceptor that adds a bearer token. If the token is rejected, it tries the next one and keeps
  * using the one that works.
  */
-export function bearer(tokens: readonly string[]): Interceptor {
+export function bearerInterceptor(tokens: readonly string[]): Interceptor {
   let activeIndex = 0
   return (next) => async (request) => {
     if (request.method.methodKind === 'client_streaming') {

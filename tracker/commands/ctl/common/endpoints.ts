@@ -25,17 +25,17 @@ export const portsOf = (status: Pick<StatusResponse, 'udpPort' | 'httpPort' | 'h
  */
 export function memberEndpoints(raft: Membership | undefined, ports: Ports): AnnounceEndpoint[] {
   const { members, memberId } = raft ?? { members: [], memberId: 0n }
-  const local = split(members.find((m) => m.id === memberId)?.address ?? '')
+  const local = splitHostPort(members.find((m) => m.id === memberId)?.address ?? '')
   const named = [...members].sort((a, b) => (a.name < b.name ? -1 : 1))
   return named.flatMap(({ address }) => {
-    const at = split(address)
+    const at = splitHostPort(address)
     if (at === null) return []
     const offset = local !== null && local.host === at.host ? at.port - local.port : 0
     return [{ ...ports, host: at.host, udp: ports.udp + offset, http: ports.http + offset }]
   })
 }
 
-const split = (address: string): { host: string; port: number } | null => {
+const splitHostPort = (address: string): { host: string; port: number } | null => {
   const m = /^(.+):(\d+)$/.exec(address)
   return m === null ? null : { host: m[1]!, port: Number(m[2]) }
 }
@@ -44,7 +44,7 @@ export const PROTOCOLS = ['udp', 'http', 'ws'] as const
 
 export type Protocol = (typeof PROTOCOLS)[number]
 
-export const tiersOf = (endpoints: readonly AnnounceEndpoint[], only?: Protocol): string[][] =>
+export const announceTiersOf = (endpoints: readonly AnnounceEndpoint[], only?: Protocol): string[][] =>
   PROTOCOLS.filter((protocol) => (only ?? protocol) === protocol).flatMap((protocol) =>
     endpoints.map(({ host, udp, http, secure }) => [
       protocol === 'udp'

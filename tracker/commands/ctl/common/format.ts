@@ -20,7 +20,7 @@ import {
   StatusResponseSchema,
   TopResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { memberEndpoints, type Ports, portsOf, tiersOf } from './endpoints.ts'
+import { announceTiersOf, memberEndpoints, type Ports, portsOf } from './endpoints.ts'
 
 const SCHEMAS = {
   status: StatusResponseSchema,
@@ -39,12 +39,12 @@ export function toJson(kind: keyof typeof SCHEMAS, message: object, indented = t
 }
 
 /** Formats name-value rows with the values aligned. */
-function table(rows: readonly (readonly [string, string])[]): string {
+function formatKeyValueTable(rows: readonly (readonly [string, string])[]): string {
   const width = Math.max(...rows.map(([name]) => name.length)) + 2
   return rows.map(([name, value]) => `${name.padEnd(width)}${value}`).join('\n')
 }
 
-const number = (n: bigint | number): string => n.toLocaleString('en')
+const formatNumber = (n: bigint | number): string => n.toLocaleString('en')
 
 export function statusTable({
   name,
@@ -64,7 +64,7 @@ export function statusTable({
   httpsOnly,
   passkeys,
 }: StatusResponse): string {
-  const share = (used = 0n, capacity = 0n): string => `${number(used)} of ${number(capacity)}`
+  const share = (used = 0n, capacity = 0n): string => `${formatNumber(used)} of ${formatNumber(capacity)}`
   const rows: [string, string][] = [
     [
       'replica',
@@ -75,7 +75,7 @@ export function statusTable({
     ...warnings.map((warning): [string, string] => ['warning', warning]),
   ]
   // Before bootstrap there is no Raft or table state to show.
-  if (bootstrapPendingReason !== '') return table(rows)
+  if (bootstrapPendingReason !== '') return formatKeyValueTable(rows)
   rows.push(
     [
       'raft',
@@ -96,19 +96,19 @@ export function statusTable({
     ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
     [
       'peers',
-      `${number(swarm?.peers ?? 0n)} (capacity ${number(swarm?.peersIpv4Capacity ?? 0n)} IPv4, ${number(swarm?.peersIpv6Capacity ?? 0n)} IPv6), ${formatSize(swarm?.bytesInUse ?? 0n)}`,
+      `${formatNumber(swarm?.peers ?? 0n)} (capacity ${formatNumber(swarm?.peersIpv4Capacity ?? 0n)} IPv4, ${formatNumber(swarm?.peersIpv6Capacity ?? 0n)} IPv6), ${formatSize(swarm?.bytesInUse ?? 0n)}`,
     ],
     [
       'responses',
-      `${number(load?.responses ?? 0n)} in total, ${formatRounded(load?.responsesPerSecond ?? 0)} per second; announce interval ${formatMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
+      `${formatNumber(load?.responses ?? 0n)} in total, ${formatRounded(load?.responsesPerSecond ?? 0)} per second; announce interval ${formatMilliseconds((load?.intervalSeconds ?? 0) * 1000)}`,
     ],
     ...(raft?.members ?? []).map((member): [string, string] => [
       'member',
       [`${member.name || '?'}${shortId(member)}`, ...describeMember(member, raft?.leaderId ?? 0n)].join(', '),
     ]),
-    ...tiers(raft, portsOf({ udpPort, httpPort, httpsOnly })),
+    ...announceTierRows(raft, portsOf({ udpPort, httpPort, httpsOnly })),
   )
-  return table(rows)
+  return formatKeyValueTable(rows)
 }
 
 const PASSKEY_MODES: Readonly<Record<number, string>> = {
@@ -125,7 +125,7 @@ const shortId = (member: Member | undefined): string =>
  * Returns a row for each announce URL tier, using the replicas' internal addresses. If there are none, points
  * to `announce-list`.
  */
-function tiers(raft: StatusResponse['raft'], ports: Ports): [string, string][] {
+function announceTierRows(raft: StatusResponse['raft'], ports: Ports): [string, string][] {
   // Older versions do not report their announce ports.
   if (raft === undefined || ports.udp === 0) return []
   const endpoints = memberEndpoints(raft, ports)
@@ -136,7 +136,7 @@ function tiers(raft: StatusResponse['raft'], ports: Ports): [string, string][] {
         `UDP port ${ports.udp}, HTTP port ${ports.http}; for URLs, run skep ctl announce-list HOST`,
       ],
     ]
-  return tiersOf(endpoints).map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
+  return announceTiersOf(endpoints).map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])
 }
 
 /** Returns phrases that describe a member's role and health. */
@@ -148,7 +148,7 @@ const describeMember = (m: Member, leader: bigint): string[] => [
   ...(m.diskFailing ? ['disk writes failing'] : []),
 ]
 
-const HEADER = [
+const MEMBER_COLUMNS = [
   ...(['ID', 'name', 'role', 'address', 'lag', 'last contact', 'connection', 'disk', 'version'] as const),
   'member ID',
 ] as const
@@ -171,7 +171,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
       `${m.name || '?'}${m.self ? ' *' : ''}`,
       m.id === leaderId ? 'leader' : m.voter ? 'voter' : 'learner',
       m.address || '-',
-      m.lag === undefined || !isLeader ? '-' : number(m.lag),
+      m.lag === undefined || !isLeader ? '-' : formatNumber(m.lag),
       m.self ? '-' : lastContact(m),
       `${m.self ? '-' : m.connection}${m.diskFailing ? ', disk failing' : ''}${m.draining ? ', draining' : ''}`,
       m.diskBytes === undefined ? '-' : formatSize(m.diskBytes),
@@ -180,7 +180,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
     ])
   const name = (id: bigint): string => members.find((m) => m.id === id)?.name ?? String(id)
   const lines = [
-    columns(HEADER, rows),
+    formatColumns(MEMBER_COLUMNS, rows),
     ...members
       .filter((m) => m.replaces !== 0n)
       .map((m) => `${m.name} (member ${m.id}) replaces member ${m.replaces} once it has caught up.`),
@@ -189,7 +189,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
     ...(pendingReason === '' ? [] : [`Pending: ${pendingReason}`]),
     ...transfers.map(
       (t) =>
-        `${t.outgoing ? 'Sending a snapshot to' : 'Receiving a snapshot from'} ${name(t.memberId)}: ${share(t.bytes, t.totalBytes)}, ` +
+        `${t.outgoing ? 'Sending a snapshot to' : 'Receiving a snapshot from'} ${name(t.memberId)}: ${formatShare(t.bytes, t.totalBytes)}, ` +
         `${formatSize(BigInt(Math.round(t.bytesPerSecond)))}/s` +
         (t.secondsLeft === undefined ? '' : `, ${Math.ceil(t.secondsLeft)} s left`),
     ),
@@ -199,7 +199,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
 }
 
 /** Formats rows under a header, with each column as wide as its widest cell. */
-export function columns(head: readonly string[], rows: readonly (readonly string[])[]): string {
+export function formatColumns(head: readonly string[], rows: readonly (readonly string[])[]): string {
   const lines = [head, ...rows]
   const widths = head.map((_, i) => Math.max(...lines.map((row) => row[i]!.length)) + 2)
   return lines
@@ -212,11 +212,11 @@ export function columns(head: readonly string[], rows: readonly (readonly string
     .join('\n')
 }
 
-const share = (bytes: bigint, total: bigint): string =>
+const formatShare = (bytes: bigint, total: bigint): string =>
   total === 0n ? formatSize(bytes) : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
 
 export function settingsTable(settings: Settings): string {
-  return table([
+  return formatKeyValueTable([
     ['interval', formatMilliseconds(settings.intervalSeconds * 1000)],
     ['interval-max', formatMilliseconds(settings.intervalMaxSeconds * 1000)],
     ['numwant-default', String(settings.numwantDefault)],

@@ -3,14 +3,14 @@
 import { UsageError } from '@skep/cli/command.ts'
 import { formatMilliseconds, parseMilliseconds } from '@skep/cli/options/values.ts'
 
-export const EXPIRES = ['--expires <duration>', 'For add: lifetime, such as 30d or 12h.'] as const
+export const EXPIRES_OPTION = ['--expires <duration>', 'For add: lifetime, such as 30d or 12h.'] as const
 
 const DAY_MS = 86_400_000
 /** Maximum lifetime. The cluster's 32-bit timestamps end in 2106. */
 const MAX_LIFETIME_DAYS = 10_000
 
 /** Returns `--expires` in seconds, or 0 (no expiry) if it is absent. Throws `UsageError`. */
-export function lifetimeOf(provided: unknown): bigint {
+export function parseLifetime(provided: unknown): bigint {
   if (provided === undefined) return 0n
   const ms = parseMilliseconds(String(provided))
   if (ms === null || ms < 1000 || ms > MAX_LIFETIME_DAYS * DAY_MS)

@@ -8,7 +8,7 @@ import { UsageError } from '@skep/cli/command.ts'
 import { parsePemCertificates } from '@skep/cli/tls/certificates.ts'
 
 /** Value of `--ca` that selects the system's trusted CAs. */
-const SYSTEM = 'system'
+const SYSTEM_CA_KEYWORD = 'system'
 
 export const CA_OPTION = [
   '--ca <file>',
@@ -22,8 +22,8 @@ export const CA_OPTION = [
  */
 export function secureOptions(ca: string | undefined): AgentOptions | null {
   if (ca === undefined) return null
-  if (ca === SYSTEM) return {}
-  const known = certificatesAt(ca)
+  if (ca === SYSTEM_CA_KEYWORD) return {}
+  const known = readCertificates(ca)
   return {
     ca: known.map((certificate) => certificate.toString()),
     allowPartialTrustChain: true,
@@ -32,7 +32,7 @@ export function secureOptions(ca: string | undefined): AgentOptions | null {
   }
 }
 
-function certificatesAt(path: string): X509Certificate[] {
+function readCertificates(path: string): X509Certificate[] {
   try {
     return parsePemCertificates(path, readFileSync(path, 'utf8'))
   } catch (error) {

@@ -10,9 +10,9 @@ export type Finding = {
   readonly fix: string
 }
 
-export const good = (message: string): Finding => ({ verdict: 'good', message, fix: '' })
-export const fair = (message: string, fix: string): Finding => ({ verdict: 'fair', message, fix })
-export const bad = (message: string, fix: string): Finding => ({ verdict: 'bad', message, fix })
+export const goodFinding = (message: string): Finding => ({ verdict: 'good', message, fix: '' })
+export const fairFinding = (message: string, fix: string): Finding => ({ verdict: 'fair', message, fix })
+export const badFinding = (message: string, fix: string): Finding => ({ verdict: 'bad', message, fix })
 
 export function readText(path: string): string | null {
   try {

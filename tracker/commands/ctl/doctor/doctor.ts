@@ -13,7 +13,15 @@ import type { TrackerConfig } from '../../../config/types.ts'
 import { parseMemberAddress } from '../../../replica/directory/directory.ts'
 import type { ClusterClient } from '../common/client.ts'
 import type { CtlContext, CtlSubcommand } from '../common/subcommand.ts'
-import { bad, type Finding, fair, findingsTable, good, readNumber, readText } from './check-result.ts'
+import {
+  badFinding,
+  type Finding,
+  fairFinding,
+  findingsTable,
+  goodFinding,
+  readNumber,
+  readText,
+} from './check-result.ts'
 import {
   checkClock,
   checkConntrack,
@@ -28,21 +36,21 @@ export const DOCTOR_COMMANDS: readonly CtlSubcommand[] = [
     name: 'doctor',
     summary: 'Check this machine and the replica for problems.',
     offline: () => true,
-    run: doctor,
+    run: runDoctor,
   },
 ]
 
 /** Minimum free disk space. */
 const MIN_FREE_DISK_BYTES = 1024 ** 3
 /** A slower DNS lookup produces a warning, since it delays every new connection. */
-const MAX_LOOKUP_MS = 1000
+const MAX_DNS_LOOKUP_MS = 1000
 /**
  * If more than this fraction of announces comes from private addresses, a proxy or NAT is probably hiding the
  * clients.
  */
-const MAX_PRIVATE_SHARE = 0.5
+const MAX_PRIVATE_ANNOUNCE_FRACTION = 0.5
 
-async function doctor({ client, configured, json, print }: CtlContext): Promise<number> {
+async function runDoctor({ client, configured, json, print }: CtlContext): Promise<number> {
   const findings = await runChecks(configured.config, client)
   print(json ? JSON.stringify(findings, null, 2) : findingsTable(findings))
   return findings.some(({ verdict }) => verdict === 'bad') ? FAILURE : OK
@@ -60,9 +68,9 @@ async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<
     ...(report === null ? [] : [...checkClientAddresses(report), ...(await checkMembers(report))]),
     receiveBufferFinding(readNumber('/proc/sys/net/core/rmem_max')),
     checkConntrack(),
-    mtuFinding(interfaces()),
+    mtuFinding(readInterfaceMtus()),
     await checkNetworkKey(config),
-    await disk(config),
+    await checkDisk(config),
     await checkDiskSync(config.dataDir),
     checkClock(),
     checkOpenFiles(),
@@ -73,8 +81,8 @@ async function runChecks(config: TrackerConfig, client: ClusterClient): Promise<
 function checkNodeVersion(): Finding {
   const major = Number(process.versions.node.split('.')[0])
   return major >= 26
-    ? good(`Node ${process.versions.node}`)
-    : bad(`Node ${process.versions.node}`, 'Skep requires Node 26; run npm ci to install it')
+    ? goodFinding(`Node ${process.versions.node}`)
+    : badFinding(`Node ${process.versions.node}`, 'Skep requires Node 26; run npm ci to install it')
 }
 
 export function unreachableFinding(
@@ -84,8 +92,8 @@ export function unreachableFinding(
   const reason = error instanceof ConnectError ? error.rawMessage : String(error)
   const where = `the control API at ${config.controlHost} port ${config.controlPort}`
   if (error instanceof ConnectError && error.code === Code.Unauthenticated)
-    return bad(`${where} rejected the token: ${reason}`, KEY_HINT)
-  return bad(
+    return badFinding(`${where} rejected the token: ${reason}`, KEY_HINT)
+  return badFinding(
     `no response from ${where}: ${reason}`,
     'start the replica, or set --control-host, --control-port and --data-dir',
   )
@@ -95,15 +103,15 @@ export function checkReplica({ name, state, warnings, disk, notReady }: StatusRe
   const reason = notReady === '' ? '' : ` (${notReady})`
   const serving =
     state === State.SERVING
-      ? good(`replica ${name} is serving announces`)
-      : bad(
+      ? goodFinding(`replica ${name} is serving announces`)
+      : badFinding(
           `replica ${name} is ${State[state].toLowerCase()} and not serving announces${reason}`,
           "check the replica's log and skep ctl status",
         )
   const full = disk?.full
-    ? [bad("the replica's disk is full", 'free some space; the replica resumes automatically')]
+    ? [badFinding("the replica's disk is full", 'free some space; the replica resumes automatically')]
     : []
-  return [serving, ...full, ...warnings.map((warning) => fair(warning, ''))]
+  return [serving, ...full, ...warnings.map((warning) => fairFinding(warning, ''))]
 }
 
 /** Checks whether client IP addresses are preserved. */
@@ -111,10 +119,10 @@ export function checkClientAddresses({ load }: Pick<StatusResponse, 'load'>): Fi
   const [all, privateCount] = [Number(load?.announces ?? 0n), Number(load?.announcesPrivate ?? 0n)]
   if (all === 0) return []
   const message = `${privateCount} of ${all} announces came from private addresses`
-  return privateCount <= all * MAX_PRIVATE_SHARE
-    ? [good(message)]
+  return privateCount <= all * MAX_PRIVATE_ANNOUNCE_FRACTION
+    ? [goodFinding(message)]
     : [
-        fair(
+        fairFinding(
           `${message}: unless the clients are on the local network, a proxy or NAT hides their addresses and peers cannot reach each other`,
           'preserve client addresses with host networking, externalTrafficPolicy: Local, or --trusted-proxies for HTTP',
         ),
@@ -130,17 +138,23 @@ export async function checkMembers(
   if (others.length === 0) return []
   const disconnected = others.filter((m) => m.connection !== 'connected')
   const connectionFindings = disconnected.map((m) =>
-    bad(
+    badFinding(
       `${m.name || m.id} (${m.address}) is not connected${m.connection === '' ? '' : ` (${m.connection})`}: ${m.connectionDetail}`,
       'check that it is running, is reachable at that address and has the same network key',
     ),
   )
   if (disconnected.length === 0)
-    connectionFindings.push(good(`connected to ${others.map((m) => m.name).join(', ')}`))
-  return [...connectionFindings, ...(await Promise.all(others.flatMap((m) => name(m, find)))).flat()]
+    connectionFindings.push(goodFinding(`connected to ${others.map((m) => m.name).join(', ')}`))
+  return [
+    ...connectionFindings,
+    ...(await Promise.all(others.flatMap((m) => checkMemberHostname(m, find)))).flat(),
+  ]
 }
 
-function name({ address }: Member, find: (host: string) => Promise<unknown>): Promise<Finding[]>[] {
+function checkMemberHostname(
+  { address }: Member,
+  find: (host: string) => Promise<unknown>,
+): Promise<Finding[]>[] {
   const host = parseMemberAddress(address)?.host ?? ''
   if (host === '' || isIP(host) !== 0) return []
   const sinceMs = performance.now()
@@ -148,12 +162,12 @@ function name({ address }: Member, find: (host: string) => Promise<unknown>): Pr
     find(host).then(
       () => {
         const ms = performance.now() - sinceMs
-        return ms <= MAX_LOOKUP_MS
+        return ms <= MAX_DNS_LOOKUP_MS
           ? []
-          : [fair(`resolving ${host} takes ${(ms / 1000).toFixed(1)} s`, 'check the DNS server')]
+          : [fairFinding(`resolving ${host} takes ${(ms / 1000).toFixed(1)} s`, 'check the DNS server')]
       },
       (error: NodeJS.ErrnoException) => [
-        bad(
+        badFinding(
           `cannot resolve the member host name ${host} (${error.code ?? error.message})`,
           "check its DNS record, or that replica's --replica-address",
         ),
@@ -162,7 +176,7 @@ function name({ address }: Member, find: (host: string) => Promise<unknown>): Pr
   ]
 }
 
-function interfaces(): [string, number][] {
+function readInterfaceMtus(): [string, number][] {
   try {
     return readdirSync('/sys/class/net')
       .filter((item) => item !== 'lo' && readText(`/sys/class/net/${item}/operstate`)?.trim() !== 'down')
@@ -181,27 +195,29 @@ async function checkNetworkKey(config: TrackerConfig): Promise<Finding> {
     const { keys, stats } = await readNetworkKeys(path)
     // Group read access is allowed, because Kubernetes mounts Secrets that way for non-root pods.
     if ((stats.mode & 0o027) !== 0)
-      return fair(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
-    return good(`network key ${path}${keys.length === 1 ? '' : `, which also lists ${keys.length - 1} more`}`)
+      return fairFinding(`network key ${path} is readable by other users`, `chmod 640 ${path}`)
+    return goodFinding(
+      `network key ${path}${keys.length === 1 ? '' : `, which also lists ${keys.length - 1} more`}`,
+    )
   } catch (error) {
     const missing = (error as NodeJS.ErrnoException).code === 'ENOENT'
-    return fair(missing ? `network key ${path} does not exist` : (error as Error).message, KEY_HINT)
+    return fairFinding(missing ? `network key ${path} does not exist` : (error as Error).message, KEY_HINT)
   }
 }
 
-async function disk(config: TrackerConfig): Promise<Finding> {
+async function checkDisk(config: TrackerConfig): Promise<Finding> {
   try {
     const { bavail, bsize } = await statfs(config.dataDir)
     const free = bavail * bsize
     const message = `${Math.floor(free / 1024 ** 2)} MiB free under ${config.dataDir}`
     return free >= MIN_FREE_DISK_BYTES
-      ? good(message)
-      : fair(
+      ? goodFinding(message)
+      : fairFinding(
           message,
           'new peers cannot be stored on a full disk; keep several times --snapshot-log-size free',
         )
   } catch {
-    return fair(
+    return fairFinding(
       `data directory ${config.dataDir} does not exist`,
       "set --data-dir to the replica's data directory",
     )
@@ -211,9 +227,9 @@ async function disk(config: TrackerConfig): Promise<Finding> {
 function checkOpenFiles(): Finding {
   const limits = readText('/proc/self/limits')
   const limit = Number(/^Max open files\s+(\d+)/m.exec(limits ?? '')?.[1] ?? Number.NaN)
-  if (Number.isNaN(limit)) return fair('the open file limit is unknown on this system', '')
-  if (limit >= 10_000) return good(`the open file limit is ${limit}`)
-  return fair(
+  if (Number.isNaN(limit)) return fairFinding('the open file limit is unknown on this system', '')
+  if (limit >= 10_000) return goodFinding(`the open file limit is ${limit}`)
+  return fairFinding(
     `the open file limit is only ${limit}, which allows fewer HTTP connections than --max-http-connections`,
     'raise it with ulimit -n 65536, or with LimitNOFILE= in the systemd unit',
   )

@@ -6,7 +6,7 @@ import { open, rm } from 'node:fs/promises'
 import { totalmem } from 'node:os'
 import { join } from 'node:path'
 import { formatBytes } from '@skep/cli/options/values.ts'
-import { bad, type Finding, fair, good, readNumber, readText } from './check-result.ts'
+import { badFinding, type Finding, fairFinding, goodFinding, readNumber, readText } from './check-result.ts'
 
 /** Memory that a replica needs in addition to the swarm table. */
 const PROCESS_OVERHEAD_BYTES = 256 * 1024 ** 2
@@ -19,7 +19,7 @@ const MIN_CONNTRACK_ENTRIES = 1_000_000
 const MIN_MTU = 1280
 /** A slower synced write produces a warning, since every join waits for one. */
 const MAX_SYNC_MS = 20
-const SYNC_TIMES = 5
+const SYNC_SAMPLE_COUNT = 5
 const SYNC_BYTES = 4096
 
 /**
@@ -33,18 +33,18 @@ export function memoryFinding(
 ): Finding {
   const available = Math.min(limitBytes ?? Number.POSITIVE_INFINITY, totalBytes)
   const limitSource = limitBytes !== null && limitBytes < totalBytes ? 'the cgroup allows' : 'the machine has'
-  const availableText = `${limitSource} ${mebibytes(available)}`
-  if (capacityBytes === null) return good(`${availableText} of memory`)
+  const availableText = `${limitSource} ${formatMebibytes(available)}`
+  if (capacityBytes === null) return goodFinding(`${availableText} of memory`)
   const requiredBytes = capacityBytes + PROCESS_OVERHEAD_BYTES
-  const message = `a full table and the process need ${mebibytes(requiredBytes)}; ${availableText}`
-  if (available >= requiredBytes) return good(message)
-  return fair(
+  const message = `a full table and the process need ${formatMebibytes(requiredBytes)}; ${availableText}`
+  if (available >= requiredBytes) return goodFinding(message)
+  return fairFinding(
     `${message}: the process would be killed before the table is full`,
     'raise the memory limit (resources.limits.memory of a pod), or bootstrap a cluster with less --memory',
   )
 }
 
-const mebibytes = (bytes: number): string => `${Math.floor(bytes / 1024 ** 2)} MiB`
+const formatMebibytes = (bytes: number): string => `${Math.floor(bytes / 1024 ** 2)} MiB`
 
 /** Returns this process's cgroup (v2 or v1) memory limit in bytes, or null if there is none. */
 export function memoryLimit(read: (path: string) => string | null = readText): number | null {
@@ -67,14 +67,15 @@ export const checkMemory = (capacityBytes: number | null): Finding =>
 
 /** Checks the conntrack entry count against its limit. Both are null if connection tracking is not loaded. */
 export function conntrackFinding(count: number | null, limit: number | null): Finding {
-  if (limit === null || count === null) return good('connection tracking is not loaded')
+  if (limit === null || count === null) return goodFinding('connection tracking is not loaded')
   const message = `connection tracking: ${count} of ${limit} entries`
   const fix =
     'exempt the tracker port (nft rule "udp dport 6969 notrack"), or raise net.netfilter.nf_conntrack_max'
-  if (count > limit * 0.8) return bad(`${message}: the kernel will soon drop packets from new clients`, fix)
+  if (count > limit * 0.8)
+    return badFinding(`${message}: the kernel will soon drop packets from new clients`, fix)
   if (count > 0 && limit < MIN_CONNTRACK_ENTRIES)
-    return fair(`${message}: each client uses an entry for up to two minutes`, fix)
-  return good(message)
+    return fairFinding(`${message}: each client uses an entry for up to two minutes`, fix)
+  return goodFinding(message)
 }
 
 export const checkConntrack = (): Finding =>
@@ -86,10 +87,10 @@ export const checkConntrack = (): Finding =>
 /** Checks the MTUs of the given non-loopback interfaces. */
 export function mtuFinding(interfaces: readonly (readonly [string, number])[]): Finding {
   const small = interfaces.filter(([, mtu]) => mtu < MIN_MTU)
-  if (interfaces.length === 0) return fair('the interface MTUs are unknown on this system', '')
+  if (interfaces.length === 0) return fairFinding('the interface MTUs are unknown on this system', '')
   const all = (some: typeof interfaces): string => some.map(([name, mtu]) => `${name} ${mtu}`).join(', ')
-  if (small.length === 0) return good(`interface MTUs: ${all(interfaces)}`)
-  return fair(
+  if (small.length === 0) return goodFinding(`interface MTUs: ${all(interfaces)}`)
+  return fairFinding(
     `small MTU: ${all(small)}: responses of --udp-max-response-size (1200 by default) are fragmented`,
     `set --udp-max-response-size ${Math.max(512, Math.min(...small.map(([, mtu]) => mtu)) - 48)}, or raise the MTU`,
   )
@@ -98,14 +99,16 @@ export function mtuFinding(interfaces: readonly (readonly [string, number])[]): 
 /** Checks that the date is plausible and that the kernel's clock source is fast. */
 export function clockFinding(source: string | null, year: number): Finding {
   if (year < 2025)
-    return fair(
+    return fairFinding(
       `the system clock shows the year ${year}`,
       'set the clock, because logs and certificates depend on it',
     )
   const name = source?.trim() ?? ''
   if (!['hpet', 'acpi_pm', 'jiffies', 'refined-jiffies'].includes(name))
-    return good(`system time is ${new Date().toISOString()}${name === '' ? '' : `, clock source ${name}`}`)
-  return fair(
+    return goodFinding(
+      `system time is ${new Date().toISOString()}${name === '' ? '' : `, clock source ${name}`}`,
+    )
+  return fairFinding(
     `the kernel's clock source is ${name}, which is slow and delays every response`,
     'find out why the kernel does not use tsc (dmesg | grep -i clocksource)',
   )
@@ -121,7 +124,7 @@ export const checkClock = (): Finding =>
 export function syncFinding(directory: string, ms: number): Finding {
   const message = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
   return ms <= MAX_SYNC_MS
-    ? good(message)
+    ? goodFinding(message)
     : fair(
         `${message}: the first announce of each peer waits that long`,
         'use a faster disk, or one that other programs do not use',
@@ -134,13 +137,13 @@ export async function checkDiskSync(dataDir: string): Promise<Finding> {
     const file = await open(path, 'wx', 0o600)
     try {
       const durationsMs: number[] = []
-      for (let i = 0; i < SYNC_TIMES; i++) {
+      for (let i = 0; i < SYNC_SAMPLE_COUNT; i++) {
         const sinceMs = performance.now()
         await file.write(Buffer.alloc(SYNC_BYTES, i))
         await file.datasync()
         durationsMs.push(performance.now() - sinceMs)
       }
-      return syncFinding(dataDir, durationsMs.sort((a, b) => a - b)[SYNC_TIMES >> 1]!)
+      return syncFinding(dataDir, durationsMs.sort((a, b) => a - b)[SYNC_SAMPLE_COUNT >> 1]!)
     } finally {
       await file.close()
       await rm(path, { force: true })
@@ -152,9 +155,9 @@ export async function checkDiskSync(dataDir: string): Promise<Finding> {
 
 /** Checks the maximum UDP receive buffer size (net.core.rmem_max), in bytes. */
 export function receiveBufferFinding(limit: number | null): Finding {
-  if (limit === null) return fair('the maximum UDP receive buffer size is unknown on this system', '')
-  if (limit >= 4 * 1024 ** 2) return good(`UDP receive buffers up to ${formatBytes(limit)}`)
-  return fair(
+  if (limit === null) return fairFinding('the maximum UDP receive buffer size is unknown on this system', '')
+  if (limit >= 4 * 1024 ** 2) return goodFinding(`UDP receive buffers up to ${formatBytes(limit)}`)
+  return fairFinding(
     `UDP receive buffers are limited to ${formatBytes(limit)}: a busy tracker will drop datagrams during bursts`,
     'run sysctl -w net.core.rmem_max=16777216 (not needed if the replica has CAP_NET_ADMIN)',
   )

@@ -80,7 +80,7 @@ test('decodes lowercase, uppercase and minimal percent-encoding to the same byte
   )
 })
 
-const accepted: readonly (readonly [string, string, Partial<AnnounceQuery>])[] = [
+const acceptedQueries: readonly (readonly [string, string, Partial<AnnounceQuery>])[] = [
   [
     'only the required parameters',
     `${HASH}&${PEER}&port=6881`,
@@ -111,14 +111,14 @@ const accepted: readonly (readonly [string, string, Partial<AnnounceQuery>])[] =
     { port: 1, kind: PUT },
   ],
 ]
-for (const [name, text, expected] of accepted)
+for (const [name, text, expected] of acceptedQueries)
   test(`accepts a query: ${name}`, () => {
     assert.equal(parse(text), null)
     for (const [key, value] of Object.entries(expected))
       assert.equal(query[key as keyof AnnounceQuery], value, key)
   })
 
-const rejected: readonly (readonly [string, string, QueryError])[] = [
+const rejectedQueries: readonly (readonly [string, string, QueryError])[] = [
   ['nothing', '', NO_INFO_HASH],
   ['no info_hash', `${PEER}&port=6881`, NO_INFO_HASH],
   ['19 bytes', `info_hash=${'%00'.repeat(19)}&${PEER}&port=6881`, BAD_INFO_HASH],
@@ -137,7 +137,7 @@ const rejected: readonly (readonly [string, string, QueryError])[] = [
   ['port 65536', `${HASH}&${PEER}&port=65536`, BAD_PORT],
   ['a port with letters', `${HASH}&${PEER}&port=68x`, BAD_PORT],
 ]
-for (const [name, text, refusal] of rejected)
+for (const [name, text, refusal] of rejectedQueries)
   test(`rejects a query: ${name}`, () => {
     assert.equal(parse(text), refusal)
   })

@@ -33,10 +33,10 @@ const SPACE = 0x20
 const ZERO = 0x30
 
 /** Value of each hex digit by character code, and -1 for other characters. */
-const HEX = new Int8Array(256).fill(-1)
+const HEX_DIGIT_VALUES = new Int8Array(256).fill(-1)
 for (let i = 0; i < 16; i++) {
-  HEX[i.toString(16).charCodeAt(0)] = i
-  HEX[i.toString(16).toUpperCase().charCodeAt(0)] = i
+  HEX_DIGIT_VALUES[i.toString(16).charCodeAt(0)] = i
+  HEX_DIGIT_VALUES[i.toString(16).toUpperCase().charCodeAt(0)] = i
 }
 
 /** Swaps the bytes of a 32-bit number, converting between host and network order. */
@@ -72,12 +72,12 @@ export class AnnounceQuery {
   private readonly peerIdBytes = new Uint8Array(this.peerId.buffer)
 
   private hashes = 0
-  private ids = 0
+  private peerIdCount = 0
   /** 0 if the client is a seeder. 1 if it is not, or if `left` is missing or not a number. */
   private left = 1
-  private completed = false
-  private started = false
-  private stopped = false
+  private isCompletedEvent = false
+  private isStartedEvent = false
+  private isStoppedEvent = false
 
   /**
    * Sets the fields from an already decoded request. The IDs have 20 bytes each, and null means that a value
@@ -128,11 +128,11 @@ export class AnnounceQuery {
     this.noPeerId = false
     this.amounts.fill(0)
     this.hashes = 0
-    this.ids = 0
+    this.peerIdCount = 0
     this.left = 1
-    this.completed = false
-    this.started = false
-    this.stopped = false
+    this.isCompletedEvent = false
+    this.isStartedEvent = false
+    this.isStoppedEvent = false
     this.credential.clear()
     if (isSigned(text, end)) this.credential.parseSignedQuery('/announce', text, from, end)
     for (let at = from; at < end; ) {
@@ -148,13 +148,13 @@ export class AnnounceQuery {
       at = next + 1
     }
     if (this.hashes === 0) return NO_INFO_HASH
-    if (this.ids === 0) return BAD_PEER_ID
+    if (this.peerIdCount === 0) return BAD_PEER_ID
     if (this.port < 0 || this.port > 65535) return BAD_PORT
     this.kind =
-      (this.stopped ? LEAVE : PUT) |
+      (this.isStoppedEvent ? LEAVE : PUT) |
       (this.left === 0 ? SEEDER : 0) |
-      (this.completed ? COMPLETED : 0) |
-      (this.started ? STARTED : 0)
+      (this.isCompletedEvent ? COMPLETED : 0) |
+      (this.isStartedEvent ? STARTED : 0)
     return null
   }
 
@@ -171,7 +171,7 @@ export class AnnounceQuery {
         if (text.startsWith('port=', at)) this.port = parseCount(text, at + 5, next, 65536)
         else if (text.startsWith('peer_id=', at)) {
           if (decodeBytes(text, at + 8, next, this.peerIdBytes, 0) !== 20) return BAD_PEER_ID
-          this.ids++
+          this.peerIdCount++
         }
         break
       case 0x6c: // l
@@ -188,9 +188,9 @@ export class AnnounceQuery {
         if (text.startsWith('uploaded=', at)) parseAmount(text, at + 9, next, this.amounts, 4)
         break
       case 0x65: // e
-        if (text.startsWith('event=stopped', at)) this.stopped = next === at + 13
-        else if (text.startsWith('event=completed', at)) this.completed = next === at + 15
-        else if (text.startsWith('event=started', at)) this.started = next === at + 13
+        if (text.startsWith('event=stopped', at)) this.isStoppedEvent = next === at + 13
+        else if (text.startsWith('event=completed', at)) this.isCompletedEvent = next === at + 15
+        else if (text.startsWith('event=started', at)) this.isStartedEvent = next === at + 13
         break
       case 0x6e: // n
         if (text.startsWith('numwant=', at)) this.numwant = parseCount(text, at + 8, next, 65536)
@@ -282,13 +282,13 @@ function endOfParameter(text: string, from: number, end: number): number {
  */
 function decodeParameter(parameter: string): string {
   const equals = parameter.indexOf('=')
-  const name = unescaped(equals < 0 ? parameter : parameter.slice(0, equals))
+  const name = percentDecode(equals < 0 ? parameter : parameter.slice(0, equals))
   if (equals < 0) return name
   const value = parameter.slice(equals + 1)
-  return `${name}=${name === 'info_hash' || name === 'peer_id' ? value : unescaped(value)}`
+  return `${name}=${name === 'info_hash' || name === 'peer_id' ? value : percentDecode(value)}`
 }
 
-const unescaped = (text: string): string =>
+const percentDecode = (text: string): string =>
   text.replace(/%([0-9a-f]{2})/gi, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)))
 
 /**
@@ -301,8 +301,8 @@ function decodeBytes(text: string, from: number, end: number, out: Uint8Array, o
     let byte = text.charCodeAt(at)
     if (byte === PERCENT) {
       if (at + 2 >= end) return -1
-      const high = HEX[text.charCodeAt(at + 1) & 0xff]!
-      const low = HEX[text.charCodeAt(at + 2) & 0xff]!
+      const high = HEX_DIGIT_VALUES[text.charCodeAt(at + 1) & 0xff]!
+      const low = HEX_DIGIT_VALUES[text.charCodeAt(at + 2) & 0xff]!
       if ((high | low) < 0) return -1
       byte = (high << 4) | low
       at += 2
@@ -359,7 +359,7 @@ function parseKey(text: string, from: number, end: number): number {
   let hash = 0x811c9dc5
   for (let at = from; at < end; at++) {
     const code = text.charCodeAt(at) & 0xff
-    const digit = HEX[code]!
+    const digit = HEX_DIGIT_VALUES[code]!
     if (digit < 0) hex = false
     value = (value << 4) | digit
     hash = Math.imul(hash ^ code, 0x01000193)

@@ -22,7 +22,7 @@ export type Counts = { readonly seeders: number; readonly leechers: number; read
 export type Intervals = { interval: number; min: number }
 
 /** Returns the part of an announce response before the peer list, with sorted keys. */
-const head = (counts: Counts, externalIp: string, { interval, min }: Intervals): string =>
+const announceResponsePrefix = (counts: Counts, externalIp: string, { interval, min }: Intervals): string =>
   `d8:completei${counts.seeders}e10:downloadedi${counts.completed}e11:external ip${externalIp}` +
   `10:incompletei${counts.leechers}e8:intervali${interval}e` +
   `${min === 0 ? '' : `12:min intervali${min}e`}5:peers`
@@ -38,7 +38,7 @@ export const compactResponse = (
   peers4: string,
   peers6: string,
 ): string =>
-  `${head(counts, externalIp, intervals)}${peers4.length}:${peers4}` +
+  `${announceResponsePrefix(counts, externalIp, intervals)}${peers4.length}:${peers4}` +
   (peers6 === '' ? 'e' : `6:peers6${peers6.length}:${peers6}e`)
 
 /**
@@ -66,7 +66,7 @@ export function dictionaryResponse(
     list += `d2:ip${ip.length}:${ip}${id === null ? '' : `7:peer id20:${id}`}4:porti${(bytes[o]! << 8) | bytes[o + 1]!}ee`
     o += 2
   }
-  return `${head(counts, externalIp, intervals)}l${list}ee`
+  return `${announceResponsePrefix(counts, externalIp, intervals)}l${list}ee`
 }
 
 /** Returns a failure response (BEP 3). `retryMinutes` sets `retry in` (BEP 31), and 0 omits that key. */

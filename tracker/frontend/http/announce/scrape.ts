@@ -7,7 +7,7 @@ import type { ScrapeQuery } from './query.ts'
 import type { Counts } from './responses.ts'
 
 /** Maximum number of torrents in a full scrape. That many take about 8 MiB and 0.1 s. */
-const MAX_FULL_SCRAPE = 100_000
+const MAX_FULL_SCRAPE_TORRENTS = 100_000
 
 function countsAt(announcer: Announcer, hashes: Int32Array, at: number): Counts {
   announcer.scrape(hashes, at)
@@ -23,7 +23,7 @@ export const countsOf = (announcer: Announcer, { count, hashes }: ScrapeQuery): 
   Array.from({ length: count }, (_, i) => countsAt(announcer, hashes, i * 5))
 
 /** Returns the counts of the requested torrents, keyed by info_hash with one character per byte. */
-export function filesOf(announcer: Announcer, scrape: ScrapeQuery): Map<string, Counts> {
+export function scrapeRequestedTorrents(announcer: Announcer, scrape: ScrapeQuery): Map<string, Counts> {
   const files = new Map<string, Counts>()
   for (const [i, counts] of countsOf(announcer, scrape).entries())
     files.set(infoHashAt(scrape.bytes, i * 5), counts)
@@ -31,8 +31,8 @@ export function filesOf(announcer: Announcer, scrape: ScrapeQuery): Map<string, 
 }
 
 /** Like `filesOf`, for every torrent. Returns null if there are more than MAX_FULL_SCRAPE. */
-export function allFiles(announcer: Announcer, store: Store): Map<string, Counts> | null {
-  if (store.torrentCount > MAX_FULL_SCRAPE) return null
+export function scrapeAllTorrents(announcer: Announcer, store: Store): Map<string, Counts> | null {
+  if (store.torrentCount > MAX_FULL_SCRAPE_TORRENTS) return null
   const { torrents } = store
   const bytes = new Uint8Array(torrents.buffer)
   const files = new Map<string, Counts>()

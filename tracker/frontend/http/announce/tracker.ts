@@ -24,7 +24,7 @@ import { type Control, STOPPING } from '../../../threads/state.ts'
 import { Authenticator } from '../../auth/authenticator.ts'
 import type { PresentedCredential } from '../../auth/presented-credential.ts'
 import { ADMITTED, AUTH_FAILURE_MESSAGES } from '../../auth/rejections.ts'
-import { type ClientAddress, classOf } from '../common/address.ts'
+import { addressClassOf, type ClientAddress } from '../common/address.ts'
 import type { HttpCounts } from '../common/counters.ts'
 import { writeRecord } from './change-record.ts'
 import type { FailureKind, RequestCodec } from './codec.ts'
@@ -40,17 +40,17 @@ import {
   scrapeResponse,
   UNAVAILABLE,
 } from './responses.ts'
-import { allFiles, countsOf, filesOf } from './scrape.ts'
+import { countsOf, scrapeAllTorrents, scrapeRequestedTorrents } from './scrape.ts'
 
 /** Minimum `interval` in a permanent failure response, in seconds. */
-const PERMANENT_FAILURE_SECONDS = 1800
+const PERMANENT_FAILURE_INTERVAL_SECONDS = 1800
 /**
  * The `interval` in an authentication failure, in seconds. It is short because this replica may not have
  * applied a new passkey yet, and so that users return soon if the operator required passkeys too early.
  */
-const AUTH_FAILURE_SECONDS = 300
+const AUTH_FAILURE_INTERVAL_SECONDS = 300
 /** The `interval` in a temporary failure response, in seconds. */
-const UNAVAILABLE_SECONDS = 60
+const UNAVAILABLE_INTERVAL_SECONDS = 60
 /** Failure message for a request from a trusted proxy that does not report the client's address. */
 const NO_FORWARDED_ADDRESS =
   'the proxy in front of this tracker did not send the client address (X-Forwarded-For)'
@@ -63,7 +63,7 @@ export const SCRAPE = 1
  * KiB.
  */
 const MAX_PEERS = 1000
-const PEERS_BYTES = MAX_PEERS * 18
+const PEER_BUFFER_BYTES = MAX_PEERS * 18
 const IPV4_AND_IPV6 = 3
 /**
  * Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing.
@@ -106,25 +106,25 @@ export class HttpTracker {
   private readonly options: HttpTrackerOptions
   private readonly announcer: Announcer
   private readonly authenticator: Authenticator
-  private readonly refreshes: WordRing
+  private readonly refreshRing: WordRing
   private readonly rateLimiter: RateLimiter | null
   private readonly talkers: TopTalkers | null
   readonly pending: PendingChanges<PendingHttpChange>
   private readonly query = new AnnounceQuery()
   private readonly scrape = new ScrapeQuery()
   /** Change record of the current request. It is copied to the ring only if the request changes state. */
-  private readonly record = new Int32Array(new SharedArrayBuffer(RECORD_WORDS * 4))
-  private readonly peers16 = new Uint16Array(PEERS_BYTES / 2)
+  private readonly changeRecord = new Int32Array(new SharedArrayBuffer(RECORD_WORDS * 4))
+  private readonly peers16 = new Uint16Array(PEER_BUFFER_BYTES / 2)
   private readonly peers = Buffer.from(this.peers16.buffer)
-  private readonly handles = new Int32Array(MAX_PEERS)
-  private readonly id = new Int32Array(5)
-  private readonly idBytes = Buffer.from(this.id.buffer)
+  private readonly selectedPeerHandles = new Int32Array(MAX_PEERS)
+  private readonly peerIdWords = new Int32Array(5)
+  private readonly peerIdBytes = Buffer.from(this.peerIdWords.buffer)
   private settings: Settings
   /** Codec of the current request, or null for a BEP 3 query. */
   private codec: RequestCodec | null = null
   private stopping = false
   private waiting: WaitingRequest[] = []
-  private retries: number[] = []
+  private sequencesToRetry: number[] = []
   private readonly jitter: IntervalJitter
   private readonly denied: DeniedNetworks
 
@@ -132,7 +132,7 @@ export class HttpTracker {
     this.options = options
     this.announcer = new Announcer(options.store, options.seed)
     this.authenticator = new Authenticator(options.store)
-    this.refreshes = new WordRing(options.producer.refreshes)
+    this.refreshRing = new WordRing(options.producer.refreshes)
     this.pending = new PendingChanges<PendingHttpChange>(options.producer)
     this.jitter = new IntervalJitter(options.seed)
     this.denied = options.denied
@@ -142,7 +142,7 @@ export class HttpTracker {
   }
 
   /** Number of requests that wait for a leader. */
-  get waitingNow(): number {
+  get waitingRequestCount(): number {
     return this.waiting.length
   }
 
@@ -164,14 +164,14 @@ export class HttpTracker {
     this.codec = responder.codec
     if (kind === ANNOUNCE) counts.announces++
     else counts.scrapes++
-    if (this.stopping || control.state === STOPPING) return this.unavailable('tracker is stopping')
+    if (this.stopping || control.state === STOPPING) return this.respondUnavailable('tracker is stopping')
     if (control.canServeReads(nowMs))
       return kind === ANNOUNCE
         ? this.announce(text, from, end, client, responder, nowMs)
         : this.respondToScrape(text, from, end)
     if (this.waiting.length >= this.options.maxWaiting) {
       counts.waitingFull++
-      return this.unavailable('tracker has no leader now')
+      return this.respondUnavailable('tracker has no leader now')
     }
     counts.waited++
     this.waiting.push({ kind, query: text.slice(from, end), client, responder, sinceMs: nowMs })
@@ -186,47 +186,47 @@ export class HttpTracker {
     responder: Responder,
     nowMs: number,
   ): boolean {
-    const { query, record, announcer, options } = this
+    const { query, changeRecord, announcer, options } = this
     const queryError = this.codec === null ? query.parse(text, from, end) : this.codec.readAnnounce(query)
     if (queryError) return this.failInvalidQuery(queryError)
     if (this.authenticator.mode !== PASSKEYS_OFF && this.rejectsCredential(query.credential, query.hash, 1))
       return true
     if (peer === null) {
       options.counts.refusedForwarded++
-      return this.failure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
+      return this.respondWithFailure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
     }
     const denied = this.denied.denies(peer.v6, peer.words)
     this.talkers?.recordAnnounce(peer.v6, peer.words, query.hash, this.actionOf(peer, denied))
     if (denied) {
       options.counts.deniedNetwork++
-      return this.failure('your network is denied here', 60, 'forbidden')
+      return this.respondWithFailure('your network is denied here', 60, 'forbidden')
     }
     // All settings are zero until the bootstrap record is applied. After that, `sweep` refreshes them every
     // 50 ms.
     if (this.settings.numwantMax === 0) this.settings = options.store.settings
     const settings = this.settings
-    const kind = classOf(peer)
+    const kind = addressClassOf(peer)
     if (kind !== PUBLIC) options.counts.privateAnnounces++
     if (kind === BOGON || (kind === PRIVATE && settings.allowPrivate === 'off')) {
       options.counts.refusedAddress++
-      return this.failure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
+      return this.respondWithFailure(addressRejectionMessage(kind, peer.v6, [...peer.words]), 60, 'forbidden')
     }
     const passkeyNumber = this.authenticator.mode === PASSKEYS_OFF ? 0 : this.authenticator.credentialNumber
-    writeRecord(record, query, peer, passkeyNumber, options.store.buffers.limits.details)
+    writeRecord(changeRecord, query, peer, passkeyNumber, options.store.buffers.limits.details)
     const requested = query.numwant < 0 ? settings.numwantDefault : query.numwant
     const numwant = Math.min(requested, settings.numwantMax, MAX_PEERS)
-    const handles = query.compact ? null : this.handles
-    const decision = announcer.announce(record, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles)
+    const handles = query.compact ? null : this.selectedPeerHandles
+    const decision = announcer.announce(changeRecord, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles)
     if (decision === DENIED) {
       options.counts.refusedAccess++
-      return this.failure('info_hash not allowed', 60, 'forbidden')
+      return this.respondWithFailure('info_hash not allowed', 60, 'forbidden')
     }
     if (decision === CHANGE || decision === BUSY) {
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (query.port === 0) options.counts.portZero++
       else if (this.mayChange(peer, nowMs)) return this.awaitCommit(peer, responder, numwant, nowMs)
-      if (!announcer.buildResponse(record, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles))
-        return this.unavailable('tracker is busy')
+      if (!announcer.buildResponse(changeRecord, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles))
+        return this.respondUnavailable('tracker is busy')
     }
     if (decision === REFRESH) this.queueRefresh(announcer.refreshWord)
     // A rate-limited client gets a short interval, so that it retries soon.
@@ -264,14 +264,14 @@ export class HttpTracker {
   private rejectIfUnauthorized(cause: number): boolean {
     if (cause === ADMITTED) return false
     this.options.counts.refusedPasskey++
-    return this.failure(AUTH_FAILURE_MESSAGES[cause]!, 60, 'unauthenticated')
+    return this.respondWithFailure(AUTH_FAILURE_MESSAGES[cause]!, 60, 'unauthenticated')
   }
 
   private awaitCommit(client: ClientAddress, responder: Responder, numwant: number, nowMs: number): boolean {
     const { options, query } = this
     if (options.control.diskFull) {
       options.counts.refusedFullDisk++
-      return this.unavailable('tracker cannot store this now, try again')
+      return this.respondUnavailable('tracker cannot store this now, try again')
     }
     const change: PendingHttpChange = {
       responder,
@@ -283,21 +283,21 @@ export class HttpTracker {
       timedOut: false,
       attempts: 0,
     }
-    if (!this.pending.add(this.record, change)) {
+    if (!this.pending.add(this.changeRecord, change)) {
       options.counts.pendingFull++
-      return this.unavailable('tracker is busy')
+      return this.respondUnavailable('tracker is busy')
     }
     options.counts.pending++
     return false
   }
 
   private queueRefresh(word: number): void {
-    if (this.refreshes.freeWords(1) < 1) {
+    if (this.refreshRing.freeWords(1) < 1) {
       this.options.counts.refreshesDropped++
       return
     }
-    this.refreshes.push(word)
-    this.refreshes.publish()
+    this.refreshRing.push(word)
+    this.refreshRing.publish()
   }
 
   private respondToAnnounce(
@@ -343,7 +343,9 @@ export class HttpTracker {
     const ids: (string | null)[] = []
     for (let i = 0; i < count; i++)
       ids.push(
-        this.announcer.peerId(this.handles[i]!, this.id) ? this.idBytes.toString('latin1', 0, 20) : null,
+        this.announcer.peerId(this.selectedPeerHandles[i]!, this.peerIdWords)
+          ? this.peerIdBytes.toString('latin1', 0, 20)
+          : null,
       )
     return ids
   }
@@ -363,11 +365,15 @@ export class HttpTracker {
       this.codec.onScraped(countsOf(this.announcer, scrape))
       return true
     }
-    if (!all) return this.respondWithCounts(filesOf(this.announcer, scrape))
-    const files = allFiles(this.announcer, options.store)
+    if (!all) return this.respondWithCounts(scrapeRequestedTorrents(this.announcer, scrape))
+    const files = scrapeAllTorrents(this.announcer, options.store)
     if (files !== null) return this.respondWithCounts(files)
     options.counts.refusedQuery++
-    return this.failure('too many torrents for a full scrape: specify each info_hash', 0, 'invalid')
+    return this.respondWithFailure(
+      'too many torrents for a full scrape: specify each info_hash',
+      0,
+      'invalid',
+    )
   }
 
   private respondWithCounts(files: Map<string, Counts>): boolean {
@@ -384,8 +390,8 @@ export class HttpTracker {
 
   /** Responds to every pending change whose outcome has arrived. */
   drain(): void {
-    const retries = this.retries
-    this.retries = []
+    const retries = this.sequencesToRetry
+    this.sequencesToRetry = []
     for (const sequence of retries) this.onOutcome(sequence, APPLIED)
     this.pending.drain(this.onOutcome)
   }
@@ -404,10 +410,10 @@ export class HttpTracker {
       if (!this.respondAfterCommit(sequence, change)) return
     } else if (outcome === REFUSED) {
       options.counts.refusedFullDisk++
-      this.unavailable('tracker cannot store this now, try again')
+      this.respondUnavailable('tracker cannot store this now, try again')
     } else {
       options.counts.pendingUnknown++
-      this.unavailable('tracker could not store this in time', 'unknown')
+      this.respondUnavailable('tracker could not store this in time', 'unknown')
     }
     pending.release(sequence)
     change.responder.respond(this.status, this.body)
@@ -419,11 +425,11 @@ export class HttpTracker {
    */
   private respondAfterCommit(sequence: number, change: PendingHttpChange): boolean {
     const { changes } = this.pending
-    const handles = change.compact ? null : this.handles
+    const handles = change.compact ? null : this.selectedPeerHandles
     const at = changes.at(sequence)
     if (this.announcer.isDenied(changes.words, at)) {
       this.options.counts.refusedAccess++
-      this.failure('info_hash not allowed', 60, 'forbidden')
+      this.respondWithFailure('info_hash not allowed', 60, 'forbidden')
     } else if (
       this.announcer.buildResponse(changes.words, at, change.numwant, IPV4_AND_IPV6, this.peers16, 0, handles)
     ) {
@@ -434,15 +440,15 @@ export class HttpTracker {
       if (!this.rejectIfUnauthorized(cause))
         this.respondToAnnounce(change.client, change.compact, change.peerIds)
     } else if (++change.attempts < MAX_RESPONSE_ATTEMPTS) {
-      this.retries.push(sequence)
+      this.sequencesToRetry.push(sequence)
       return false
-    } else this.unavailable('tracker is busy')
+    } else this.respondUnavailable('tracker is busy')
     return true
   }
 
   /** True if some responses must be retried in the next iteration. */
   get hasRetries(): boolean {
-    return this.retries.length > 0
+    return this.sequencesToRetry.length > 0
   }
 
   /**
@@ -479,14 +485,14 @@ export class HttpTracker {
       counts.waitingTimedOut++
       if (responder.disconnected) continue
       this.codec = responder.codec
-      this.unavailable('tracker has no leader now')
+      this.respondUnavailable('tracker has no leader now')
       responder.respond(this.status, this.body)
     }
     this.pending.abandonTimedOut(nowMs, requestTimeoutMs, ({ responder }) => {
       counts.pendingTimedOut++
       if (responder.disconnected) return
       this.codec = responder.codec
-      this.unavailable('tracker could not store this in time', 'unknown')
+      this.respondUnavailable('tracker could not store this in time', 'unknown')
       responder.respond(this.status, this.body)
     })
   }
@@ -495,32 +501,39 @@ export class HttpTracker {
   failWrongPath(): void {
     this.codec = null
     this.options.counts.refusedQuery++
-    this.failure('there is no tracker at this path: the announce URL ends in /announce', 0, 'invalid')
+    this.respondWithFailure(
+      'there is no tracker at this path: the announce URL ends in /announce',
+      0,
+      'invalid',
+    )
   }
 
   /** Sets the failure response for a WebSocket whose client address the trusted proxy did not report. */
   failNoClientAddress(): void {
     this.codec = null
     this.options.counts.refusedForwarded++
-    this.failure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
+    this.respondWithFailure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
   }
 
   /** Sets the failure response for an address that is over its connection limit. */
   failOverIpLimit(): void {
     this.codec = null
-    this.unavailable('too many connections from your address')
+    this.respondUnavailable('too many connections from your address')
   }
 
   private failInvalidQuery({ message }: QueryError): boolean {
     this.options.counts.refusedQuery++
-    return this.failure(message, 0, 'invalid')
+    return this.respondWithFailure(message, 0, 'invalid')
   }
 
   /** Sets a permanent failure response. Its long interval keeps well-behaved clients from retrying soon. */
-  private failure(reason: string, retryMinutes: number, cause: FailureKind): boolean {
+  private respondWithFailure(reason: string, retryMinutes: number, cause: FailureKind): boolean {
     this.codec?.onFailed(cause, reason)
-    const permanentSeconds = Math.max(this.options.control.intervalSeconds, PERMANENT_FAILURE_SECONDS)
-    const seconds = cause === 'unauthenticated' ? AUTH_FAILURE_SECONDS : permanentSeconds
+    const permanentSeconds = Math.max(
+      this.options.control.intervalSeconds,
+      PERMANENT_FAILURE_INTERVAL_SECONDS,
+    )
+    const seconds = cause === 'unauthenticated' ? AUTH_FAILURE_INTERVAL_SECONDS : permanentSeconds
     this.status = OK
     this.body = failureResponse(reason, seconds, retryMinutes)
     return true
@@ -529,10 +542,10 @@ export class HttpTracker {
   /**
    * Sets a temporary failure response. Clients retry soonest after an HTTP error (docs/reference/http.md).
    */
-  private unavailable(reason: string, cause: FailureKind = 'unavailable'): boolean {
+  private respondUnavailable(reason: string, cause: FailureKind = 'unavailable'): boolean {
     this.codec?.onFailed(cause, reason)
     this.status = UNAVAILABLE
-    this.body = failureResponse(reason, UNAVAILABLE_SECONDS, 1)
+    this.body = failureResponse(reason, UNAVAILABLE_INTERVAL_SECONDS, 1)
     return true
   }
 }

@@ -11,7 +11,7 @@ const hex = (client: ClientAddress | null) =>
         .toString('hex')
         .slice(0, client.v6 ? 32 : 8)
 
-const addresses: readonly (readonly [string, string | null])[] = [
+const addressCases: readonly (readonly [string, string | null])[] = [
   ['127.0.0.1', '7f000001'],
   ['::ffff:10.1.2.3', '0a010203'],
   ['::ffff:a01:203', '0a010203'],
@@ -22,7 +22,7 @@ const addresses: readonly (readonly [string, string | null])[] = [
   ['', null],
   ['localhost', null],
 ]
-for (const [text, expected] of addresses)
+for (const [text, expected] of addressCases)
   test(`parses or rejects the address ${text || '(empty)'}`, () => {
     assert.equal(hex(parseAddress(text)), expected)
   })
@@ -50,7 +50,7 @@ test('matches IPv4 and IPv6 networks, single addresses and IPv4-mapped addresses
   assert(!new TrustedNetworks([]).has('10.1.2.3'))
 })
 
-const chains: readonly (readonly [string, string, string | null])[] = [
+const forwardedForCases: readonly (readonly [string, string, string | null])[] = [
   ['one client', '198.51.100.4', 'c6336404'],
   ['addresses that the client claims are ignored', '1.1.1.1, 198.51.100.4', 'c6336404'],
   ['trusted hops are skipped', '1.1.1.1, 198.51.100.4, 10.9.9.9, 2001:db8:1::5', 'c6336404'],
@@ -65,7 +65,7 @@ const chains: readonly (readonly [string, string, string | null])[] = [
   ['no address before a trusted hop', 'unknown, 10.1.1.1', null],
   ['nothing', '', null],
 ]
-for (const [name, header, expected] of chains)
+for (const [name, header, expected] of forwardedForCases)
   test(`X-Forwarded-For: ${name}`, () => {
     assert.equal(hex(networks.client(header)), expected)
   })

@@ -106,5 +106,5 @@ function bareAddress(hop: string): string {
 }
 
 /** Returns the address class: PUBLIC, PRIVATE or BOGON. */
-export const classOf = ({ v6, words }: ClientAddress): number =>
+export const addressClassOf = ({ v6, words }: ClientAddress): number =>
   v6 ? addressClass6(words[0]!, words[1]!, words[2]!, words[3]!) : addressClass4(words[0]!)

@@ -5,17 +5,17 @@
 import type { ClientAddress } from './address.ts'
 
 /** Work budget of one iteration over all connections. It takes about 10 ms. */
-const ITERATION_UNITS = 1024
+const WORK_UNITS_PER_ITERATION = 1024
 /** Work budget of one address per iteration. */
-const ADDRESS_UNITS = 256
+const WORK_UNITS_PER_ADDRESS = 256
 /** Work budget of one connection per iteration. */
-export const CONNECTION_UNITS = 64
+export const CONNECTION_WORK_UNITS = 64
 /** Cost of rendering a page, where an announce costs 1. */
-export const PAGE_UNITS = 16
+export const PAGE_WORK_UNITS = 16
 /** Cost of a request that does not take the fast path. */
-export const SLOW_PATH_UNITS = 8
+export const SLOW_PATH_WORK_UNITS = 8
 /** Cost of a WebSocket message. */
-export const MESSAGE_UNITS = 4
+export const MESSAGE_WORK_UNITS = 4
 
 /**
  * Returns the cost of a request and its response from their sizes, so that a large scrape costs more than one
@@ -31,7 +31,7 @@ export class AddressQuota {
   /** Maximum number of open connections. */
   readonly maxConnections: number
   private readonly units: number
-  private used = 0
+  private usedUnits = 0
   private iteration = -1
 
   constructor(maxConnections: number, units: number) {
@@ -43,13 +43,13 @@ export class AddressQuota {
   unitsLeft(iteration: number): number {
     if (this.iteration !== iteration) {
       this.iteration = iteration
-      this.used = 0
+      this.usedUnits = 0
     }
-    return this.units - this.used
+    return this.units - this.usedUnits
   }
 
   charge(units: number): void {
-    this.used += units
+    this.usedUnits += units
   }
 }
 
@@ -68,26 +68,26 @@ export type Schedulable = { runTimeSlice(): void }
 
 export class IterationBudget {
   private iteration = 0
-  private used = 0
+  private usedUnits = 0
 
   /** Starts a new iteration. */
   next(): void {
     this.iteration = (this.iteration + 1) | 0
-    this.used = 0
+    this.usedUnits = 0
   }
 
   /** True if the iteration's total budget is not used up. */
   get hasRoom(): boolean {
-    return this.used < ITERATION_UNITS
+    return this.usedUnits < WORK_UNITS_PER_ITERATION
   }
 
   /** True if neither the total budget nor the address's budget is used up. */
   hasRoomFor(quota: AddressQuota): boolean {
-    return this.used < ITERATION_UNITS && quota.unitsLeft(this.iteration) > 0
+    return this.usedUnits < WORK_UNITS_PER_ITERATION && quota.unitsLeft(this.iteration) > 0
   }
 
   charge(quota: AddressQuota, units: number): void {
-    this.used += units
+    this.usedUnits += units
     quota.charge(units)
   }
 }
@@ -96,7 +96,7 @@ export class AddressQuotas {
   private readonly quotas = new Map<string, AddressQuota>()
   private readonly maxConnections: number
   /** The quota shared by trusted proxies. It is unlimited, because a proxy represents many clients. */
-  private readonly proxies = new AddressQuota(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
+  private readonly proxyQuota = new AddressQuota(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
 
   /** The argument is the connection limit of one address. */
   constructor(maxConnections: number) {
@@ -108,16 +108,19 @@ export class AddressQuotas {
    * `release`.
    */
   get(client: ClientAddress, trusted: boolean): AddressQuota {
-    if (trusted) return this.proxies
-    return this.quotas.get(addressKeyOf(client)) ?? new AddressQuota(this.maxConnections, ADDRESS_UNITS)
+    if (trusted) return this.proxyQuota
+    return (
+      this.quotas.get(addressKeyOf(client)) ?? new AddressQuota(this.maxConnections, WORK_UNITS_PER_ADDRESS)
+    )
   }
 
   acquire(quota: AddressQuota, client: ClientAddress): void {
-    if (quota.openConnections++ === 0 && quota !== this.proxies) this.quotas.set(addressKeyOf(client), quota)
+    if (quota.openConnections++ === 0 && quota !== this.proxyQuota)
+      this.quotas.set(addressKeyOf(client), quota)
   }
 
   release(quota: AddressQuota, client: ClientAddress): void {
-    if (--quota.openConnections === 0 && quota !== this.proxies) this.quotas.delete(addressKeyOf(client))
+    if (--quota.openConnections === 0 && quota !== this.proxyQuota) this.quotas.delete(addressKeyOf(client))
   }
 }
 

@@ -14,14 +14,14 @@ const probes = {
   ready: { ok: true, reason: 'serving' } as Probe,
 }
 
-async function health(t: TestContext): Promise<number> {
+async function startTestHealthServer(t: TestContext): Promise<number> {
   const started = await startHealth({ hosts: ['127.0.0.1'], port: 0 }, () => probes)
   t.after(() => started.close())
   return started.port
 }
 
 test('reports the current status, with the reason for a failure', async (t) => {
-  const port = await health(t)
+  const port = await startTestHealthServer(t)
   const text = async (path: string, method = 'GET') => {
     const { status, body } = await get(port, path, { method })
     return `${status} ${body}`
@@ -38,7 +38,7 @@ test('reports the current status, with the reason for a failure', async (t) => {
 })
 
 test('responds to a probe that has closed its sending side', async (t) => {
-  const socket = connect({ port: await health(t), host: '127.0.0.1', allowHalfOpen: true })
+  const socket = connect({ port: await startTestHealthServer(t), host: '127.0.0.1', allowHalfOpen: true })
   socket.end('GET /livez HTTP/1.0\r\n\r\n')
   const [response] = (await once(socket, 'data')) as [Buffer]
   assert.match(response.toString(), /^HTTP\/1\.1 200 [\s\S]*ok\n$/)
@@ -46,7 +46,7 @@ test('responds to a probe that has closed its sending side', async (t) => {
 })
 
 test('responds while the main thread is blocked', async (t) => {
-  const port = await health(t)
+  const port = await startTestHealthServer(t)
   assert.equal((await get(port, '/livez')).status, 200)
   const done = new Int32Array(new SharedArrayBuffer(4))
   const client = new Worker(
@@ -64,7 +64,7 @@ test('responds while the main thread is blocked', async (t) => {
 })
 
 test('idle connections cannot lock out a probe', async (t) => {
-  const port = await health(t)
+  const port = await startTestHealthServer(t)
   const idle: Socket[] = []
   for (let n = 0; n < 600; n++) {
     const socket = connect(port, '127.0.0.1')

@@ -27,7 +27,7 @@ export type Health = {
 }
 
 /** Heap limits in MiB. They are small because the thread serves only a few requests per minute. */
-const HEAP = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
+const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
 
 /**
  * Starts the health thread. `probes` is called for each probe and once per second. Rejects with an
@@ -37,7 +37,7 @@ export async function startHealth(options: HealthOptions, probes: () => Probes):
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
     workerData: options,
     name: 'health',
-    resourceLimits: HEAP,
+    resourceLimits: WORKER_HEAP_LIMITS,
   })
   let closing = false
   const ended = new Promise<Error>((resolve) => {

@@ -20,22 +20,22 @@ const POLL_INTERVAL_MS = 1000
  * Readiness fails if the main thread has not replied for this long, because it cannot be serving HTTP. In
  * milliseconds.
  */
-const NOT_READY_MS = 10_000
+const NOT_READY_AFTER_MS = 10_000
 /** Liveness fails if the main thread has not replied for this long, in milliseconds. */
-const NOT_LIVE_MS = 30_000
+const NOT_LIVE_AFTER_MS = 30_000
 /** Timeout for idle connections and for receiving a request, in milliseconds. */
-const CONNECTION_MS = 2000
+const CONNECTION_TIMEOUT_MS = 2000
 const MAX_CONNECTIONS = 256
 
 const { hosts, port } = workerData as HealthOptions
 let lastStatus: Probes = { live: { ok: true, reason: 'alive' }, ready: { ok: false, reason: 'starting' } }
 /** Time at which the outstanding status request was sent, or 0 if there is none. */
-let requestedMs = 0
-let waiting: (() => void)[] = []
+let statusRequestedAtMs = 0
+let statusWaiters: (() => void)[] = []
 
 function requestStatus(): void {
-  if (requestedMs !== 0) return
-  requestedMs = monotonicMs()
+  if (statusRequestedAtMs !== 0) return
+  statusRequestedAtMs = monotonicMs()
   post({ kind: 'statusRequest' })
 }
 
@@ -45,28 +45,28 @@ function post(message: HealthMessage): void {
 
 parentPort!.on('message', (probes: Probes) => {
   lastStatus = probes
-  requestedMs = 0
-  for (const callback of waiting.splice(0)) callback()
+  statusRequestedAtMs = 0
+  for (const callback of statusWaiters.splice(0)) callback()
 })
 
 /** Requests the status and resolves when the main thread replies or the wait times out. */
 const refreshStatus = (): Promise<void> =>
   new Promise((resolve) => {
     const timer = setTimeout(() => {
-      waiting = waiting.filter((callback) => callback !== done)
+      statusWaiters = statusWaiters.filter((callback) => callback !== done)
       resolve()
     }, STATUS_WAIT_MS)
     const done = (): void => {
       clearTimeout(timer)
       resolve()
     }
-    waiting.push(done)
+    statusWaiters.push(done)
     requestStatus()
   })
 
 function probeResult(path: string): Probe {
-  const unresponsiveMs = requestedMs === 0 ? 0 : monotonicMs() - requestedMs
-  if (unresponsiveMs < (path === '/livez' ? NOT_LIVE_MS : NOT_READY_MS))
+  const unresponsiveMs = statusRequestedAtMs === 0 ? 0 : monotonicMs() - statusRequestedAtMs
+  if (unresponsiveMs < (path === '/livez' ? NOT_LIVE_AFTER_MS : NOT_READY_AFTER_MS))
     return path === '/livez' ? lastStatus.live : lastStatus.ready
   return { ok: false, reason: `the main thread has not responded for ${Math.round(unresponsiveMs / 1000)} s` }
 }
@@ -94,9 +94,9 @@ const servers: Server[] = []
 /** Open connections, oldest first. */
 const sockets = new Set<Socket>()
 
-function connected(socket: Socket): void {
+function onConnection(socket: Socket): void {
   sockets.add(socket)
-  socket.setTimeout(CONNECTION_MS, () => socket.destroy())
+  socket.setTimeout(CONNECTION_TIMEOUT_MS, () => socket.destroy())
   socket.once('close', () => sockets.delete(socket))
   if (sockets.size <= MAX_CONNECTIONS) return
   const [oldest] = sockets
@@ -107,10 +107,14 @@ async function listen(): Promise<void> {
   let bound = port
   for (const host of hosts) {
     const server = createServer(
-      { headersTimeout: CONNECTION_MS, requestTimeout: CONNECTION_MS, connectionsCheckingInterval: 500 },
+      {
+        headersTimeout: CONNECTION_TIMEOUT_MS,
+        requestTimeout: CONNECTION_TIMEOUT_MS,
+        connectionsCheckingInterval: 500,
+      },
       (request, response) => void handleRequest(request, response),
     )
-    server.on('connection', connected)
+    server.on('connection', onConnection)
     // Respond even if the client has closed its sending side.
     Object.assign(server, { httpAllowHalfOpen: true })
     try {

@@ -5,7 +5,7 @@ import { createHash } from 'node:crypto'
 import { test } from 'node:test'
 import { announce, get, setUp } from '../client.case.ts'
 
-const BROWSER = 'text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8'
+const BROWSER_ACCEPT = 'text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8'
 const stats = {
   passkeys: 'off',
   name: '<r0>',
@@ -21,7 +21,7 @@ const stats = {
 }
 let ready = { ok: true, reason: 'serving' }
 const { port } = await setUp(null, { stats: () => stats, ready: () => ready })
-const page = async (path: string, accept = BROWSER) => {
+const page = async (path: string, accept = BROWSER_ACCEPT) => {
   const { status, headers, body } = await get(port, path, {
     headers: { Accept: accept, Host: 't.example:8168' },
   })

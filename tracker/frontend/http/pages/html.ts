@@ -53,7 +53,7 @@ const sha256 = (text: string): string => `'sha256-${createHash('sha256').update(
  * Content-Security-Policy of the pages. It allows only the inline style, the inline script and same-origin
  * requests.
  */
-export const PAGE_POLICY = [
+export const CONTENT_SECURITY_POLICY = [
   `default-src 'none'; style-src ${sha256(STYLE)}; script-src ${sha256(SCRIPT)}; connect-src 'self'`,
   "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
 ].join('; ')
@@ -73,7 +73,7 @@ ${body}
 `
 
 /** Renders the readiness banner. */
-const state = ({ ok, reason, note = '' }: Probe): string =>
+const readinessHtml = ({ ok, reason, note = '' }: Probe): string =>
   `<p class="state${ok ? '' : ' bad'}"><b>${ok ? 'Ready' : 'Not ready'}</b>` +
   `<span>${escapeHtml(ok ? note : reason)}</span></p>`
 
@@ -89,7 +89,7 @@ export function announceUrls(host: string, udpPort: number, secure: boolean): re
   return [...udp, `http${s}://${safe}/announce`, `ws${s}://${safe}/announce`]
 }
 
-const ORDERS = [
+const SORT_OPTIONS = [
   ['ORDER_UNSPECIFIED', 'Largest'],
   ['seeders', 'Most seeders'],
   ['seeders reverse', 'Fewest seeders'],
@@ -103,7 +103,7 @@ const ORDERS = [
  * The swarm list, which the script reveals. The token input is not a password field, because browsers would
  * offer to save it.
  */
-const SWARMS = `<section id="swarms" aria-labelledby="swarms-title" hidden>
+const SWARMS_SECTION_HTML = `<section id="swarms" aria-labelledby="swarms-title" hidden>
 <h2 id="swarms-title">Swarms</h2>
 <form id="key">
 <label>Token <input id="token" autocomplete="off" autocapitalize="off" spellcheck="false" required
@@ -114,7 +114,7 @@ const SWARMS = `<section id="swarms" aria-labelledby="swarms-title" hidden>
 <div id="list" hidden>
 <div class="bar" role="search">
 <label>Name or info-hash <input id="filter" type="search" maxlength="60" autocomplete="off" spellcheck="false"></label>
-<label>Order <select id="order">${ORDERS.map(([value, name]) => `<option value="${value}">${name}</option>`).join('')}</select></label>
+<label>Order <select id="order">${SORT_OPTIONS.map(([value, name]) => `<option value="${value}">${name}</option>`).join('')}</select></label>
 <button id="forget" type="button">Forget token</button>
 </div>
 <p id="status" role="status" tabindex="-1"></p>
@@ -154,17 +154,17 @@ export function startPage(urls: readonly string[], version: string, ready: Probe
     'Skep: a BitTorrent tracker',
     `<h1>Skep</h1>
 <p>This is a BitTorrent tracker. It helps peers find each other and hosts no files.</p>
-${state(ready)}
+${readinessHtml(ready)}
 <h2>Announce URLs</h2>
 ${stats.passkeys === 'required' ? PRIVATE_TRACKER_NOTICE : publicUrlsHtml(urls)}
-${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${list(rows.map((key) => [key, stats[key]]))}`}
-${SWARMS}
-${footer(version)}
+${rows.length === 0 ? '' : `<h2>Current activity</h2>\n${listHtml(rows.map((key) => [key, stats[key]]))}`}
+${SWARMS_SECTION_HTML}
+${footerHtml(version)}
 <script>${SCRIPT}</script>`,
   )
 }
 
-const TITLES: { readonly [group: string]: string } = {
+const GROUP_TITLES: { readonly [group: string]: string } = {
   capacity: 'Swarm table capacity',
   log: 'Log',
   events: 'Swarm table events since bootstrap',
@@ -181,45 +181,47 @@ export function statsPage(version: string, ready: Probe, stats: Stats): string {
     if (key === 'warnings') continue
     if (typeof value !== 'object' || value === null) plain.push([key, value])
     else
-      groups.push(`<h2>${escapeHtml(TITLES[key] ?? humanizeKey(key))}</h2>\n${list(Object.entries(value))}`)
+      groups.push(
+        `<h2>${escapeHtml(GROUP_TITLES[key] ?? humanizeKey(key))}</h2>\n${listHtml(Object.entries(value))}`,
+      )
   }
   const { warnings } = stats
   const warningList = Array.isArray(warnings) && warnings.length > 0 ? warnings : []
   return page(
     'Skep: statistics',
     `<h1>Statistics</h1>
-${state(ready)}
+${readinessHtml(ready)}
 ${warningList.length === 0 ? '' : `<h2>Warnings</h2>\n<ul>${warningList.map((w) => `<li>${escapeHtml(String(w))}</li>`).join('')}</ul>`}
 <h2>Replica</h2>
-${list(plain)}
+${listHtml(plain)}
 ${groups.join('\n')}
-${footer(version)}`,
+${footerHtml(version)}`,
   )
 }
 
-const footer = (version: string): string =>
+const footerHtml = (version: string): string =>
   `<nav><a href="/">Start</a> <a href="/app">Cluster</a> <a href="/stats">Statistics</a> <a href="/metrics">Metrics</a></nav>
 <p><small>Skep ${escapeHtml(version)}. /stats is also available as JSON.</small></p>`
 
-const list = (rows: readonly (readonly [string, unknown])[]): string =>
-  `<dl>\n${rows.map(([key, value]) => `<div><dt>${escapeHtml(label(key))}</dt><dd>${formatValue(key, value)}</dd></div>`).join('\n')}\n</dl>`
+const listHtml = (rows: readonly (readonly [string, unknown])[]): string =>
+  `<dl>\n${rows.map(([key, value]) => `<div><dt>${escapeHtml(statLabel(key))}</dt><dd>${formatValue(key, value)}</dd></div>`).join('\n')}\n</dl>`
 
 /** Converts a key to words, for example `responsesPerSecond` to "responses per second". */
 const humanizeKey = (key: string): string =>
   key.replace(/_/g, ' ').replace(/[a-z0-9][A-Z]/g, (c) => `${c[0]} ${c[1]!.toLowerCase()}`)
 
-const label = (key: string): string =>
+const statLabel = (key: string): string =>
   key === 'id' ? 'ID' : humanizeKey(key.replace(/Seconds$/, '').replace(/Now$/, ' now'))
 
 function formatValue(key: string, value: unknown): string {
   if (typeof value === 'boolean') return value ? 'yes' : 'no'
   if (typeof value !== 'number') return escapeHtml(String(value))
-  if (/Seconds$/.test(key)) return duration(value)
-  if (/bytes/i.test(key) && value >= 1024) return `${binary(value)}`
+  if (/Seconds$/.test(key)) return formatDuration(value)
+  if (/bytes/i.test(key) && value >= 1024) return `${formatBinarySize(value)}`
   return value.toLocaleString('en')
 }
 
-function duration(seconds: number): string {
+function formatDuration(seconds: number): string {
   const parts: [number, string][] = [
     [Math.floor(seconds / 86_400), 'd'],
     [Math.floor(seconds / 3600) % 24, 'h'],
@@ -232,7 +234,7 @@ function duration(seconds: number): string {
   return two.map(([n, unit]) => `${n} ${unit}`).join(' ')
 }
 
-function binary(bytes: number): string {
+function formatBinarySize(bytes: number): string {
   const power = Math.min(4, Math.floor(Math.log2(bytes) / 10))
   return `${(bytes / 1024 ** power).toFixed(1)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][power]}`
 }

@@ -3,7 +3,7 @@
 
 import { headerValue, type RequestHead } from '../common/messages.ts'
 import type { Probe } from '../health/health.ts'
-import { announceUrls, PAGE_POLICY, type Stats, startPage, statsPage } from './html.ts'
+import { announceUrls, CONTENT_SECURITY_POLICY, type Stats, startPage, statsPage } from './html.ts'
 
 export type PageSources = {
   readonly version: string
@@ -32,19 +32,23 @@ export type Page = {
 }
 
 /** Default header fields of every page. */
-export const PAGE_FIELDS: { readonly [name: string]: string } = {
+export const PAGE_HEADERS: { readonly [name: string]: string } = {
   'Cache-Control': 'no-store',
   Vary: 'Accept',
   'X-Content-Type-Options': 'nosniff',
   'Referrer-Policy': 'no-referrer',
-  'Content-Security-Policy': PAGE_POLICY,
+  'Content-Security-Policy': CONTENT_SECURITY_POLICY,
 }
 
-const TEXT = 'text/plain; charset=utf-8'
-export const textPage = (status: number, body: string): Page => ({ status, type: TEXT, body: `${body}\n` })
-const probe = ({ ok, reason, note = '' }: Probe): Page =>
+const TEXT_CONTENT_TYPE = 'text/plain; charset=utf-8'
+export const textPage = (status: number, body: string): Page => ({
+  status,
+  type: TEXT_CONTENT_TYPE,
+  body: `${body}\n`,
+})
+const probePage = ({ ok, reason, note = '' }: Probe): Page =>
   textPage(ok ? 200 : 503, ok ? `ok${note && `\n${note}`}` : reason)
-const html = (body: string): Page => ({ status: 200, type: 'text/html; charset=utf-8', body })
+const htmlPage = (body: string): Page => ({ status: 200, type: 'text/html; charset=utf-8', body })
 /** True if the Accept header lists text/html explicitly, as browsers do and API clients do not. */
 const acceptsHtml = (accept: string): boolean =>
   /(^|[\s,])text\/html\s*(,|;(?!\s*q=0(\.0*)?\s*(,|$))|$)/i.test(accept)
@@ -62,11 +66,12 @@ export async function renderPage(
     case '/': {
       // If the statistics fail, the start page still shows the announce URLs.
       const figures = (await Promise.resolve(sources.stats()).catch(() => ({}))) as Stats
-      return html(startPage(announceUrls(host, udpPort, secure), version, ready(), figures))
+      return htmlPage(startPage(announceUrls(host, udpPort, secure), version, ready(), figures))
     }
     case '/stats': {
       const stats = await sources.stats()
-      if (acceptsHtml(headerValue(fields, 'accept'))) return html(statsPage(version, ready(), stats as Stats))
+      if (acceptsHtml(headerValue(fields, 'accept')))
+        return htmlPage(statsPage(version, ready(), stats as Stats))
       const announce = announceUrls(host, udpPort, secure)
       return {
         status: 200,
@@ -81,9 +86,9 @@ export async function renderPage(
         body: await sources.metricsText(),
       }
     case '/livez':
-      return probe(sources.live())
+      return probePage(sources.live())
     case '/readyz':
-      return probe(sources.ready())
+      return probePage(sources.ready())
     case '/robots.txt':
       return textPage(200, 'User-agent: *\nDisallow: /')
     default: {

@@ -11,18 +11,18 @@ import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
  * Ring size in words, a power of two. That is 4 MiB, or about 25,000 announces. Pages are committed only when
  * they are first used.
  */
-const WORDS = 1 << 20
+const CAPACITY_WORDS = 1 << 20
 /**
  * Each doubling of a sender's score denies it this many words. At a score of one million, it may use half of
  * the ring.
  */
-const WORDS_PER_DOUBLING = WORDS / 40
+const WORDS_PER_DOUBLING = CAPACITY_WORDS / 40
 
 export class Backlog {
   /** Allocated on first use. */
   private words = new Int32Array(0)
   private head = 0
-  private used = 0
+  private usedWords = 0
   /** Number of queued datagrams. */
   count = 0
 
@@ -31,10 +31,10 @@ export class Backlog {
    * space for that score.
    */
   push(inbox: Inbox, i: number, score: number, nowMs: number): boolean {
-    if (this.used > WORDS - (32 - Math.clz32(score)) * WORDS_PER_DOUBLING) return false
+    if (this.usedWords > CAPACITY_WORDS - (32 - Math.clz32(score)) * WORDS_PER_DOUBLING) return false
     const { lengths, controlWords, routeWords } = inbox
-    if (this.words.length === 0) this.words = new Int32Array(WORDS)
-    this.words[(this.head + this.used++) & (WORDS - 1)] = nowMs
+    if (this.words.length === 0) this.words = new Int32Array(CAPACITY_WORDS)
+    this.words[(this.head + this.usedWords++) & (CAPACITY_WORDS - 1)] = nowMs
     this.copyIn(lengths, i * 16 + 14, 1)
     this.copyIn(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
     this.copyIn(inbox.control, i * controlWords, controlWords)
@@ -50,7 +50,7 @@ export class Backlog {
    */
   shift(inbox: Inbox, i: number, nowMs: number): number {
     const waitedMs = (nowMs - this.words[this.head++]!) | 0
-    this.used--
+    this.usedWords--
     const { lengths, controlWords, routeWords } = inbox
     this.copyOut(lengths, i * 16 + 14, 1)
     this.copyOut(inbox.from, i * ADDRESS_WORDS, ADDRESS_WORDS)
@@ -64,15 +64,15 @@ export class Backlog {
 
   private copyIn(source: Int32Array, at: number, n: number): void {
     const { words } = this
-    const tail = this.head + this.used
-    for (let j = 0; j < n; j++) words[(tail + j) & (WORDS - 1)] = source[at + j]!
-    this.used += n
+    const tail = this.head + this.usedWords
+    for (let j = 0; j < n; j++) words[(tail + j) & (CAPACITY_WORDS - 1)] = source[at + j]!
+    this.usedWords += n
   }
 
   private copyOut(target: Int32Array, at: number, n: number): void {
     const { words, head } = this
-    for (let j = 0; j < n; j++) target[at + j] = words[(head + j) & (WORDS - 1)]!
-    this.head = (head + n) & (WORDS - 1)
-    this.used -= n
+    for (let j = 0; j < n; j++) target[at + j] = words[(head + j) & (CAPACITY_WORDS - 1)]!
+    this.head = (head + n) & (CAPACITY_WORDS - 1)
+    this.usedWords -= n
   }
 }

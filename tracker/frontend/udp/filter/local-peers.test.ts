@@ -21,20 +21,20 @@ import { MAX_CLUSTER_VERSION } from '../../../swarm/table/cluster-version.ts'
 import { publicationRecord } from '../../../swarm/table/publications.ts'
 import { encodePasskey } from '../../auth/passkey.ts'
 import {
-  connect,
+  connectionIdOf,
+  connectRequest,
+  createWorker,
   describeResponses,
   describeSppResponses,
   GROUP,
-  idOf,
-  v2,
-  worker,
+  withProxyV2Header,
 } from '../proxied-worker.case.ts'
 
 const LAN_PEER = '192.168.1.5'
 const LSD = { to: LSD_GROUP_4, port: 6771, arrivedMs: 9999 }
 
 function setUp(lsd = true) {
-  const w = worker()
+  const w = createWorker()
   w.replica.propose(clusterVersionEntry(MAX_CLUSTER_VERSION, [1, 2, 3, 4]))
   w.replica.propose(settingsEntry({ lsd, allowPrivate: 'auto' }))
   const table = new Table(w.replica.store)
@@ -48,7 +48,7 @@ function setUp(lsd = true) {
     more: { key?: number; event?: number; left?: bigint; urlData?: Uint8Array },
     from = {},
   ) => {
-    const connectionId = idOf(w.exchange(v2(connect(1), { client })))
+    const connectionId = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(1), { client })))
     const request = encodeRequest({
       kind: 'announce',
       connectionId,
@@ -66,7 +66,7 @@ function setUp(lsd = true) {
       left: 1n,
       ...more,
     })
-    const now = w.exchange(v2(request, { client, ...from }))
+    const now = w.exchange(withProxyV2Header(request, { client, ...from }))
     return [...now, ...w.commit()]
   }
   /** Announces a discovered peer as the sidecar does. Returns the number of responses. */
@@ -145,15 +145,19 @@ test("a peer's own announce takes precedence over earlier and later discovery", 
 
 test('ignores scrapes addressed to the BEP 14 group', () => {
   const w = setUp()
-  const connectionId = idOf(w.exchange(v2(connect(1), { client: LAN_PEER, ...LSD })))
+  const connectionId = connectionIdOf(
+    w.exchange(withProxyV2Header(connectRequest(1), { client: LAN_PEER, ...LSD })),
+  )
   const scrape = encodeRequest({
     kind: 'scrape',
     connectionId,
     transactionId: 2,
     infoHashes: [hashFromNumber(1)],
   })
-  assert.deepEqual(describeResponses(w.exchange(v2(scrape, { client: LAN_PEER, ...LSD }))), [])
-  assert.deepEqual(describeResponses(w.exchange(v2(scrape, { client: LAN_PEER }))), ['scrape 2'])
+  assert.deepEqual(describeResponses(w.exchange(withProxyV2Header(scrape, { client: LAN_PEER, ...LSD }))), [])
+  assert.deepEqual(describeResponses(w.exchange(withProxyV2Header(scrape, { client: LAN_PEER }))), [
+    'scrape 2',
+  ])
 })
 
 test('with required passkeys, accepts multicast announces that have one and rejects discovered peers', () => {

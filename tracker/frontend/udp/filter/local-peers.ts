@@ -10,14 +10,14 @@ import { Announcer } from '../../../swarm/queries/announce.ts'
 import { IPV6, LEAVE, PUT, peerTag, WORD_ADDRESS, WORD_HASH, WORD_TAG } from '../../../swarm/table/change.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import { RECORD_WORDS } from '../../../threads/ring.ts'
+import { ANNOUNCE, EVENT_STOPPED, looksLikeConnect } from '../protocol/constants.ts'
 import { wasSentTo } from '../protocol/proxied.ts'
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
-import { ANNOUNCE, EVENT_STOPPED, looksLikeConnect } from '../protocol/constants.ts'
 
 /** Word 2 of an IPv4-mapped IPv6 address. */
-const MAPPED = -65536
-const GROUP_4 = new Int32Array(mappedAddress(LSD_GROUP_4)!.buffer)
-const GROUP_6 = new Int32Array(mappedAddress(LSD_GROUP_6)!.buffer)
+const IPV4_MAPPED_WORD = -65536
+const LSD_GROUP_4_WORDS = new Int32Array(mappedAddress(LSD_GROUP_4)!.buffer)
+const LSD_GROUP_6_WORDS = new Int32Array(mappedAddress(LSD_GROUP_6)!.buffer)
 
 export class LocalPeers {
   private readonly store: Store
@@ -31,7 +31,11 @@ export class LocalPeers {
 
   /** True if datagram `i` is on behalf of a discovered peer and must be rejected. */
   shouldReject(inbox: Inbox, i: number): boolean {
-    if (!wasSentTo(inbox, i, GROUP_4, LSD_PORT) && !wasSentTo(inbox, i, GROUP_6, LSD_PORT)) return false
+    if (
+      !wasSentTo(inbox, i, LSD_GROUP_4_WORDS, LSD_PORT) &&
+      !wasSentTo(inbox, i, LSD_GROUP_6_WORDS, LSD_PORT)
+    )
+      return false
     const { lsd, passkeys } = this.store.settings
     if (!lsd || passkeys === 'required') return true
     if (looksLikeConnect(inbox, i)) return false
@@ -39,7 +43,7 @@ export class LocalPeers {
     const w = i * inbox.strideWords
     if (inbox.lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ANNOUNCE) return true
     const f = i * ADDRESS_WORDS + 2
-    const v4 = (from[f]! | from[f + 1]!) === 0 && from[f + 2] === MAPPED
+    const v4 = (from[f]! | from[f + 1]!) === 0 && from[f + 2] === IPV4_MAPPED_WORD
     const { record } = this
     const kind = words[w + 20] === EVENT_STOPPED ? LEAVE : PUT
     record[0] = (inbox.halves[w * 2 + 48]! << 16) | kind | (v4 ? 0 : IPV6)

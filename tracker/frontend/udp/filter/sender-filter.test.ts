@@ -19,7 +19,7 @@ import { ADDRESS_WORDS, Inbox, ROUTE_WORDS } from '../socket/slots.ts'
 import { Backlog } from './backlog.ts'
 import { SenderFilter } from './sender-filter.ts'
 
-const BATCH = 128
+const BATCH_SIZE = 128
 const times = <T>(length: number, item: (i: number) => T): T[] => Array.from({ length }, (_, i) => item(i))
 
 function setUp(family: 4 | 6, changesPerSecond = 1000) {
@@ -30,7 +30,7 @@ function setUp(family: 4 | 6, changesPerSecond = 1000) {
     seed: 7,
     talkers: talkersBuffer(),
   })
-  const [inbox, backlog] = [new Inbox(family, BATCH), new Backlog()]
+  const [inbox, backlog] = [new Inbox(family, BATCH_SIZE), new Backlog()]
   const from = new Uint8Array(inbox.from.buffer, inbox.from.byteOffset)
   const sent: string[] = []
   /** Sends one announce from each address and returns the addresses that are served in this iteration. */
@@ -43,7 +43,13 @@ function setUp(family: 4 | 6, changesPerSecond = 1000) {
       inbox.words[i * inbox.strideWords + 20] = event
       inbox.words[i * inbox.strideWords] = sent.push(text) - 1
     })
-    const n = senderFilter.filterBatch(inbox, addresses.length, addresses.length === BATCH, backlog, nowMs)
+    const n = senderFilter.filterBatch(
+      inbox,
+      addresses.length,
+      addresses.length === BATCH_SIZE,
+      backlog,
+      nowMs,
+    )
     const served = times(n, (i) => i).filter((i) => inbox.lengths[i * 16 + 14]! >= 0)
     return served.map((i) => sent[inbox.words[i * inbox.strideWords]!]!)
   }
@@ -96,25 +102,25 @@ for (const family of [4, 6] as const) {
   test(`drops only the heaviest senders' datagrams and none from a busy shared address (IPv${family})`, () => {
     const { turn: iterate, rest: drainBacklog, counts } = setUp(family)
     const shared = address(30, 1)
-    const batch = [...times(BATCH - 1, (i) => address(20, i % 8)), shared]
+    const batch = [...times(BATCH_SIZE - 1, (i) => address(20, i % 8)), shared]
     const served = [...times(300, (ms) => iterate(batch, ms)).flat(), ...drainBacklog()]
     assert.equal(served.filter((text) => text === shared).length, 300)
     assert.ok(counts[BACKLOG_DROPPED]! > 10_000)
-    assert.equal(served.length + counts[BACKLOG_DROPPED]!, 300 * BATCH)
+    assert.equal(served.length + counts[BACKLOG_DROPPED]!, 300 * BATCH_SIZE)
   })
 }
 
 test("a stopped announce does not overtake the sender's deferred ones, and stale datagrams are dropped", () => {
   const { turn: iterate, counts } = setUp(4)
   const client = '198.51.100.1'
-  iterate([...times(BATCH - 4, () => '192.0.2.7'), ...times(4, () => client)])
+  iterate([...times(BATCH_SIZE - 4, () => '192.0.2.7'), ...times(4, () => client)])
   assert.ok(!iterate([client], 600, EVENT_STOPPED).includes(client))
   assert.deepEqual(iterate([], 5000), [])
   assert.ok(counts[BACKLOG_DROPPED]! > 0)
 })
 
 test('defers nothing when rate limiting is disabled', () => {
-  assert.equal(setUp(4, 0).turn(times(BATCH, () => '192.0.2.7')).length, BATCH)
+  assert.equal(setUp(4, 0).turn(times(BATCH_SIZE, () => '192.0.2.7')).length, BATCH_SIZE)
 })
 
 test('the backlog preserves each datagram and its routing data across wraparound and when full', () => {

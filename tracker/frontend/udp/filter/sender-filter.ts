@@ -8,7 +8,7 @@ import { SenderCounters } from '../../../ratelimit/senders.ts'
 import { DENIED, RATE_LIMITED, SERVED, TopTalkers } from '../../../ratelimit/top-talkers.ts'
 import { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import { ANNOUNCE, isEndAnnounce } from '../protocol/constants.ts'
+import { ANNOUNCE, isNonStartEventAnnounce } from '../protocol/constants.ts'
 import { BACKLOG_DROPPED, type Counts, DENIED_NETWORK, DEPRIORITIZED } from '../socket/counters.ts'
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
 import type { Backlog } from './backlog.ts'
@@ -38,7 +38,7 @@ const MAX_WAIT_MS = 2 * EPOCH_MS
 const DROPPED = -1
 const DEFERRED = -2
 /** Word 2 of an IPv4-mapped IPv6 address. */
-const MAPPED = -65536
+const IPV4_MAPPED_WORD = -65536
 
 const costOf = (bytes: number): number => 1 + (bytes >> 8)
 
@@ -56,9 +56,9 @@ export class SenderFilter {
   private readonly senders: SenderCounters
   private readonly denied: DeniedNetworks
   private readonly counts: Counts
-  private queuedMs = Number.NEGATIVE_INFINITY
-  private a0 = 0
-  private a1 = 0
+  private lastQueueingMs = Number.NEGATIVE_INFINITY
+  private addressWord0 = 0
+  private addressWord1 = 0
   private sampleIndex = 0
 
   constructor(counts: Counts, store: Store, { changesPerSecond, seed, talkers }: SenderFilterOptions) {
@@ -82,9 +82,9 @@ export class SenderFilter {
    */
   filterBatch(inbox: Inbox, n: number, more: boolean, backlog: Backlog, nowMs: number): number {
     if (this.denied.hasEntries) this.dropDenied(inbox, n)
-    if (n >= QUEUEING_BATCH_SIZE && this.rateLimiter !== null) this.queuedMs = nowMs
+    if (n >= QUEUEING_BATCH_SIZE && this.rateLimiter !== null) this.lastQueueingMs = nowMs
     let quota = more ? HEAVY_QUOTA_UNDER_LOAD : HEAVY_QUOTA
-    if (nowMs - this.queuedMs < TRACK_SENDERS_MS) {
+    if (nowMs - this.lastQueueingMs < TRACK_SENDERS_MS) {
       this.senders.setTime(nowMs)
       quota = this.deferHeavySenders(inbox, n, backlog, quota, nowMs)
     }
@@ -121,10 +121,10 @@ export class SenderFilter {
       if (lengths[i * 16 + 14]! < 0) continue
       const cost = costOf(lengths[i * 16 + 14]!)
       const v6 = this.readAddress(inbox, i)
-      const score = this.senders.charge(this.a0, this.a1, v6, cost)
+      const score = this.senders.charge(this.addressWord0, this.addressWord1, v6, cost)
       // Keep the order: this sender may have a deferred announce that would undo this one, even if its score
       // has since decayed.
-      const overtakes = score > cost && backlog.count > 0 && isEndAnnounce(inbox, i)
+      const overtakes = score > cost && backlog.count > 0 && isNonStartEventAnnounce(inbox, i)
       if (score <= MAX_LIGHT_SCORE && !overtakes) continue
       if (left > 0 && backlog.count === 0) {
         left -= cost
@@ -143,15 +143,15 @@ export class SenderFilter {
     if (weight === 0) return
     const i = this.sampleIndex++ % n
     const v6 = this.readAddress(inbox, i)
-    const { a0, a1 } = this
+    const { addressWord0, addressWord1 } = this
     const dropped = inbox.lengths[i * 16 + 14] === DROPPED
     const action =
       dropped && this.isDenied(inbox, i, v6)
         ? DENIED
-        : dropped || this.rateLimiter?.isLimited(a0, a1, v6) === true
+        : dropped || this.rateLimiter?.isLimited(addressWord0, addressWord1, v6) === true
           ? RATE_LIMITED
           : SERVED
-    this.talkers.recordNetwork(a0, a1, v6, weight, action)
+    this.talkers.recordNetwork(addressWord0, addressWord1, v6, weight, action)
     const w = i * inbox.strideWords
     if (!dropped && inbox.words[w + 2] === ANNOUNCE) this.talkers.recordTorrent(inbox.words, w + 4, weight)
   }
@@ -161,13 +161,14 @@ export class SenderFilter {
    */
   private readAddress({ family, from }: Inbox, i: number): boolean {
     const f = i * ADDRESS_WORDS
-    this.a1 = 0
-    if (family === 4) this.a0 = from[f + 1]!
+    this.addressWord1 = 0
+    if (family === 4) this.addressWord0 = from[f + 1]!
     // ::ffff:0:0/96 is an IPv4 client on a dual-stack socket.
-    else if ((from[f + 2]! | from[f + 3]!) === 0 && from[f + 4] === MAPPED) this.a0 = from[f + 5]!
+    else if ((from[f + 2]! | from[f + 3]!) === 0 && from[f + 4] === IPV4_MAPPED_WORD)
+      this.addressWord0 = from[f + 5]!
     else {
-      this.a0 = from[f + 2]!
-      this.a1 = from[f + 3]!
+      this.addressWord0 = from[f + 2]!
+      this.addressWord1 = from[f + 3]!
       return true
     }
     return false
@@ -176,7 +177,7 @@ export class SenderFilter {
   private isDenied({ from }: Inbox, i: number, v6: boolean): boolean {
     const f = i * ADDRESS_WORDS
     return v6
-      ? this.denied.denies6(this.a0, this.a1, from[f + 4]!, from[f + 5]!)
-      : this.denied.denies4(this.a0)
+      ? this.denied.denies6(this.addressWord0, this.addressWord1, from[f + 4]!, from[f + 5]!)
+      : this.denied.denies4(this.addressWord0)
   }
 }

@@ -36,9 +36,9 @@ export const isEventAnnounce = (inbox: Inbox, i: number): boolean =>
 /**
  * True if datagram `i` is an announce with an event other than `started`, such as `completed` or `stopped`.
  */
-export const isEndAnnounce = (inbox: Inbox, i: number): boolean =>
+export const isNonStartEventAnnounce = (inbox: Inbox, i: number): boolean =>
   isEventAnnounce(inbox, i) && inbox.words[i * inbox.strideWords + 20] !== EVENT_STARTED
 
 /** Swaps the bytes of a 32-bit number, converting between host and network order. */
-export const swap = (x: number): number =>
+export const swapBytes32 = (x: number): number =>
   ((x & 0xff) << 24) | ((x & 0xff00) << 8) | ((x >>> 8) & 0xff00) | (x >>> 24)

@@ -21,10 +21,10 @@ import { LocalReplica } from '../local-replica.case.ts'
 import { fuzzBench, fuzzDatagram, type PacketBench, packetBench } from '../packet-bench.case.ts'
 import { UDP_COUNTERS, type UdpCounter } from '../socket/counters.ts'
 
-const raw = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) : parseIPv4(text))!
+const addressBytes = (text: string): Uint8Array => (text.includes(':') ? parseIPv6(text) : parseIPv4(text))!
 
 /** Creates a tracker whose changes are applied when `commit` is called, with helpers that act as clients. */
-function tracker(
+function setUpTracker(
   settings: Partial<Settings> = {},
   options: {
     maxResponseBytes?: number
@@ -38,7 +38,7 @@ function tracker(
   replica.serve(producer)
   const bench = packetBench(replica.buffers, { producer, requestTimeoutMs: 3500, ...options })
   const connect = (from: string): Uint8Array => {
-    const response = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), raw(from), 1)
+    const response = bench.handle(encodeRequest({ kind: 'connect', transactionId: 1 }), addressBytes(from), 1)
     return response!.slice(8, 16)
   }
   const bytes = (from: string, fields: Partial<AnnounceRequest>): Uint8Array =>
@@ -68,7 +68,7 @@ function tracker(
     replica.step()
   }
   const exchange = (from: string, fields: Partial<AnnounceRequest> = {}): UdpResponse | null => {
-    const now = decode(from, bench.handle(bytes(from, fields), raw(from), 1))
+    const now = decode(from, bench.handle(bytes(from, fields), addressBytes(from), 1))
     if (now !== null) return now
     commit()
     return decode(from, bench.resolve(APPLIED))
@@ -81,12 +81,13 @@ function tracker(
   return { replica, bench, bytes, exchange, peers, decode, commit }
 }
 
-const count = (bench: PacketBench, name: UdpCounter): number => bench.counts[UDP_COUNTERS.indexOf(name)]!
+const counterValue = (bench: PacketBench, name: UdpCounter): number =>
+  bench.counts[UDP_COUNTERS.indexOf(name)]!
 const errorMessageOf = (response: UdpResponse | null): string =>
   response?.kind === 'error' ? response.message : `no error: ${response?.kind}`
 
 test('treats an IPv4-mapped client as the same IPv4 peer and sends it 6-byte peers', () => {
-  const { peers } = tracker()
+  const { peers } = setUpTracker()
   peers('5.6.7.8', { port: 1 })
   assert.deepEqual(peers('::ffff:5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
   assert.deepEqual(
@@ -98,34 +99,34 @@ test('treats an IPv4-mapped client as the same IPv4 peer and sends it 6-byte pee
 })
 
 test('ignores the `ip` field', () => {
-  const { peers } = tracker()
+  const { peers } = setUpTracker()
   peers('5.6.7.8', { ip: 0x01010101, port: 1 })
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
 })
 
 test('returns peers to a client with port 0 but does not store it', () => {
-  const { peers, exchange, bench } = tracker()
+  const { peers, exchange, bench } = setUpTracker()
   peers('5.6.7.8', { port: 1 })
   assert.deepEqual(peers('5.6.7.9', { port: 0 }), ['5.6.7.8:1'])
   assert.deepEqual(peers('5.6.7.9', { port: 0, infoHash: hashFromNumber(2) }), [])
   assert.equal(exchange('5.6.7.9', { port: 0, event: 3 })?.kind, 'announce')
   assert.deepEqual(peers('5.6.7.8', { port: 1, event: 0 }), [])
-  assert.equal(count(bench, 'pending'), 1)
+  assert.equal(counterValue(bench, 'pending'), 1)
 })
 
 test('treats unknown events and `paused` as regular announces', () => {
-  const { peers, bench } = tracker()
+  const { peers, bench } = setUpTracker()
   peers('5.6.7.8', { event: 4, port: 1 })
   peers('5.6.7.9', { event: 0xdeadbeef, port: 2 })
   assert.deepEqual(peers('5.6.7.10', { port: 3 }), ['5.6.7.8:1', '5.6.7.9:2'])
-  assert.equal(count(bench, 'errors'), 0)
+  assert.equal(counterValue(bench, 'errors'), 0)
 })
 
 test('responds to a refresh at once, without a change and with one refresh word per time bucket', () => {
-  const { peers, bench, replica, commit } = tracker()
+  const { peers, bench, replica, commit } = setUpTracker()
   peers('5.6.7.8')
   replica.advance(1000)
-  assert.equal(count(bench, 'pending'), 1)
+  assert.equal(counterValue(bench, 'pending'), 1)
   for (let bucket = 0; bucket < 3; bucket++) {
     for (let step = 0; step < 16; step++) replica.advance(1000)
     peers('5.6.7.8', { event: 0 })
@@ -133,54 +134,54 @@ test('responds to a refresh at once, without a change and with one refresh word 
     peers('5.6.7.8', { event: 0 })
     commit()
   }
-  assert.equal(count(bench, 'pending'), 1)
-  assert.equal(count(bench, 'refreshes'), 3)
+  assert.equal(counterValue(bench, 'pending'), 1)
+  assert.equal(counterValue(bench, 'refreshes'), 3)
 })
 
 test('commits every announce with an event, because the local table may be behind', () => {
-  const { exchange, bench, replica } = tracker()
+  const { exchange, bench, replica } = setUpTracker()
   const stopped = exchange('5.6.7.8', { event: 3 })
   assert.ok(stopped?.kind === 'announce' && stopped.leechers === 0)
-  assert.equal(count(bench, 'pending'), 1)
+  assert.equal(counterValue(bench, 'pending'), 1)
   exchange('5.6.7.8', { event: 2 })
   exchange('5.6.7.8', { event: 2 })
   exchange('5.6.7.8', { event: 1, left: 0n })
   const again = exchange('5.6.7.8', { event: 1, left: 0n })
   assert.ok(again?.kind === 'announce' && again.seeders === 1)
-  assert.equal(count(bench, 'pending'), 5)
+  assert.equal(counterValue(bench, 'pending'), 5)
   assert.equal(replica.store.counter('joins'), 1)
   assert.equal(replica.store.counter('completions'), 1)
 })
 
 test('a client that sends a new key with every announce, like aria2, refreshes without a change', () => {
-  const { exchange, peers, bench, replica, commit } = tracker()
+  const { exchange, peers, bench, replica, commit } = setUpTracker()
   for (let key = 1; key <= 50; key++) {
     const response = exchange('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
     assert.ok(response?.kind === 'announce' && response.leechers === 1, 'the peer is counted once')
     commit()
     for (let step = 0; step < 16; step++) replica.advance(1000)
   }
-  assert.equal(count(bench, 'pending'), 1)
-  assert.equal(count(bench, 'refreshes'), 49)
+  assert.equal(counterValue(bench, 'pending'), 1)
+  assert.equal(counterValue(bench, 'refreshes'), 49)
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:6881'])
 })
 
 test('rejects a pending announce whose torrent gets denied, but still removes a stopping peer', () => {
-  const { exchange, bench, bytes, replica, decode, commit } = tracker()
+  const { exchange, bench, bytes, replica, decode, commit } = setUpTracker()
   exchange('5.6.7.8')
-  assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), raw('5.6.7.9'), 1), null)
+  assert.equal(bench.handle(bytes('5.6.7.9', { port: 2 }), addressBytes('5.6.7.9'), 1), null)
   replica.propose(accessEntry(DENY, 'add', 0, hashFromNumber(1)))
   commit()
   assert.match(errorMessageOf(decode('5.6.7.9', bench.resolve(APPLIED))), /not allowed/)
   assert.match(errorMessageOf(exchange('5.6.7.9', { port: 2 })), /not allowed/)
-  assert.equal(count(bench, 'pending'), 2)
+  assert.equal(counterValue(bench, 'pending'), 2)
   assert.match(errorMessageOf(exchange('5.6.7.8', { event: 3 })), /not allowed/)
-  assert.equal(count(bench, 'pending'), 3)
+  assert.equal(counterValue(bench, 'pending'), 3)
   assert.equal(replica.store.counter('leaves'), 1)
 })
 
 test('numwant is the default if negative, and is capped by the response size in both families', () => {
-  const { peers } = tracker({ numwantMax: 1000, numwantDefault: 7 }, { maxResponseBytes: 576 })
+  const { peers } = setUpTracker({ numwantMax: 1000, numwantDefault: 7 }, { maxResponseBytes: 576 })
   for (let i = 0; i < 120; i++) {
     peers(`5.6.8.${i}`, { port: 1 })
     peers(`2a00::${(i + 1).toString(16)}`, { port: 1 })
@@ -194,7 +195,7 @@ test('numwant is the default if negative, and is capped by the response size in 
 })
 
 test('rejects and counts bogon addresses, and private addresses where they are disabled', () => {
-  const off = tracker({ allowPrivate: 'off' })
+  const off = setUpTracker({ allowPrivate: 'off' })
   assert.equal(
     errorMessageOf(off.exchange('192.168.1.2')),
     '192.168.1.2 is a private IP address, which this tracker does not accept',
@@ -204,7 +205,7 @@ test('rejects and counts bogon addresses, and private addresses where they are d
     'fd00:0:0:0:0:0:0:1 is a private IP address, which this tracker does not accept',
   )
   assert.equal(off.exchange('5.6.7.8')?.kind, 'announce')
-  const auto = tracker({ allowPrivate: 'auto' })
+  const auto = setUpTracker({ allowPrivate: 'auto' })
   auto.peers('192.168.1.2')
   assert.deepEqual(auto.peers('5.6.7.8'), [], 'a public client gets no private peers')
   assert.deepEqual(auto.peers('192.168.1.3'), ['192.168.1.2:6881', '5.6.7.8:6881'])
@@ -214,11 +215,11 @@ test('rejects and counts bogon addresses, and private addresses where they are d
     [off.bench, 2],
     [auto.bench, 4],
   ] as const)
-    assert.deepEqual([count(bench, 'refusedAddress'), count(bench, 'malformed')], [refused, 0])
+    assert.deepEqual([counterValue(bench, 'refusedAddress'), counterValue(bench, 'malformed')], [refused, 0])
 })
 
 test('jitters the interval between 90 and 100 %', () => {
-  const { bench, exchange } = tracker()
+  const { bench, exchange } = setUpTracker()
   bench.begin(0, 1000)
   const seen = new Set<number>()
   for (let i = 0; i < 500; i++) {
@@ -233,53 +234,56 @@ test('jitters the interval between 90 and 100 %', () => {
 
 test('gives rate-limited clients a short, jittered interval', () => {
   const rateLimiter = Object.assign(new RateLimiter(1, 1), { admit: () => false })
-  const { bench, bytes, decode } = tracker({}, { rateLimiter })
+  const { bench, bytes, decode } = setUpTracker({}, { rateLimiter })
   const seen = new Set<number>()
   for (let port = 1; port <= 200; port++) {
-    const response = decode('5.6.7.8', bench.handle(bytes('5.6.7.8', { port }), raw('5.6.7.8'), 1))
+    const response = decode('5.6.7.8', bench.handle(bytes('5.6.7.8', { port }), addressBytes('5.6.7.8'), 1))
     assert.ok(
       response?.kind === 'announce' && response.intervalSeconds > 270 && response.intervalSeconds <= 300,
     )
     seen.add(response.intervalSeconds)
   }
-  assert.equal(count(bench, 'notStored'), 200)
+  assert.equal(counterValue(bench, 'notStored'), 200)
   assert.ok(seen.size > 20, `${seen.size} distinct intervals`)
 })
 
 test('sends an error for a rejected change and nothing for an unknown or timed-out one, and frees each slot', () => {
-  const { bench, bytes, decode } = tracker({}, { pendingCount: 4 })
+  const { bench, bytes, decode } = setUpTracker({}, { pendingCount: 4 })
   const from = '5.6.7.8'
-  const sendChange = (port: number) => bench.handle(bytes(from, { port }), raw(from), 1)
+  const sendChange = (port: number) => bench.handle(bytes(from, { port }), addressBytes(from), 1)
   for (let port = 1; port <= 5; port++) assert.equal(sendChange(port), null)
-  assert.equal(count(bench, 'pendingFull'), 2)
+  assert.equal(counterValue(bench, 'pendingFull'), 2)
   assert.match(errorMessageOf(decode(from, bench.resolve(REFUSED))), /try again/)
   assert.equal(bench.resolve(UNKNOWN), null)
   bench.begin(3501, 1800)
   assert.equal(bench.resolve(APPLIED), null)
-  assert.equal(count(bench, 'pendingTimedOut'), 1)
+  assert.equal(counterValue(bench, 'pendingTimedOut'), 1)
   assert.equal(bench.pendingCount, 0)
   for (let port = 1; port <= 3; port++) sendChange(port)
   assert.equal(bench.pendingCount, 3)
   bench.begin(3501, 1800, true)
   assert.match(
-    errorMessageOf(decode(from, bench.handle(bytes(from, { port: 9 }), raw(from), 1))),
+    errorMessageOf(decode(from, bench.handle(bytes(from, { port: 9 }), addressBytes(from), 1))),
     /try again/,
   )
 })
 
 test('responds to a scrape in order, with as many torrents as BEP 15 and the response size allow', () => {
-  const { bench, exchange, decode, bytes } = tracker()
+  const { bench, exchange, decode, bytes } = setUpTracker()
   exchange('5.6.7.8', { infoHash: hashFromNumber(40), left: 0n })
   const id = new DataView(bytes('5.6.7.8', {}).buffer).getBigUint64(0)
   const infoHashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(i))
   const request = encodeRequest({ kind: 'scrape', connectionId: id, transactionId: 3, infoHashes })
-  const response = decode('5.6.7.8', bench.handle(request, raw('5.6.7.8'), 1))
+  const response = decode('5.6.7.8', bench.handle(request, addressBytes('5.6.7.8'), 1))
   assert.ok(response?.kind === 'scrape' && response.counts.length === 74)
   for (const [i, counts] of response.counts.entries()) assert.equal(counts.seeders, i === 40 ? 1 : 0)
-  const ragged = decode('5.6.7.8', bench.handle(request.subarray(0, 16 + 20 + 19), raw('5.6.7.8'), 1))
+  const ragged = decode(
+    '5.6.7.8',
+    bench.handle(request.subarray(0, 16 + 20 + 19), addressBytes('5.6.7.8'), 1),
+  )
   assert.ok(ragged?.kind === 'scrape' && ragged.counts.length === 1)
-  const small = tracker({}, { maxResponseBytes: 576 })
-  const cut = small.decode('5.6.7.8', small.bench.handle(request, raw('5.6.7.8'), 1))
+  const small = setUpTracker({}, { maxResponseBytes: 576 })
+  const cut = small.decode('5.6.7.8', small.bench.handle(request, addressBytes('5.6.7.8'), 1))
   assert.ok(
     cut?.kind === 'scrape' && cut.counts.length === 47,
     'the number of torrents that fit in 576 bytes',
@@ -287,7 +291,7 @@ test('responds to a scrape in order, with as many torrents as BEP 15 and the res
 })
 
 test('copies peer details into the change record when the table stores them', () => {
-  const { exchange, replica, bench } = tracker({}, { recordsDetails: true })
+  const { exchange, replica, bench } = setUpTracker({}, { recordsDetails: true })
   exchange('5.6.7.8', { peerId: hashFromNumber(5), key: 1, port: 77 })
   const words = new Uint8Array(bench.ring.words.buffer, bench.ring.words.byteOffset)
   assert.deepEqual([...words.subarray(44, 64)], [...hashFromNumber(5)])
@@ -310,7 +314,7 @@ test('random datagrams cause no exception, oversized response or leaked pending 
     bench.replica.step()
     bench.bench.resolve(APPLIED)
   }
-  assert.ok(count(bench.bench, 'committed') > 1000)
-  assert.ok(count(bench.bench, 'connects') + count(bench.bench, 'badMagic') > 1000)
-  assert.ok(count(bench.bench, 'scrapes') > 1000)
+  assert.ok(counterValue(bench.bench, 'committed') > 1000)
+  assert.ok(counterValue(bench.bench, 'connects') + counterValue(bench.bench, 'badMagic') > 1000)
+  assert.ok(counterValue(bench.bench, 'scrapes') > 1000)
 })

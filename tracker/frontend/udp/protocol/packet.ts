@@ -60,14 +60,14 @@ const { ANNOUNCE, CONNECT, ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED 
 const { looksLikeConnect, MAGIC_HI, MAGIC_LO, SCRAPE, swap } = bep15
 
 /** Address family masks, as Announcer takes them. */
-const ONLY4 = 1
-const ONLY6 = 2
+const IPV4_ONLY = 1
+const IPV6_ONLY = 2
 
-const message = (text: string): Uint8Array => new TextEncoder().encode(text)
-const TRUNCATED = message('truncated announce or scrape request')
-const UNKNOWN_ACTION = message('unknown action')
-const NOT_ALLOWED = message('info_hash not allowed')
-const TRY_AGAIN = message('tracker cannot store this now, try again')
+const encodeMessage = (text: string): Uint8Array => new TextEncoder().encode(text)
+const TRUNCATED = encodeMessage('truncated announce or scrape request')
+const UNKNOWN_ACTION = encodeMessage('unknown action')
+const NOT_ALLOWED = encodeMessage('info_hash not allowed')
+const TRY_AGAIN = encodeMessage('tracker cannot store this now, try again')
 
 export type PacketHandlerOptions = {
   readonly store: Store
@@ -272,7 +272,7 @@ export class PacketHandler {
     const transaction = words[w + 3]!
     const port = inbox.halves[w * 2 + 48]!
     const kind = v6 ? addressClass6(a0, a1, a2, a3) : addressClass4(a0)
-    if (!this.isRetry) this.count(kind)
+    if (!this.isRetry) this.countAnnounce(kind)
     if (kind === BOGON || (kind === PRIVATE && this.rejectPrivate))
       return this.writeAddressError(outbox, transaction, addressRejectionMessage(kind, v6, [a0, a1, a2, a3]))
 
@@ -310,7 +310,7 @@ export class PacketHandler {
     if (this.recordsDetails) word0 |= this.passkeys.writeDetails(ring, at, words, w)
     ring[at] = word0
 
-    const families = v6 ? ONLY6 : ONLY4
+    const families = v6 ? IPV6_ONLY : IPV4_ONLY
     const o = outbox.count * outbox.strideWords
     const decision = this.announcer.announce(ring, at, want, families, outbox.halves, o * 2 + 10)
     if (decision === REFRESH) this.queueRefresh()
@@ -327,7 +327,7 @@ export class PacketHandler {
     return this.writeAnnounceHeader(outbox, o, transaction)
   }
 
-  private count(addressClass: number): void {
+  private countAnnounce(addressClass: number): void {
     this.counts[ANNOUNCES]!++
     if (addressClass !== PUBLIC) this.counts[PRIVATE_ANNOUNCES]!++
   }
@@ -437,7 +437,7 @@ export class PacketHandler {
 
   /** Writes an error response. Errors are sent only to senders with a valid connection ID. */
   private writeAddressError(outbox: Outbox, transaction: number, reason: string): number {
-    return this.writeError(outbox, transaction, message(reason), REJECTED_ADDRESS)
+    return this.writeError(outbox, transaction, encodeMessage(reason), REJECTED_ADDRESS)
   }
 
   private writeAuthError(outbox: Outbox, transaction: number, reason: number): number {

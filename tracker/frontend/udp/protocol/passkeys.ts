@@ -8,13 +8,13 @@ import { DETAILS, HAS_PASSKEY, WORD_PASSKEY } from '../../../swarm/table/change.
 import type { Store } from '../../../swarm/table/store.ts'
 import type { Authenticator } from '../../auth/authenticator.ts'
 import { PresentedCredential } from '../../auth/presented-credential.ts'
-import { AUTH_FAILURE_MESSAGES, MISSING, MISSING_OVER_UDP } from '../../auth/rejections.ts'
+import { AUTH_FAILURE_MESSAGES, MISSING_CREDENTIAL, MISSING_OVER_UDP } from '../../auth/rejections.ts'
 import { type Inbox, RECEIVE_BYTES } from '../socket/slots.ts'
 
 /** BEP 41 option types. */
-const END = 0
-const NOP = 1
-const URL_DATA = 2
+const OPTION_END = 0
+const OPTION_NOP = 1
+const OPTION_URL_DATA = 2
 
 /** Encoded error messages, indexed by rejection code. */
 export const AUTH_ERRORS: readonly Uint8Array[] = AUTH_FAILURE_MESSAGES.map((text) =>
@@ -39,7 +39,7 @@ export class UdpPasskeys {
     const end = this.readUrl(bytes, from + ANNOUNCE_BYTES, from + lengths[i * 16 + 14]!)
     this.credential.parseUrlData(this.url, end, bytes, from, ANNOUNCE_BYTES)
     const reason = this.authenticator.authenticate(this.credential, words, i * strideWords + 4)
-    return reason === MISSING && end === 0 ? MISSING_OVER_UDP : reason
+    return reason === MISSING_CREDENTIAL && end === 0 ? MISSING_OVER_UDP : reason
   }
 
   /**
@@ -62,12 +62,12 @@ export class UdpPasskeys {
   private readUrl(bytes: Uint8Array, from: number, end: number): number {
     const { url } = this
     let length = 0
-    for (let at = from; at < end && bytes[at] !== END; ) {
+    for (let at = from; at < end && bytes[at] !== OPTION_END; ) {
       const type = bytes[at++]!
-      if (type === NOP) continue
+      if (type === OPTION_NOP) continue
       const next = at + 1 + bytes[at]!
       if (at >= end || next > end) break
-      if (type === URL_DATA) for (let b = at + 1; b < next; b++) url[length++] = bytes[b]!
+      if (type === OPTION_URL_DATA) for (let b = at + 1; b < next; b++) url[length++] = bytes[b]!
       at = next
     }
     return length

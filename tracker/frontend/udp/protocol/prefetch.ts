@@ -14,7 +14,7 @@ import { ANNOUNCE } from './constants.ts'
 const { ANNOUNCE_BYTES } = wire
 /** Minimum batch size for which prefetching pays off. */
 const MIN_BATCH = 4
-const MASK = MAX_PREFETCH_BATCH - 1
+const SLOT_MASK = MAX_PREFETCH_BATCH - 1
 
 export class UdpPrefetcher {
   declare private readonly announcer: Announcer
@@ -40,7 +40,14 @@ export class UdpPrefetcher {
       if (lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ANNOUNCE || words[w + 20] !== 0) continue
       const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER : 0
       const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6
-      this.reader.register(i & MASK, words, w + 4, from[i * ADDRESS_WORDS + 1]!, word0, this.draw(i))
+      this.reader.register(
+        i & SLOT_MASK,
+        words,
+        w + 4,
+        from[i * ADDRESS_WORDS + 1]!,
+        word0,
+        this.drawRandomForSlot(i),
+      )
     }
     this.reader.prefetchForResponses()
   }
@@ -64,18 +71,18 @@ export class UdpPrefetcher {
     this.reader.prefetchForResponses()
   }
 
-  private draw(slot: number): number {
+  private drawRandomForSlot(slot: number): number {
     const randomDraw = this.announcer.selector.drawRandom()
-    this.randomDraws[slot & MASK] = randomDraw
+    this.randomDraws[slot & SLOT_MASK] = randomDraw
     return randomDraw
   }
 
   /** Passes the prefetch hints of this slot to the announcer. Call right before processing it. */
   applyHints(slot: number): void {
     const { announcer, randomDraws } = this
-    const randomDraw = randomDraws[slot & MASK]!
-    randomDraws[slot & MASK] = 0
+    const randomDraw = randomDraws[slot & SLOT_MASK]!
+    randomDraws[slot & SLOT_MASK] = 0
     announcer.selector.nextRandom = randomDraw
-    announcer.torrentHint = randomDraw === 0 ? -1 : this.reader.torrentHints[slot & MASK]!
+    announcer.torrentHint = randomDraw === 0 ? -1 : this.reader.torrentHints[slot & SLOT_MASK]!
   }
 }

@@ -6,112 +6,138 @@ import { test } from 'node:test'
 import { decodeUdpResponse } from '@skep/wire/tracker/udp-tracker.ts'
 import { WAITING } from '../../../threads/state.ts'
 import {
-  connect,
+  connectionIdOf,
+  connectRequest,
+  createWorker,
   describeResponses,
   describeSppResponses,
   GROUP,
-  group,
-  idOf,
-  join,
-  local,
-  scrape,
-  spp,
-  v2,
-  worker,
+  multicastRequest,
+  scrapeRequest,
+  startedAnnounce,
+  withLocalHeader,
+  withProxyV2Header,
+  withSppHeader,
 } from '../proxied-worker.case.ts'
 
 test('treats a client behind a proxy like a direct client with its own address', () => {
-  const w = worker()
-  const first = w.exchange(v2(connect(1)))
+  const w = createWorker()
+  const first = w.exchange(withProxyV2Header(connectRequest(1)))
   assert.deepEqual([describeResponses(first), first[0]!.to], [['connect 1'], '127.0.0.1:9'])
-  assert.deepEqual(w.exchange(v2(join(idOf(first), 2))), [])
+  assert.deepEqual(w.exchange(withProxyV2Header(startedAnnounce(connectionIdOf(first), 2))), [])
   const joined = w.commit()
   assert.deepEqual([describeResponses(joined), joined[0]!.to], [['announce 2'], '127.0.0.1:9'])
-  const id6 = idOf(w.exchange(v2(connect(3), { client: '5.6.7.8' })))
-  w.exchange(v2(join(id6, 4), { client: '5.6.7.8' }))
+  const id6 = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(3), { client: '5.6.7.8' })))
+  w.exchange(withProxyV2Header(startedAnnounce(id6, 4), { client: '5.6.7.8' }))
   const response = decodeUdpResponse(w.commit()[0]!.bytes, 4)
   assert.deepEqual(response.kind === 'announce' && response.peers, [{ address: '5.6.7.7', port: 1002 }])
 })
 
 test("binds a connection ID to the client's address, not the proxy's", () => {
-  const w = worker()
-  const id = idOf(w.exchange(v2(connect(1))))
-  assert.deepEqual(describeResponses(w.exchange(v2(scrape(id, 2)))), ['scrape 2'])
-  assert.deepEqual(w.exchange(v2(scrape(id, 3), { client: '5.6.7.8' })), [])
+  const w = createWorker()
+  const id = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(1))))
+  assert.deepEqual(describeResponses(w.exchange(withProxyV2Header(scrapeRequest(id, 2)))), ['scrape 2'])
+  assert.deepEqual(w.exchange(withProxyV2Header(scrapeRequest(id, 3), { client: '5.6.7.8' })), [])
   assert.equal(w.count('badConnectionId'), 1)
 })
 
 test('adds an SPP header to immediate and deferred responses to SPP requests', () => {
-  const w = worker()
-  const first = w.exchange(spp(connect(1), { client: '2001:db8::7', to: '2001:db8::1' }))
+  const w = createWorker()
+  const first = w.exchange(withSppHeader(connectRequest(1), { client: '2001:db8::7', to: '2001:db8::1' }))
   assert.deepEqual(describeSppResponses(first), ['v6:7000 via v6:5556: connect 1'])
-  const id = idOf(w.exchange(spp(connect(2))))
-  w.exchange(spp(join(id, 3)))
+  const id = connectionIdOf(w.exchange(withSppHeader(connectRequest(2))))
+  w.exchange(withSppHeader(startedAnnounce(id, 3)))
   assert.deepEqual(describeSppResponses(w.commit()), ['5.6.7.7:7000 via 198.51.100.1:5556: announce 3'])
   // So does the response to a PROXY v2 request with an arrival time.
-  assert.deepEqual(describeSppResponses(w.exchange(v2(scrape(id, 4), { arrivedMs: 9999 }))), [
-    '5.6.7.7:7000 via 198.51.100.1:5556: scrape 4',
-  ])
+  assert.deepEqual(
+    describeSppResponses(w.exchange(withProxyV2Header(scrapeRequest(id, 4), { arrivedMs: 9999 }))),
+    ['5.6.7.7:7000 via 198.51.100.1:5556: scrape 4'],
+  )
 })
 
 test('treats a LOCAL request as coming from the proxy itself', () => {
-  const w = worker()
-  const id = idOf(w.exchange(local(connect(1))))
-  assert.deepEqual(describeResponses(w.exchange(local(scrape(id, 2)))), ['scrape 2'])
-  assert.deepEqual(describeResponses(w.exchange(v2(scrape(id, 3), { client: '127.0.0.1' }))), ['scrape 3'])
+  const w = createWorker()
+  const id = connectionIdOf(w.exchange(withLocalHeader(connectRequest(1))))
+  assert.deepEqual(describeResponses(w.exchange(withLocalHeader(scrapeRequest(id, 2)))), ['scrape 2'])
+  assert.deepEqual(
+    describeResponses(w.exchange(withProxyV2Header(scrapeRequest(id, 3), { client: '127.0.0.1' }))),
+    ['scrape 3'],
+  )
 })
 
 test('drops datagrams from untrusted senders and datagrams without a header', () => {
-  const w = worker()
-  assert.deepEqual(w.exchange(connect(1), new Uint8Array(0), spp(connect(1)).subarray(0, 37)), [])
+  const w = createWorker()
+  assert.deepEqual(
+    w.exchange(connectRequest(1), new Uint8Array(0), withSppHeader(connectRequest(1)).subarray(0, 37)),
+    [],
+  )
   assert.equal(w.count('proxiedMalformed'), 3)
-  w.arriving.push({ from: [10, 0, 0, 1], port: 9, bytes: v2(connect(1)) })
+  w.arriving.push({ from: [10, 0, 0, 1], port: 9, bytes: withProxyV2Header(connectRequest(1)) })
   assert.deepEqual(w.exchange(), [])
   assert.equal(w.count('proxiedUntrusted'), 1)
 
-  const open = worker('0.0.0.0', ['10.0.0.0/8'])
-  assert.deepEqual(open.exchange(v2(connect(1))), [], 'loopback is trusted on loopback only')
-  open.arriving.push({ from: [10, 0, 0, 1], port: 9, bytes: v2(connect(2)) })
+  const open = createWorker('0.0.0.0', ['10.0.0.0/8'])
+  assert.deepEqual(
+    open.exchange(withProxyV2Header(connectRequest(1))),
+    [],
+    'loopback is trusted on loopback only',
+  )
+  open.arriving.push({ from: [10, 0, 0, 1], port: 9, bytes: withProxyV2Header(connectRequest(2)) })
   assert.deepEqual(describeResponses(open.exchange()), ['connect 2'])
 })
 
 test('only the leader responds to a multicast request', () => {
-  const w = worker()
-  const id = idOf(w.exchange(group(connect(1), 9999)))
-  assert.deepEqual(describeSppResponses(w.exchange(group(scrape(id, 2), 9999))), [
+  const w = createWorker()
+  const id = connectionIdOf(w.exchange(multicastRequest(connectRequest(1), 9999)))
+  assert.deepEqual(describeSppResponses(w.exchange(multicastRequest(scrapeRequest(id, 2), 9999))), [
     `5.6.7.7:7000 via ${GROUP}:5556: scrape 2`,
   ])
   w.control.setTenure(Number.POSITIVE_INFINITY, 0)
-  assert.deepEqual(w.exchange(group(connect(3), 9999), group(scrape(id, 4), 9999)), [])
+  assert.deepEqual(
+    w.exchange(multicastRequest(connectRequest(3), 9999), multicastRequest(scrapeRequest(id, 4), 9999)),
+    [],
+  )
   assert.equal(w.count('multicastNotLeader'), 2)
   assert.deepEqual(
-    describeResponses(w.exchange(v2(scrape(id, 5)))),
+    describeResponses(w.exchange(withProxyV2Header(scrapeRequest(id, 5)))),
     ['scrape 5'],
     'a follower still serves direct requests',
   )
 })
 
 test('drops a multicast request without an arrival time', () => {
-  const w = worker()
-  assert.deepEqual(w.exchange(v2(connect(1), { to: GROUP }), spp(connect(2), { to: 'ff15::efc0:4545' })), [])
+  const w = createWorker()
+  assert.deepEqual(
+    w.exchange(
+      withProxyV2Header(connectRequest(1), { to: GROUP }),
+      withSppHeader(connectRequest(2), { to: 'ff15::efc0:4545' }),
+    ),
+    [],
+  )
   assert.equal(w.count('proxiedMalformed'), 2)
 })
 
 test('drops multicast requests that arrived before this replica became leader', () => {
-  const w = worker()
+  const w = createWorker()
   w.control.setTenure(9000, Number.POSITIVE_INFINITY)
-  assert.deepEqual(describeSppResponses(w.exchange(group(connect(1), 8999.9), group(connect(2), 9000))), [
-    `5.6.7.7:7000 via ${GROUP}:5556: connect 2`,
-  ])
+  assert.deepEqual(
+    describeSppResponses(
+      w.exchange(multicastRequest(connectRequest(1), 8999.9), multicastRequest(connectRequest(2), 9000)),
+    ),
+    [`5.6.7.7:7000 via ${GROUP}:5556: connect 2`],
+  )
   assert.equal(w.count('multicastStale'), 1)
 })
 
 test('without a leader, queues multicast requests including connects, and serves those that arrived within the next term', () => {
-  const w = worker()
+  const w = createWorker()
   w.control.setState(WAITING)
   w.control.setTenure(Number.POSITIVE_INFINITY, 0)
-  assert.deepEqual(w.exchange(group(connect(1), 9990), group(connect(2), 9995)), [])
-  assert.deepEqual(describeResponses(w.exchange(v2(connect(3)))), ['connect 3'])
+  assert.deepEqual(
+    w.exchange(multicastRequest(connectRequest(1), 9990), multicastRequest(connectRequest(2), 9995)),
+    [],
+  )
+  assert.deepEqual(describeResponses(w.exchange(withProxyV2Header(connectRequest(3)))), ['connect 3'])
   w.control.setState(1)
   w.control.setTenure(9992, Number.POSITIVE_INFINITY)
   assert.deepEqual(describeSppResponses(w.exchange()), [`5.6.7.7:7000 via ${GROUP}:5556: connect 2`])
@@ -119,61 +145,67 @@ test('without a leader, queues multicast requests including connects, and serves
 })
 
 test('without a leader, queues multicast requests and drops them once another member leads', () => {
-  const w = worker()
+  const w = createWorker()
   w.control.setLeaseUntil(0)
   w.control.setTenure(Number.POSITIVE_INFINITY, 0)
-  assert.deepEqual(w.exchange(group(connect(1), 9990), group(connect(2), 9995)), [])
+  assert.deepEqual(
+    w.exchange(multicastRequest(connectRequest(1), 9990), multicastRequest(connectRequest(2), 9995)),
+    [],
+  )
   w.control.setLeaseUntil(Number.POSITIVE_INFINITY)
   assert.deepEqual(w.exchange(), [])
   assert.deepEqual([w.count('multicastNotLeader'), w.count('waitingNow')], [2, 0])
 })
 
 test('drops multicast requests that are older than the maximum wait', () => {
-  const w = worker()
-  assert.deepEqual(w.exchange(group(connect(1), 10_000 - 3501)), [])
+  const w = createWorker()
+  assert.deepEqual(w.exchange(multicastRequest(connectRequest(1), 10_000 - 3501)), [])
   assert.equal(w.count('waitingTimedOut'), 1)
   w.control.setLeaseUntil(0)
-  w.exchange(group(connect(2), 9000))
+  w.exchange(multicastRequest(connectRequest(2), 9000))
   w.clock[0] = 12_501
   w.exchange()
   assert.deepEqual([w.count('waitingTimedOut'), w.count('waitingNow')], [2, 0])
 })
 
 test('drops a response if leadership ends before it is sent', () => {
-  const w = worker()
-  const id = idOf(w.exchange(group(connect(1), 9999)))
+  const w = createWorker()
+  const id = connectionIdOf(w.exchange(multicastRequest(connectRequest(1), 9999)))
   w.control.setTenure(9000, 10_001)
   w.clock.splice(0, 1, 10_000, 10_002)
-  assert.deepEqual(w.exchange(group(scrape(id, 2), 9999)), [])
+  assert.deepEqual(w.exchange(multicastRequest(scrapeRequest(id, 2), 9999)), [])
   assert.equal(w.count('leaseLost'), 1)
 })
 
 test('drops the response to a multicast announce that commits after leadership ended, even in a later term', () => {
-  const w = worker()
-  const id = idOf(w.exchange(group(connect(1), 9999)))
+  const w = createWorker()
+  const id = connectionIdOf(w.exchange(multicastRequest(connectRequest(1), 9999)))
   w.control.setTenure(9000, Number.POSITIVE_INFINITY)
-  w.exchange(group(join(id, 2), 9999))
+  w.exchange(multicastRequest(startedAnnounce(id, 2), 9999))
   w.control.setTenure(Number.POSITIVE_INFINITY, 0)
   assert.deepEqual(w.commit(), [])
   w.control.setTenure(10_000, Number.POSITIVE_INFINITY)
-  w.exchange(group(join(id, 3), 10_000))
+  w.exchange(multicastRequest(startedAnnounce(id, 3), 10_000))
   w.clock[0] = 10_500
   w.control.setTenure(Number.POSITIVE_INFINITY, 0)
   w.control.setTenure(10_400, Number.POSITIVE_INFINITY)
   assert.deepEqual(w.commit(), [])
   assert.equal(w.count('leaseLost'), 2)
   // The slots were freed, and the next announce gets a response.
-  w.exchange(group(join(id, 4), 10_450))
+  w.exchange(multicastRequest(startedAnnounce(id, 4), 10_450))
   assert.deepEqual(describeSppResponses(w.commit()), [`5.6.7.7:7000 via ${GROUP}:5556: announce 4`])
   assert.equal(w.replica.changes, 3)
 })
 
 test('rejects a bogon client address behind a proxy', () => {
-  const w = worker()
-  const id = idOf(w.exchange(v2(connect(1), { client: '127.0.0.1' })))
-  const [sent] = w.exchange(v2(join(id, 2), { client: '0.0.0.0' }))
+  const w = createWorker()
+  const id = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(1), { client: '127.0.0.1' })))
+  const [sent] = w.exchange(withProxyV2Header(startedAnnounce(id, 2), { client: '0.0.0.0' }))
   assert.equal(sent, undefined)
-  const zero = idOf(w.exchange(v2(connect(3), { client: '0.0.0.0' })))
-  const refused = decodeUdpResponse(w.exchange(v2(join(zero, 4), { client: '0.0.0.0' }))[0]!.bytes, 4)
+  const zero = connectionIdOf(w.exchange(withProxyV2Header(connectRequest(3), { client: '0.0.0.0' })))
+  const refused = decodeUdpResponse(
+    w.exchange(withProxyV2Header(startedAnnounce(zero, 4), { client: '0.0.0.0' }))[0]!.bytes,
+    4,
+  )
   assert.equal(refused.kind, 'error')
 })

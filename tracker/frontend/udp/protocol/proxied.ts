@@ -12,7 +12,7 @@
 
 import { LOCAL, ProxyHeader, SPP, writeSpp } from '@skep/wire/net/proxy-header.ts'
 import { type Counts, PROXIED, PROXIED_MALFORMED, PROXIED_UNTRUSTED } from '../socket/counters.ts'
-import { type Networks, proxiesAt } from '../socket/networks.ts'
+import { type Networks, trustedProxiesFor } from '../socket/networks.ts'
 import type { ProxiedListener } from '../socket/open.ts'
 import {
   ADDRESS_WORDS,
@@ -30,7 +30,7 @@ const ROUTE_DESTINATION = 12
 const ROUTE_PORT = 16
 const WITH_SPP_HEADER = 0x10000
 /** Word 2 of an IPv4-mapped IPv6 address. */
-const MAPPED = -65536
+const IPV4_MAPPED_WORD = -65536
 
 export type ProxiedPortOptions = {
   /** The real socket, as `openProxied` opens it. */
@@ -107,7 +107,7 @@ export class ProxiedPort {
 
   constructor(options: ProxiedPortOptions) {
     this.options = options
-    this.proxies = proxiesAt(options.listener.host, options.listener.trusted)
+    this.proxies = trustedProxiesFor(options.listener.host, options.listener.trusted)
     this.socket = options.socket
     this.virtualSockets = [new VirtualSocket(this, options, false), new VirtualSocket(this, options, true)]
     this.direct = this.virtualSockets[0]
@@ -135,7 +135,7 @@ export class ProxiedPort {
     const v4 = inbox.family === 4
     const p0 = v4 ? 0 : inbox.from[f + 2]!
     const p1 = v4 ? 0 : inbox.from[f + 3]!
-    const p2 = v4 ? MAPPED : inbox.from[f + 4]!
+    const p2 = v4 ? IPV4_MAPPED_WORD : inbox.from[f + 4]!
     const p3 = v4 ? inbox.from[f + 1]! : inbox.from[f + 5]!
     if (!proxies.has(p0, p1, p2, p3)) {
       counts[PROXIED_UNTRUSTED]!++
@@ -171,7 +171,13 @@ export class ProxiedPort {
     to.routes[route + ROUTE_PORT] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
     const hasArrivalTime = header.arrivedMs >= 0 && header.arrivedMs < now
     to.routeTimes[(route + ROUTE_ARRIVED) >> 1] = hasArrivalTime ? header.arrivedMs : now
-    copy(inbox.bytes, from + head, to.bytes, j * to.strideWords * 4, Math.min(length - head, RECEIVE_BYTES))
+    copyBytes(
+      inbox.bytes,
+      from + head,
+      to.bytes,
+      j * to.strideWords * 4,
+      Math.min(length - head, RECEIVE_BYTES),
+    )
     to.lengths[j * 16 + 14] = Math.min(length - head, RECEIVE_BYTES)
   }
 
@@ -207,7 +213,7 @@ export class ProxiedPort {
               portWord & 0xffff,
             )
       const length = outbox.lengths[o * 4 + 2]!
-      copy(outbox.bytes, o * outbox.strideWords * 4, out.bytes, at + head, length)
+      copyBytes(outbox.bytes, o * outbox.strideWords * 4, out.bytes, at + head, length)
       out.replyTo(outbox.routes, route, head + length)
     }
     sent += socket.send()
@@ -228,6 +234,6 @@ export function wasSentTo(inbox: Inbox, i: number, address: Int32Array, port: nu
 }
 
 /** Copies byte by byte, because a subarray would allocate an object per datagram. */
-function copy(source: Uint8Array, from: number, target: Uint8Array, to: number, length: number): void {
+function copyBytes(source: Uint8Array, from: number, target: Uint8Array, to: number, length: number): void {
   for (let i = 0; i < length; i++) target[to + i] = source[from + i]!
 }

@@ -61,54 +61,57 @@ export const UDP_COUNTER_HELP = {
 export type UdpCounter = keyof typeof UDP_COUNTER_HELP
 export const UDP_COUNTERS = Object.keys(UDP_COUNTER_HELP) as readonly UdpCounter[]
 
-const INDEX = Object.fromEntries(UDP_COUNTERS.map((name, i) => [name, i])) as Record<UdpCounter, number>
+const COUNTER_INDEX = Object.fromEntries(UDP_COUNTERS.map((name, i) => [name, i])) as Record<
+  UdpCounter,
+  number
+>
 
-export const RECEIVED = INDEX.received
-export const RESPONSES = INDEX.responses
-export const CONNECTS = INDEX.connects
-export const ANNOUNCES = INDEX.announces
-export const SCRAPES = INDEX.scrapes
-export const ERRORS = INDEX.errors
-export const TOO_SHORT = INDEX.tooShort
-export const BAD_MAGIC = INDEX.badMagic
-export const BAD_CONNECTION_ID = INDEX.badConnectionId
-export const MALFORMED = INDEX.malformed
-export const BAD_ACTION = INDEX.badAction
-export const DENIALS = INDEX.denied
-export const REJECTED_PASSKEY = INDEX.refusedPasskey
-export const REJECTED_ADDRESS = INDEX.refusedAddress
-export const PRIVATE_ANNOUNCES = INDEX.privateAnnounces
-export const REFRESHES_QUEUED = INDEX.refreshes
-export const REFRESHES_DROPPED = INDEX.refreshesDropped
-export const COMMITS_AWAITED = INDEX.pending
-export const COMMITTED = INDEX.committed
-export const REJECTED_CHANGES = INDEX.refused
-export const UNKNOWN_OUTCOMES = INDEX.unknown
-export const COMMIT_TIMEOUTS = INDEX.pendingTimedOut
-export const PENDING_FULL = INDEX.pendingFull
-export const WAITED = INDEX.waited
-export const WAITING_FULL = INDEX.waitingFull
-export const WAITING_TIMEOUTS = INDEX.waitingTimedOut
-export const LEASE_LOST = INDEX.leaseLost
-export const BUSY_SWARMS = INDEX.busySwarms
-export const SEND_ERRORS = INDEX.sendErrors
-export const SEND_DROPPED = INDEX.sendDropped
-export const SOCKET_DROPS = INDEX.socketDrops
-export const BATCHES = INDEX.batches
-export const SLEEPS = INDEX.sleeps
-export const PROXIED = INDEX.proxied
-export const PROXIED_UNTRUSTED = INDEX.proxiedUntrusted
-export const PROXIED_MALFORMED = INDEX.proxiedMalformed
-export const MULTICAST_NOT_LEADER = INDEX.multicastNotLeader
-export const MULTICAST_STALE = INDEX.multicastStale
-export const LSD_REFUSED = INDEX.lsdRefused
-export const DENIED_NETWORK = INDEX.deniedNetwork
-export const DEPRIORITIZED = INDEX.deprioritized
-export const BACKLOG_DROPPED = INDEX.backlogDropped
-export const NOT_STORED = INDEX.notStored
-export const XDP_QUEUES_NOW = INDEX.xdpQueuesNow
-export const PENDING_NOW = INDEX.pendingNow
-export const WAITING_NOW = INDEX.waitingNow
+export const RECEIVED = COUNTER_INDEX.received
+export const RESPONSES = COUNTER_INDEX.responses
+export const CONNECTS = COUNTER_INDEX.connects
+export const ANNOUNCES = COUNTER_INDEX.announces
+export const SCRAPES = COUNTER_INDEX.scrapes
+export const ERRORS = COUNTER_INDEX.errors
+export const TOO_SHORT = COUNTER_INDEX.tooShort
+export const BAD_MAGIC = COUNTER_INDEX.badMagic
+export const BAD_CONNECTION_ID = COUNTER_INDEX.badConnectionId
+export const MALFORMED = COUNTER_INDEX.malformed
+export const BAD_ACTION = COUNTER_INDEX.badAction
+export const DENIALS = COUNTER_INDEX.denied
+export const REJECTED_PASSKEY = COUNTER_INDEX.refusedPasskey
+export const REJECTED_ADDRESS = COUNTER_INDEX.refusedAddress
+export const PRIVATE_ANNOUNCES = COUNTER_INDEX.privateAnnounces
+export const REFRESHES_QUEUED = COUNTER_INDEX.refreshes
+export const REFRESHES_DROPPED = COUNTER_INDEX.refreshesDropped
+export const COMMITS_AWAITED = COUNTER_INDEX.pending
+export const COMMITTED = COUNTER_INDEX.committed
+export const REJECTED_CHANGES = COUNTER_INDEX.refused
+export const UNKNOWN_OUTCOMES = COUNTER_INDEX.unknown
+export const COMMIT_TIMEOUTS = COUNTER_INDEX.pendingTimedOut
+export const PENDING_FULL = COUNTER_INDEX.pendingFull
+export const WAITED = COUNTER_INDEX.waited
+export const WAITING_FULL = COUNTER_INDEX.waitingFull
+export const WAITING_TIMEOUTS = COUNTER_INDEX.waitingTimedOut
+export const LEASE_LOST = COUNTER_INDEX.leaseLost
+export const BUSY_SWARMS = COUNTER_INDEX.busySwarms
+export const SEND_ERRORS = COUNTER_INDEX.sendErrors
+export const SEND_DROPPED = COUNTER_INDEX.sendDropped
+export const SOCKET_DROPS = COUNTER_INDEX.socketDrops
+export const BATCHES = COUNTER_INDEX.batches
+export const SLEEPS = COUNTER_INDEX.sleeps
+export const PROXIED = COUNTER_INDEX.proxied
+export const PROXIED_UNTRUSTED = COUNTER_INDEX.proxiedUntrusted
+export const PROXIED_MALFORMED = COUNTER_INDEX.proxiedMalformed
+export const MULTICAST_NOT_LEADER = COUNTER_INDEX.multicastNotLeader
+export const MULTICAST_STALE = COUNTER_INDEX.multicastStale
+export const LSD_REFUSED = COUNTER_INDEX.lsdRefused
+export const DENIED_NETWORK = COUNTER_INDEX.deniedNetwork
+export const DEPRIORITIZED = COUNTER_INDEX.deprioritized
+export const BACKLOG_DROPPED = COUNTER_INDEX.backlogDropped
+export const NOT_STORED = COUNTER_INDEX.notStored
+export const XDP_QUEUES_NOW = COUNTER_INDEX.xdpQueuesNow
+export const PENDING_NOW = COUNTER_INDEX.pendingNow
+export const WAITING_NOW = COUNTER_INDEX.waitingNow
 
 /**
  * One float64 per counter, exact up to 2^53. Each is aligned and has a single writer, so reads are never

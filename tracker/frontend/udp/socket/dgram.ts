@@ -62,7 +62,7 @@ class DatagramSocket implements EventSocket {
   private onReadable: () => void = () => {}
   private queuedCount = 0
   private scheduled = false
-  private sending = 0
+  private sendsInFlight = 0
   private closing = false
 
   constructor(socket: Socket, family: 4 | 6, options: UdpSocketOptions) {
@@ -112,12 +112,12 @@ class DatagramSocket implements EventSocket {
     } else {
       const percent = address.indexOf('%')
       raw.set(parseIPv6(percent < 0 ? address : address.slice(0, percent))!, 8)
-      inbox.from[at + 6] = percent < 0 ? 0 : this.zone(address.slice(percent))
+      inbox.from[at + 6] = percent < 0 ? 0 : this.zoneIndexOf(address.slice(percent))
     }
     this.schedule()
   }
 
-  private zone(name: string): number {
+  private zoneIndexOf(name: string): number {
     const known = this.zones.indexOf(name)
     return known < 0 ? this.zones.push(name) : known + 1
   }
@@ -141,10 +141,10 @@ class DatagramSocket implements EventSocket {
         this.family === 4 ? formatIPv4(raw, 4) : formatIPv6(raw, 8) + (zone === 0 ? '' : this.zones[zone - 1])
       // Copy the response, because the slot is reused before the socket sends it.
       const response = outbox.bytes.slice(from, from + outbox.lengths[o * 4 + 2]!)
-      this.sending++
+      this.sendsInFlight++
       this.socket.send(response, (raw[2]! << 8) | raw[3]!, address, (error) => {
         if (error !== null) this.sendErrors++
-        if (--this.sending === 0 && this.closing) this.socket.close()
+        if (--this.sendsInFlight === 0 && this.closing) this.socket.close()
       })
     }
     return n
@@ -157,6 +157,6 @@ class DatagramSocket implements EventSocket {
   /** Closes the socket after the queued responses have been sent. */
   close(): void {
     this.closing = true
-    if (this.sending === 0) this.socket.close()
+    if (this.sendsInFlight === 0) this.socket.close()
   }
 }

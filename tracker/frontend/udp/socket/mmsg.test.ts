@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { proxiedCases } from '../protocol/proxied.case.ts'
+import { hasNativeUdp } from '../start.ts'
 import { socketCases } from './socket.case.ts'
-import { nativeUdp } from '../start.ts'
 
-const skip = (await nativeUdp()) ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
+const skip = (await hasNativeUdp()) ? false : 'ffi: recvmmsg and sendmmsg are unavailable'
 
 if (skip === false) {
   socketCases('mmsg', { useDgram: false, respondsFromRequestAddress: true })

@@ -5,15 +5,15 @@ import { getSystemErrorName } from 'node:util'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import {
   addressOf,
-  align,
+  allocatePinned,
   bind,
+  cacheLinePadding,
   close,
   errno,
   errorName,
   eventfd,
   getsockname,
   getsockopt,
-  pin,
   poll,
   putAddress,
   read,
@@ -68,7 +68,7 @@ const SAFE_MTU_BYTES = 1200
 /** How long to wait for space in a full send buffer, in milliseconds. */
 const SEND_WAIT_MS = 5
 
-const { words: scratch, address: scratchAddress } = pin()
+const { words: scratch, address: scratchAddress } = allocatePinned()
 
 /** Opens and binds a socket. Throws a UdpOpenError. */
 export function openUdp(options: UdpSocketOptions): BatchSocket {
@@ -144,8 +144,8 @@ export class BatchSocket implements UdpSocket {
     this.family = family
     this.port = port
     const { batch, maxResponseBytes } = options
-    this.inbox = new Inbox(family, batch, align, options)
-    this.outbox = new Outbox(family, batch, maxResponseBytes, align)
+    this.inbox = new Inbox(family, batch, cacheLinePadding, options)
+    this.outbox = new Outbox(family, batch, maxResponseBytes, cacheLinePadding)
     const iov = new Int32Array(new ArrayBuffer(batch * 16))
     const receiveHeads = this.inbox.lengths
     const sendHeads = new Int32Array(new ArrayBuffer(batch * HEAD_BYTES + 64))
@@ -250,12 +250,12 @@ export function createEventFd(): number {
 }
 
 /** Words 0-1 hold the value that `signal` writes. Words 16-17 receive the value read from an eventfd. */
-const event = pin()
-event.words[0] = 1
+const eventFdValue = allocatePinned()
+eventFdValue.words[0] = 1
 
 /** Wakes the thread that waits on the eventfd. */
-export function signal(fd: number): void {
-  write(fd, event.address, 8)
+export function signalEventFd(fd: number): void {
+  write(fd, eventFdValue.address, 8)
 }
 
 /** Waits until a socket is readable or the eventfd is signaled. */
@@ -301,7 +301,7 @@ export class Poller {
 
   private resetEventFd(): void {
     if (this.eventFd >= 0 && this.fds[this.count * 2 - 1]! >>> 16 !== 0)
-      read(this.eventFd, event.address + 64, 8)
+      read(this.eventFd, eventFdValue.address + 64, 8)
   }
 }
 

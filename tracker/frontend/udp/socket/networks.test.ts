@@ -5,7 +5,7 @@ import { BlockList } from 'node:net'
 import { test } from 'node:test'
 import { mappedAddress } from '@skep/wire/net/proxy-header.ts'
 import fc from 'fast-check'
-import { Networks, proxiesAt } from './networks.ts'
+import { Networks, trustedProxiesFor } from './networks.ts'
 
 const has = (networks: Networks, address: string): boolean => {
   const [a, b, c, d] = new Int32Array(Uint8Array.from(mappedAddress(address)!).buffer)
@@ -34,13 +34,13 @@ test("an address is in a network exactly if it has the network's prefix", () => 
 })
 
 test('trusts loopback only on a loopback listener, and other networks only if configured', () => {
-  assert.ok(has(proxiesAt('127.0.0.1', []), '127.0.0.9'))
-  assert.ok(has(proxiesAt('::1', []), '::1'))
-  assert.ok(!has(proxiesAt('127.0.0.1', []), '10.0.0.1'))
-  for (const host of ['0.0.0.0', '::', '10.0.0.1']) assert.ok(!has(proxiesAt(host, []), '127.0.0.1'))
-  assert.ok(has(proxiesAt('0.0.0.0', ['10.1.0.0/16', '2001:db8::7']), '10.1.2.3'))
-  assert.ok(has(proxiesAt('::', ['10.1.0.0/16', '2001:db8::7']), '2001:db8::7'))
-  assert.ok(!has(proxiesAt('::', ['10.1.0.0/16', '2001:db8::7']), '2001:db8::8'))
+  assert.ok(has(trustedProxiesFor('127.0.0.1', []), '127.0.0.9'))
+  assert.ok(has(trustedProxiesFor('::1', []), '::1'))
+  assert.ok(!has(trustedProxiesFor('127.0.0.1', []), '10.0.0.1'))
+  for (const host of ['0.0.0.0', '::', '10.0.0.1']) assert.ok(!has(trustedProxiesFor(host, []), '127.0.0.1'))
+  assert.ok(has(trustedProxiesFor('0.0.0.0', ['10.1.0.0/16', '2001:db8::7']), '10.1.2.3'))
+  assert.ok(has(trustedProxiesFor('::', ['10.1.0.0/16', '2001:db8::7']), '2001:db8::7'))
+  assert.ok(!has(trustedProxiesFor('::', ['10.1.0.0/16', '2001:db8::7']), '2001:db8::8'))
 })
 
 test('throws for an entry that is not a valid network', () => {

@@ -4,14 +4,14 @@ import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 
 const LOOPBACK = ['127.0.0.0/8', '::1/128']
 /** Words per network: four for the address and four for the mask. */
-const WORDS = 8
+const WORDS_PER_NETWORK = 8
 
 export class Networks {
   private readonly words: Int32Array
 
   /** Takes addresses or CIDR blocks. Throws a RangeError that names the first invalid entry. */
   constructor(entries: readonly string[]) {
-    const bytes = new Uint8Array(entries.length * WORDS * 4)
+    const bytes = new Uint8Array(entries.length * WORDS_PER_NETWORK * 4)
     entries.forEach((entry, i) => {
       const [text, bits] = entry.split('/') as [string, string | undefined]
       const v4 = parseIPv4(text)
@@ -19,8 +19,10 @@ export class Networks {
       const prefix = bits === undefined ? (v4 === null ? 128 : 32) : Number(bits)
       const fits = Number.isInteger(prefix) && prefix >= 0 && prefix <= (v4 === null ? 128 : 32)
       if (raw === null || !fits || bits === '')
-        throw new RangeError(`${JSON.stringify(entry)} is not a valid network: expected a form such as 10.0.0.0/8 or 2001:db8::/32`)
-      const at = i * WORDS * 4
+        throw new RangeError(
+          `${JSON.stringify(entry)} is not a valid network: expected a form such as 10.0.0.0/8 or 2001:db8::/32`,
+        )
+      const at = i * WORDS_PER_NETWORK * 4
       if (v4 !== null) bytes.fill(0xff, at + 10, at + 12)
       bytes.set(raw, at + 16 - raw.length)
       const all = prefix + (v4 === null ? 0 : 96)
@@ -33,7 +35,7 @@ export class Networks {
   /** True if the set contains the address, given as the four words of an IPv6 or IPv4-mapped address. */
   has(a0: number, a1: number, a2: number, a3: number): boolean {
     const { words } = this
-    for (let n = 0; n < words.length; n += WORDS)
+    for (let n = 0; n < words.length; n += WORDS_PER_NETWORK)
       if (
         (a0 & words[n + 4]!) === words[n] &&
         (a1 & words[n + 5]!) === words[n + 1] &&
@@ -49,7 +51,7 @@ export class Networks {
  * Returns the networks whose proxy headers are trusted on a port bound to `host`. These are the configured
  * ones, plus loopback if `host` is a loopback address, which only local processes can reach.
  */
-export function proxiesAt(host: string, trusted: readonly string[]): Networks {
+export function trustedProxiesFor(host: string, trusted: readonly string[]): Networks {
   const loopback = host === '::1' || host.startsWith('127.')
   return new Networks(loopback ? [...LOOPBACK, ...trusted] : trusted)
 }

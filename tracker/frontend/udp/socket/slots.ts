@@ -60,9 +60,9 @@ function alignedBytes(bytes: number, align: (buffer: ArrayBuffer) => number = ()
   return new Uint8Array(buffer, align(buffer), bytes)
 }
 
-const words = (bytes: Uint8Array): Int32Array =>
+const int32View = (bytes: Uint8Array): Int32Array =>
   new Int32Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 2)
-const halves = (bytes: Uint8Array): Uint16Array =>
+const uint16View = (bytes: Uint8Array): Uint16Array =>
   new Uint16Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 1)
 
 /** Word offset of the arrival time (a float64) in a route. */
@@ -104,12 +104,12 @@ export class Inbox {
     const stride = slotStride(this.receiveBytes)
     this.strideWords = stride >> 2
     this.bytes = alignedBytes(slots * stride, align)
-    this.words = words(this.bytes)
-    this.halves = halves(this.bytes)
-    this.from = words(alignedBytes(slots * ADDRESS_WORDS * 4, align))
+    this.words = int32View(this.bytes)
+    this.halves = uint16View(this.bytes)
+    this.from = int32View(alignedBytes(slots * ADDRESS_WORDS * 4, align))
     this.controlWords = family === 4 ? CONTROL4_WORDS : CONTROL6_WORDS
-    this.control = words(alignedBytes(slots * this.controlWords * 4, align))
-    this.lengths = words(alignedBytes(slots * 64, align))
+    this.control = int32View(alignedBytes(slots * this.controlWords * 4, align))
+    this.lengths = int32View(alignedBytes(slots * 64, align))
   }
 
   /** Returns the arrival time from the route of datagram `i`, in monotonic milliseconds. */
@@ -152,12 +152,12 @@ export class Outbox {
     const stride = slotStride(maxResponseBytes)
     this.strideWords = stride >> 2
     this.bytes = alignedBytes(slots * stride, align)
-    this.words = words(this.bytes)
-    this.halves = halves(this.bytes)
-    this.to = words(alignedBytes(slots * ADDRESS_WORDS * 4, align))
+    this.words = int32View(this.bytes)
+    this.halves = uint16View(this.bytes)
+    this.to = int32View(alignedBytes(slots * ADDRESS_WORDS * 4, align))
     this.controlWords = family === 4 ? CONTROL4_WORDS : CONTROL6_WORDS
-    this.control = words(alignedBytes(slots * this.controlWords * 4, align))
-    this.lengths = words(alignedBytes(slots * 16, align))
+    this.control = int32View(alignedBytes(slots * this.controlWords * 4, align))
+    this.lengths = int32View(alignedBytes(slots * 16, align))
   }
 
   /** Queues the response in the next slot, of `length` bytes, to the sender of datagram `i`. */

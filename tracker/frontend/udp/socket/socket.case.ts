@@ -96,13 +96,13 @@ async function setUp(
   return created
 }
 
-async function client(w: Fixture, host = w.addresses.server, from?: string): Promise<UdpClient> {
+async function openClient(w: Fixture, host = w.addresses.server, from?: string): Promise<UdpClient> {
   const created = await UdpClient.open(host, w.workers.ports.udp, from)
   w.clients.push(created)
   return created.connect()
 }
 
-async function end(w: Fixture): Promise<void> {
+async function tearDown(w: Fixture): Promise<void> {
   fixtures.splice(fixtures.indexOf(w), 1)
   for (const c of w.clients) c.close()
   w.replica.paused = false
@@ -143,13 +143,13 @@ export function socketCases(name: string, traits: SocketTraits): void {
     more,
   } = traits.addresses ?? LOOPBACK
   after(async () => {
-    for (const w of [...fixtures]) await end(w)
+    for (const w of [...fixtures]) await tearDown(w)
   })
 
   test(`${name}: serves an IPv4 swarm from started to stopped`, async () => {
     const w = await setUp(traits, [server])
-    const a = await client(w)
-    const b = await client(w)
+    const a = await openClient(w)
+    const b = await openClient(w)
     const infoHash = hashFromNumber(1)
     const first = await a.announce({ infoHash, port: 1001 })
     assert.deepEqual(peersOf(first), [])
@@ -165,25 +165,25 @@ export function socketCases(name: string, traits: SocketTraits): void {
     assert.deepEqual(countsOf(await a.scrape([infoHash])), [{ seeders: 2, completed: 1, leechers: 0 }])
     assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002, left: 0n, event: EVENT_STOPPED })), [])
     assert.deepEqual(countsOf(await a.scrape([infoHash])), [{ seeders: 1, completed: 1, leechers: 0 }])
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: serves IPv6 with 18-byte peers alongside IPv4 in one worker`, async () => {
     const w = await setUp(traits, [server, server6])
     const infoHash = hashFromNumber(3)
-    const a = await client(w, server6)
-    const b = await client(w, server6)
-    const four = await client(w)
+    const a = await openClient(w, server6)
+    const b = await openClient(w, server6)
+    const four = await openClient(w)
     await a.announce({ infoHash, port: 1001 })
     await four.announce({ infoHash, port: 1003 })
     assert.deepEqual(peersOf(await b.announce({ infoHash, port: 1002 })), [`${client6}:1001`])
     assert.deepEqual(countsOf(await four.scrape([infoHash])), [{ seeders: 0, completed: 0, leechers: 3 }])
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: responds to 1,000 concurrent requests from many clients across several workers`, async () => {
     const w = await setUp(traits, ['0.0.0.0'], { workers: process.platform === 'linux' ? 2 : 1 })
-    const clients = await Promise.all(Array.from({ length: 20 }, () => client(w)))
+    const clients = await Promise.all(Array.from({ length: 20 }, () => openClient(w)))
     const infoHash = hashFromNumber(4)
     const responses = await Promise.all(
       Array.from({ length: 1000 }, (_, i) =>
@@ -203,12 +203,12 @@ export function socketCases(name: string, traits: SocketTraits): void {
     assert.equal(peersOf(full).length, 196, 'the number of peers that fit in 1,200 bytes')
     assert.deepEqual(peersOf(await clients[1]!.announce({ infoHash, port: 9, numWant: 0 })), [])
     assert.equal(peersOf(await clients[1]!.announce({ infoHash, port: 9, numWant: -1 })).length, 50)
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: drops unauthenticated datagrams and sends errors for malformed requests with a valid connection ID`, async () => {
     const w = await setUp(traits, [server])
-    const c = await client(w)
+    const c = await openClient(w)
     const infoHash = hashFromNumber(5)
     const good = c.announceBytes({ infoHash }, 77)
     const badId = good.slice()
@@ -228,7 +228,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const action = good.slice()
     action[11] = 9
     await expectError(action, /unknown action/)
-    const other = await client(w, server, second)
+    const other = await openClient(w, server, second)
     other.connectionId = c.connectionId
     other.sendRaw(other.announceBytes({ infoHash }, 5))
     assert.ok(await other.receivesNoResponse(), 'a connection ID is valid only for its own address')
@@ -238,12 +238,12 @@ export function socketCases(name: string, traits: SocketTraits): void {
       { tooShort, badMagic, badConnectionId, malformed, badAction, errors },
       { tooShort: 2, badMagic: 1, badConnectionId: 3, malformed: 2, badAction: 1, errors: 3 },
     )
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: handles 74 info_hashes, 1 KB of options and datagrams larger than a slot`, async () => {
     const w = await setUp(traits, [server], { details: true })
-    const c = await client(w)
+    const c = await openClient(w)
     const hashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(1000 + i))
     await c.announce({ infoHash: hashes[73]!, left: 0n })
     const counts = countsOf(await c.scrape(hashes))
@@ -251,12 +251,12 @@ export function socketCases(name: string, traits: SocketTraits): void {
     assert.deepEqual(counts[73], { seeders: 1, completed: 0, leechers: 0 })
     assert.equal((await c.announce({ infoHash: hashes[0]!, urlData: new Uint8Array(1000) })).kind, 'announce')
     assert.equal((await c.announce({ infoHash: hashes[1]!, urlData: new Uint8Array(3000) })).kind, 'announce')
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: without a leader, serves connects and queues other requests until there is one`, async () => {
     const w = await setUp(traits, [server], { limits: { waiting: 8, requestTimeoutMs: 60_000 } })
-    const c = await client(w)
+    const c = await openClient(w)
     const lateClient = await UdpClient.open(server, w.workers.ports.udp)
     w.clients.push(lateClient)
     w.replica.control.setState(WAITING)
@@ -279,12 +279,12 @@ export function socketCases(name: string, traits: SocketTraits): void {
     w.replica.control.setState(SERVING)
     await scrape
     for (const response of await responses) assert.equal(response.kind, 'announce')
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: withholds responses while the lease is expired`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
-    const c = await client(w)
+    const c = await openClient(w)
     w.replica.control.setLeaseUntil(0)
     let hasResponse = false
     const scrape = c.scrape([hashFromNumber(8)]).finally(() => {
@@ -295,24 +295,24 @@ export function socketCases(name: string, traits: SocketTraits): void {
     assert.equal(hasResponse, false)
     w.replica.control.setLeaseUntil(Infinity)
     assert.equal((await scrape).kind, 'scrape')
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: drops datagrams from a denied network and serves other clients`, async () => {
     const w = await setUp(traits, [server])
-    const [a, b] = [await client(w), await client(w, server, second)]
+    const [a, b] = [await openClient(w), await openClient(w, server, second)]
     changeNetworks(w.replica.store, 'add', 0, parseNetwork(othersNetwork)!)
     while (w.workers.counters().deniedNetwork === 0) {
       b.sendRaw(b.announceBytes({ infoHash: hashFromNumber(15) }, 1))
       await new Promise((resolve) => setTimeout(resolve, 20))
     }
     assert.equal((await a.announce({ infoHash: hashFromNumber(15) })).kind, 'announce')
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: sends an error for a rejected change and nothing for an unknown outcome or a full queue`, async () => {
     const w = await setUp(traits, [server], { pendingCount: 4, limits: { requestTimeoutMs: 300_000 } })
-    const c = await client(w)
+    const c = await openClient(w)
     w.replica.outcome = REFUSED
     const refused = await c.announce({ infoHash: hashFromNumber(9) })
     assert.match(refused.kind === 'error' ? refused.message : '', /try again/)
@@ -334,12 +334,12 @@ export function socketCases(name: string, traits: SocketTraits): void {
     w.replica.control.setDiskFull(true)
     const full = await c.announce({ infoHash: hashFromNumber(10) })
     assert.match(full.kind === 'error' ? full.message : '', /try again/)
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: an outcome after the timeout frees the slot and sends no response`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 1 } })
-    const c = await client(w)
+    const c = await openClient(w)
     w.replica.paused = true
     c.sendRaw(c.announceBytes({ infoHash: hashFromNumber(11) }, 1))
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
@@ -353,12 +353,12 @@ export function socketCases(name: string, traits: SocketTraits): void {
       1,
       'the change is applied despite the timeout',
     )
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: responds to pending requests before it stops`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
-    const c = await client(w)
+    const c = await openClient(w)
     w.replica.paused = true
     const response = c.announce({ infoHash: hashFromNumber(12) })
     while (w.workers.counters().pendingNow < 1) await new Promise(setImmediate)
@@ -368,7 +368,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     w.replica.paused = false
     assert.equal((await response).kind, 'announce')
     await stopped
-    await end(w)
+    await tearDown(w)
   })
 
   test(`${name}: the error for a port in use names the port and --udp-port`, async () => {
@@ -391,21 +391,21 @@ export function socketCases(name: string, traits: SocketTraits): void {
       assert.match(error.message, new RegExp(`${w.workers.ports.udp}.*--udp-port`))
       return true
     })
-    await end(w)
+    await tearDown(w)
   })
 
   if (!traits.respondsFromRequestAddress) return
   const skip = process.platform === 'linux' ? false : 'linux: needs all of 127.0.0.0/8 on loopback'
   test(`${name}: responds from the address that the request was sent to`, { skip }, async () => {
     const w = await setUp(traits, ['0.0.0.0', '::'])
-    const c = await client(w, more[0], clientAddress)
+    const c = await openClient(w, more[0], clientAddress)
     assert.deepEqual(peersOf(await c.announce({ infoHash: hashFromNumber(13), port: 1001 })), [])
-    const other = await client(w, more[1], second)
+    const other = await openClient(w, more[1], second)
     assert.deepEqual(peersOf(await other.announce({ infoHash: hashFromNumber(13), port: 1002 })), [
       `${clientAddress}:1001`,
     ])
-    const six = await client(w, server6)
+    const six = await openClient(w, server6)
     assert.deepEqual(peersOf(await six.announce({ infoHash: hashFromNumber(13), port: 1003 })), [])
-    await end(w)
+    await tearDown(w)
   })
 }

@@ -78,14 +78,14 @@ export class UdpOpenError extends Error {
 
   /** `flag` is the command-line flag that changes the port. */
   constructor(code: string, host: string, port: number, step: string, flag = 'udp-port') {
-    super(openMessage(code, host, port, step, flag))
+    super(describeOpenError(code, host, port, step, flag))
     this.code = code
     this.host = host
     this.port = port
   }
 }
 
-function openMessage(code: string, host: string, port: number, step: string, flag: string): string {
+function describeOpenError(code: string, host: string, port: number, step: string, flag: string): string {
   const where = `UDP port ${port} on ${host}`
   switch (code) {
     case 'EADDRINUSE':

@@ -18,7 +18,7 @@ export class XdpAddressMap {
   constructor(attachment: XdpAttachment, hosts: readonly string[]) {
     this.attachment = attachment
     this.hosts = hosts
-    this.names = [attachment.interface, masterOf(attachment.interface)]
+    this.names = [attachment.interface, masterInterfaceOf(attachment.interface)]
   }
 
   /**
@@ -30,7 +30,7 @@ export class XdpAddressMap {
     const current = new Map<string, Uint8Array>()
     for (const { address, family } of this.names.flatMap((name) => all[name] ?? []))
       if (hosts.includes(family === 'IPv4' ? '0.0.0.0' : '::') || hosts.includes(address))
-        current.set(address, keyOf(address))
+        current.set(address, mapKeyOf(address))
     for (const [address, key] of installed)
       if (!current.has(address)) {
         deleteEntry(this.attachment.addresses, key)
@@ -48,7 +48,7 @@ export class XdpAddressMap {
  * Returns the bridge or bond that the interface belongs to, which holds its addresses, or '' if there is
  * none.
  */
-function masterOf(name: string): string {
+function masterInterfaceOf(name: string): string {
   try {
     return basename(readlinkSync(`/sys/class/net/${name}/master`))
   } catch {
@@ -57,7 +57,7 @@ function masterOf(name: string): string {
 }
 
 /** Returns the 16-byte map key of an address. IPv4 addresses are IPv4-mapped. */
-function keyOf(address: string): Uint8Array {
+function mapKeyOf(address: string): Uint8Array {
   const key = new Uint8Array(ADDRESS_BYTES)
   const four = parseIPv4(address)
   if (four === null) key.set(parseIPv6(address.split('%')[0]!)!)

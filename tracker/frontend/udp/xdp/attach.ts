@@ -5,22 +5,22 @@
 import { existsSync, readdirSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import {
-  ARRAY,
   attachXdp,
   BpfError,
   createMap,
-  HASH,
   LPM_TRIE,
   loadProgram,
+  MAP_TYPE_ARRAY,
+  MAP_TYPE_HASH,
   XSKMAP,
 } from '../../../native/bpf.ts'
 import { close, errorName, interfaceIndex, socket } from '../../../native/libc.ts'
 import { MAX_DENIED_NETWORKS } from '../../../swarm/table/layout.ts'
 import {
   ADDRESS_BYTES,
+  type BpfMapDescriptors,
   DROPS_BYTES,
   MAX_QUEUES,
-  type Maps,
   NETWORK_KEY_BYTES,
   redirectProgram,
 } from './program.ts'
@@ -29,7 +29,7 @@ const AF_XDP = 44
 const SOCK_RAW = 3
 const SOCK_CLOEXEC = 0o2000000
 /** XDP_FLAGS_DRV_MODE and XDP_FLAGS_SKB_MODE. */
-const [IN_DRIVER, GENERIC] = [4, 2]
+const [XDP_FLAGS_DRV_MODE, XDP_FLAGS_SKB_MODE] = [4, 2]
 /** Maximum number of local listening addresses. */
 const MAX_ADDRESSES = 4096
 
@@ -37,7 +37,7 @@ const MAX_ADDRESSES = 4096
  * The file descriptors of an attached program. They are valid in every thread, and can be inherited across
  * exec.
  */
-export type XdpAttachment = Maps & {
+export type XdpAttachment = BpfMapDescriptors & {
   readonly interface: string
   readonly index: number
   readonly port: number
@@ -66,16 +66,18 @@ export function attach(name: string, port: number): XdpAttachment {
   try {
     const index = interfaceIndex(name) as number
     if (index === 0)
-      throw new XdpUnavailableError(`interface ${name} does not exist; set --udp-interface to one that ip link lists`)
+      throw new XdpUnavailableError(
+        `interface ${name} does not exist; set --udp-interface to one that ip link lists`,
+      )
     const mac = Object.hasOwn(networkInterfaces(), name) ? networkInterfaces()[name]![0]!.mac : ''
     if (mac === '') throw new XdpUnavailableError(`interface ${name} has no address`)
-    const count = queuesOf(name)
+    const count = queueCountOf(name)
     const sockets = Array.from({ length: count }, () => track(createXdpSocket()))
     const maps = {
       map: track(createMap(XSKMAP, 4, 4, count)),
-      addresses: track(createMap(HASH, ADDRESS_BYTES, 4, MAX_ADDRESSES)),
+      addresses: track(createMap(MAP_TYPE_HASH, ADDRESS_BYTES, 4, MAX_ADDRESSES)),
       denied: track(createMap(LPM_TRIE, NETWORK_KEY_BYTES, 4, MAX_DENIED_NETWORKS)),
-      drops: track(createMap(ARRAY, 4, DROPS_BYTES, 1)),
+      drops: track(createMap(MAP_TYPE_ARRAY, 4, DROPS_BYTES, 1)),
     }
     const program = track(loadProgram(redirectProgram(port, mac, maps)))
     const { link, driver } = attachInBestMode(program, index, name)
@@ -110,7 +112,7 @@ export function detach(attachment: XdpAttachment): void {
  * Returns the number of queues that can both receive and send. Queues without a socket go to the kernel, so 1
  * is a safe fallback.
  */
-function queuesOf(name: string): number {
+function queueCountOf(name: string): number {
   try {
     const queues = readdirSync(`/sys/class/net/${name}/queues`)
     const [receiving, sending] = ['rx-', 'tx-'].map((prefix) =>
@@ -131,12 +133,12 @@ function createXdpSocket(): number {
 function attachInBestMode(program: number, index: number, name: string): { link: number; driver: boolean } {
   // In native mode the program would run on the bond's ports, but the sockets are bound to the bond's queues.
   if (existsSync(`/sys/class/net/${name}/bonding`))
-    return { link: attachXdp(program, index, GENERIC), driver: false }
+    return { link: attachXdp(program, index, XDP_FLAGS_SKB_MODE), driver: false }
   try {
-    return { link: attachXdp(program, index, IN_DRIVER), driver: true }
+    return { link: attachXdp(program, index, XDP_FLAGS_DRV_MODE), driver: true }
   } catch (error) {
     if (!(error instanceof BpfError) || ['EBUSY', 'EEXIST', 'EPERM'].includes(error.code)) throw error
-    return { link: attachXdp(program, index, GENERIC), driver: false }
+    return { link: attachXdp(program, index, XDP_FLAGS_SKB_MODE), driver: false }
   }
 }
 

@@ -3,7 +3,7 @@
 // descriptors. Capabilities are per thread, and Node starts several threads before our code runs, so this is
 // the only way to drop them everywhere. A failure to attach does not abort startup.
 
-import { close, fcntl, pin, prctl, prlimit, syscall4 } from '../../../native/libc.ts'
+import { allocatePinned, close, fcntl, prctl, prlimit, syscall4 } from '../../../native/libc.ts'
 import { attach, descriptorsOf, type XdpAttachment } from './attach.ts'
 
 /**
@@ -37,10 +37,13 @@ export function switchUser(attaches: boolean): void {
   try {
     process.setuid!(/^\d+$/.test(user) ? Number(user) : user)
   } catch (cause) {
-    throw new Error(`cannot switch to user ${user} (XDP_USER): the user must exist, and the process needs CAP_SETUID`, { cause })
+    throw new Error(
+      `cannot switch to user ${user} (XDP_USER): the user must exist, and the process needs CAP_SETUID`,
+      { cause },
+    )
   }
   if (process.getuid!() === 0) throw new Error(`XDP_USER is ${user}, but must be a non-root user`)
-  changeSets((sets) => {
+  updateCapabilitySets((sets) => {
     const lock = sets[1]! & (1 << CAP_IPC_LOCK)
     const [first, second] = [(sets[1]! & XDP_CAPABILITIES[0]) | lock, sets[4]! & XDP_CAPABILITIES[1]]
     sets.set([first, first, lock, second, second, 0])
@@ -91,7 +94,7 @@ export async function attachAndReexec(name: string, port: number, signal: AbortS
 
 /** Raises the memlock limit as far as possible, because the UMEM is locked memory. */
 function raiseMemlockLimit(): void {
-  const { words, address } = pin()
+  const { words, address } = allocatePinned()
   // struct rlimit has the soft and the hard limit. All bits set means unlimited.
   words.fill(-1, 0, 4)
   if (prlimit(0, RLIMIT_MEMLOCK, address, 0) === 0) return
@@ -105,7 +108,7 @@ function raiseMemlockLimit(): void {
  * execve.
  */
 function dropCapabilities(): void {
-  changeSets((sets) => {
+  updateCapabilitySets((sets) => {
     for (let i = 0; i < 6; i++) sets[i]! &= ~XDP_CAPABILITIES[i < 3 ? 0 : 1]
   })
   prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
@@ -115,8 +118,8 @@ function dropCapabilities(): void {
  * Modifies this thread's capabilities. `sets` holds the low words of the effective, permitted and inheritable
  * sets, followed by their high words.
  */
-function changeSets(change: (sets: Int32Array) => void): void {
-  const { words, address } = pin()
+function updateCapabilitySets(change: (sets: Int32Array) => void): void {
+  const { words, address } = allocatePinned()
   words.set([CAPABILITY_VERSION, 0])
   syscall4(SYS_CAPGET, address, address + 64, 0)
   change(words.subarray(16, 22))

@@ -8,7 +8,7 @@ import type { XdpAttachment } from './attach.ts'
 import { DROPS_BYTES, NETWORK_KEY_BYTES } from './program.ts'
 
 /** The 96-bit prefix of IPv4-mapped addresses, in hex. */
-const MAPPED = '00000000000000000000ffff'
+const IPV4_MAPPED_PREFIX_HEX = '00000000000000000000ffff'
 
 export class XdpDenyList {
   private readonly attachment: XdpAttachment
@@ -16,7 +16,7 @@ export class XdpDenyList {
   /** The rows that are in the map, in hex. */
   private installed = new Set<string>()
   private sequence = 0
-  private readonly counts = new BigUint64Array(DROPS_BYTES / 8)
+  private readonly dropCounters = new BigUint64Array(DROPS_BYTES / 8)
 
   constructor(attachment: XdpAttachment, store: Store) {
     this.attachment = attachment
@@ -29,25 +29,27 @@ export class XdpDenyList {
     if (sequence === this.sequence || (sequence & 1) === 1) return
     const current = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
     // Delete first, because the map is no larger than a full list.
-    for (const row of this.installed) if (!current.has(row)) deleteEntry(this.attachment.denied, keyOf(row))
+    for (const row of this.installed)
+      if (!current.has(row)) deleteEntry(this.attachment.denied, mapKeyOf(row))
     const value = new Uint32Array([1])
-    for (const row of current) if (!this.installed.has(row)) setEntry(this.attachment.denied, keyOf(row), value)
+    for (const row of current)
+      if (!this.installed.has(row)) setEntry(this.attachment.denied, mapKeyOf(row), value)
     this.installed = current
     this.sequence = sequence
   }
 
   /** Returns the number of dropped datagrams over all queues. */
   dropped(): number {
-    readEntry(this.attachment.drops, new Uint32Array(1), this.counts)
-    return Number(this.counts.reduce((sum, count) => sum + count))
+    readEntry(this.attachment.drops, new Uint32Array(1), this.dropCounters)
+    return Number(this.dropCounters.reduce((sum, count) => sum + count))
   }
 }
 
-function keyOf(row: string): Uint8Array {
+function mapKeyOf(row: string): Uint8Array {
   const [prefix, address] = [Number.parseInt(row.slice(0, 8), 16), row.slice(8)]
   const key = Buffer.allocUnsafe(NETWORK_KEY_BYTES)
   key.writeUInt32LE(32 + prefix, 0)
-  key.writeUInt32LE(prefix > 96 && address.startsWith(MAPPED) ? 4 : 6, 4)
+  key.writeUInt32LE(prefix > 96 && address.startsWith(IPV4_MAPPED_PREFIX_HEX) ? 4 : 6, 4)
   key.write(address, 8, 'hex')
   return key
 }

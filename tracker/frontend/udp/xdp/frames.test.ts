@@ -10,7 +10,7 @@ import { FrameCodec } from './frames.ts'
 import { LinkHeaderTable } from './link-headers.ts'
 
 const PORT = 6969
-const FRAME = 2048 + 258
+const FRAME_OFFSET = 2048 + 258
 const [CLIENT_MAC, OUR_MAC] = [
   [2, 0, 0, 0, 0, 0xa],
   [2, 0, 0, 0, 0, 0xb],
@@ -27,13 +27,13 @@ type Datagram = {
   checksum?: 'none' | 'unfinished' | 'wrong'
 }
 
-function onesSum(bytes: readonly number[]): number {
+function onesComplementSum(bytes: readonly number[]): number {
   let sum = 0
   for (let i = 0; i < bytes.length; i += 2) sum += (bytes[i]! << 8) | (bytes[i + 1] ?? 0)
   while (sum > 0xffff) sum = (sum & 0xffff) + Math.floor(sum / 0x10000)
   return sum
 }
-const two = (n: number): number[] => [n >>> 8, n & 0xff]
+const uint16Bytes = (n: number): number[] => [n >>> 8, n & 0xff]
 
 /** Builds a complete frame according to RFC 894, 791, 8200 and 768. */
 function frameOf(d: Datagram, macs = [...OUR_MAC, ...CLIENT_MAC]): number[] {
@@ -41,17 +41,27 @@ function frameOf(d: Datagram, macs = [...OUR_MAC, ...CLIENT_MAC]): number[] {
   const parse = v4 ? parseIPv4 : parseIPv6
   const addresses = [...parse(d.from)!, ...parse(d.to)!]
   const length = d.body.length + 8
-  const pseudo = [...addresses, ...two(0), ...two(17), ...two(length)]
-  const udp = [...two(d.sourcePort), ...two(d.destinationPort), ...two(length), 0, 0, ...d.body]
-  const correct = ~onesSum([...pseudo, ...udp]) & 0xffff || 0xffff
-  const checksum = { none: 0, unfinished: onesSum(pseudo), wrong: correct ^ 0x1001, right: correct }[
-    d.checksum ?? 'right'
+  const pseudo = [...addresses, ...uint16Bytes(0), ...uint16Bytes(17), ...uint16Bytes(length)]
+  const udp = [
+    ...uint16Bytes(d.sourcePort),
+    ...uint16Bytes(d.destinationPort),
+    ...uint16Bytes(length),
+    0,
+    0,
+    ...d.body,
   ]
-  udp.splice(6, 2, ...two(checksum))
+  const correct = ~onesComplementSum([...pseudo, ...udp]) & 0xffff || 0xffff
+  const checksum = {
+    none: 0,
+    unfinished: onesComplementSum(pseudo),
+    wrong: correct ^ 0x1001,
+    right: correct,
+  }[d.checksum ?? 'right']
+  udp.splice(6, 2, ...uint16Bytes(checksum))
   const head = v4
-    ? [0x45, 0, ...two(length + 20), 0, 0, 0x40, 0, 64, 17, 0, 0, ...addresses]
-    : [0x60, 0, 0, 0, ...two(length), 17, 64, ...addresses]
-  if (v4) head.splice(10, 2, ...two(~onesSum(head) & 0xffff))
+    ? [0x45, 0, ...uint16Bytes(length + 20), 0, 0, 0x40, 0, 64, 17, 0, 0, ...addresses]
+    : [0x60, 0, 0, 0, ...uint16Bytes(length), 17, 64, ...addresses]
+  if (v4) head.splice(10, 2, ...uint16Bytes(~onesComplementSum(head) & 0xffff))
   return [...macs, ...(d.tag ?? []), ...(v4 ? [8, 0] : [0x86, 0xdd]), ...head, ...udp]
 }
 
@@ -62,8 +72,8 @@ function setUp() {
   const frames = new FrameCodec(memory, PORT, 5)
   const read = (frame: readonly number[]) => {
     bytes.fill(0xee)
-    bytes.set(frame, FRAME)
-    return frames.read(FRAME, frame.length, four, 1, six, 1)
+    bytes.set(frame, FRAME_OFFSET)
+    return frames.read(FRAME_OFFSET, frame.length, four, 1, six, 1)
   }
   /** Returns the frame of a response to the most recently read datagram. */
   const buildResponse = (family: 4 | 6, body: Uint8Array): number[] => {
@@ -72,8 +82,8 @@ function setUp() {
     outbox.bytes.set(body)
     outbox.reply(inbox, 1, body.length)
     bytes.fill(0xee)
-    const length = frames.write(outbox, 0, FRAME)
-    return [...bytes.subarray(FRAME, FRAME + length)]
+    const length = frames.write(outbox, 0, FRAME_OFFSET)
+    return [...bytes.subarray(FRAME_OFFSET, FRAME_OFFSET + length)]
   }
   return { bytes, four, six, frames, read, answer: buildResponse }
 }
@@ -138,16 +148,16 @@ test('drops frames with an unusable source or a truncated payload, and never thr
 
 test('a link-layer header keeps its number until it is evicted, which invalidates the number', () => {
   const links = new LinkHeaderTable(3)
-  const first = links.number(1, 2, 3, 0)
-  assert.notEqual(first, links.number(1, 2, 4, 0))
-  assert.equal(links.number(1, 2, 3, 0), first)
-  assert.equal(links.word(links.at(first) + 2), 3)
+  const first = links.internHeader(1, 2, 3, 0)
+  assert.notEqual(first, links.internHeader(1, 2, 4, 0))
+  assert.equal(links.internHeader(1, 2, 3, 0), first)
+  assert.equal(links.word(links.offsetOf(first) + 2), 3)
   let evicted = false
   for (let i = 0; i < 50_000; i++) {
-    const number = links.number(i, 5, 6, 7)
+    const number = links.internHeader(i, 5, 6, 7)
     assert.ok(number >= 0 && number <= 0xffff)
-    assert.equal(links.word(links.at(number)), i)
-    const at = links.at(first)
+    assert.equal(links.word(links.offsetOf(number)), i)
+    const at = links.offsetOf(first)
     evicted ||= at < 0
     assert.ok(at < 0 || links.word(at + 2) === 3 || evicted)
   }

@@ -12,15 +12,15 @@ import { LinkHeaderTable } from './link-headers.ts'
 /** Size of an Ethernet header without a VLAN tag. */
 const ETHERNET_BYTES = 14
 /** Protocol numbers as a little-endian machine reads them from a frame. */
-const [TYPE4, TYPE6] = [0x0008, 0xdd86]
+const [ETHERTYPE_IPV4, ETHERTYPE_IPV6] = [0x0008, 0xdd86]
 const [TPID_Q, TPID_AD] = [0x0081, 0xa888]
-const UDP = 17 << 8
+const UDP_PROTOCOL_FIELD = 17 << 8
 const TTL = 64
 
-const swap = (x: number): number => ((x & 0xff) << 8) | ((x >>> 8) & 0xff)
-const halvesOf = (word: number): number => (word & 0xffff) + (word >>> 16)
+const swapBytes16 = (x: number): number => ((x & 0xff) << 8) | ((x >>> 8) & 0xff)
+const sumOfHalves = (word: number): number => (word & 0xffff) + (word >>> 16)
 /** Folds a sum into a 16-bit ones' complement sum (RFC 1071). Valid for sums over up to 64 KiB. */
-function fold(sum: number): number {
+function foldChecksum(sum: number): number {
   const once = (sum & 0xffff) + (sum >>> 16)
   return (once + (once >>> 16)) & 0xffff
 }
@@ -38,7 +38,7 @@ export class FrameCodec {
     this.links = new LinkHeaderTable(seed)
     this.words = new Int32Array(memory)
     this.halves = new Uint16Array(memory)
-    this.port = swap(port)
+    this.port = swapBytes16(port)
   }
 
   /**
@@ -67,32 +67,34 @@ export class FrameCodec {
     }
     const end = frame + length
     const accepted =
-      type === TYPE4 ? this.read4(ip, end, four, i) : type === TYPE6 && this.read6(ip, end, six, j)
+      type === ETHERTYPE_IPV4
+        ? this.read4(ip, end, four, i)
+        : type === ETHERTYPE_IPV6 && this.read6(ip, end, six, j)
     if (!accepted) return 0
     const a = halves[h]! | (halves[h + 1]! << 16)
     const b = halves[h + 2]! | (halves[h + 3]! << 16)
     const c = halves[h + 4]! | (halves[h + 5]! << 16)
     // Store the link number in the unused family field of the address slot, so that it returns with the
     // response.
-    const at = type === TYPE4 ? i : j
-    const inbox = type === TYPE4 ? four : six
-    inbox.from[at * ADDRESS_WORDS]! |= this.links.number(a, b, c, tag)
-    return type === TYPE4 ? 4 : 6
+    const at = type === ETHERTYPE_IPV4 ? i : j
+    const inbox = type === ETHERTYPE_IPV4 ? four : six
+    inbox.from[at * ADDRESS_WORDS]! |= this.links.internHeader(a, b, c, tag)
+    return type === ETHERTYPE_IPV4 ? 4 : 6
   }
 
   private read4(ip: number, end: number, inbox: Inbox, i: number): boolean {
     const { words } = this
     const w = ip >> 2
-    const total = swap(words[w]! >>> 16)
+    const total = swapBytes16(words[w]! >>> 16)
     if (total < 28 || ip + total > end) return false
     const from = words[w + 3]!
     const to = words[w + 4]!
     // Drop sources that cannot receive a response: 0/8, loopback, multicast and reserved addresses.
     const first = from & 0xff
     if (first === 0 || first === 127 || first >= 224) return false
-    const addresses = halvesOf(from) + halvesOf(to)
-    const rest = halvesOf(words[w]!) + halvesOf(words[w + 1]!) + halvesOf(words[w + 2]!)
-    if (fold(addresses + rest) !== 0xffff) return false
+    const addresses = sumOfHalves(from) + sumOfHalves(to)
+    const rest = sumOfHalves(words[w]!) + sumOfHalves(words[w + 1]!) + sumOfHalves(words[w + 2]!)
+    if (foldChecksum(addresses + rest) !== 0xffff) return false
     if (!this.readUdp(ip + 20, ip + total, addresses, true, inbox, i)) return false
     inbox.from[i * ADDRESS_WORDS + 1] = from
     inbox.control[i * inbox.controlWords + 5] = to
@@ -103,13 +105,13 @@ export class FrameCodec {
     const { words } = this
     const w = ip >> 2
     const udp = ip + 40
-    const total = swap(words[w + 1]! & 0xffff)
+    const total = swapBytes16(words[w + 1]! & 0xffff)
     if (total < 8 || udp + total > end) return false
     const first = words[w + 2]!
     const rest = first | words[w + 3]! | words[w + 4]!
     // Drop multicast, unspecified (::) and loopback (::1) sources.
     if ((first & 0xff) === 0xff || (rest === 0 && (words[w + 5]! & 0xfeffffff) === 0)) return false
-    if (!this.readUdp(udp, udp + total, this.sum(w + 2, 32), false, inbox, i)) return false
+    if (!this.readUdp(udp, udp + total, this.checksumSum(w + 2, 32), false, inbox, i)) return false
     const f = i * ADDRESS_WORDS
     const c = i * inbox.controlWords + 4
     for (let k = 0; k < 4; k++) {
@@ -136,16 +138,16 @@ export class FrameCodec {
     const ports = words[u]!
     const length16 = words[u + 1]! & 0xffff
     const checksum = words[u + 1]! >>> 16
-    const length = swap(length16) - 8
+    const length = swapBytes16(length16) - 8
     if (length < 0 || udp + 8 + length > end || (ports & 0xffff) === 0) return false
     const copiedBytes = Math.min(length, inbox.receiveBytes)
-    const headerSum = addresses + UDP + length16 + halvesOf(ports) + length16 + checksum
+    const headerSum = addresses + UDP_PROTOCOL_FIELD + length16 + sumOfHalves(ports) + length16 + checksum
     let sum = headerSum + this.copy(words, u + 2, inbox.words, i * inbox.strideWords, copiedBytes)
-    if (length > copiedBytes) sum += this.sum(u + 2 + (copiedBytes >> 2), length - copiedBytes)
+    if (length > copiedBytes) sum += this.checksumSum(u + 2 + (copiedBytes >> 2), length - copiedBytes)
     // Between VMs or containers on one host, checksum offload may never complete. The field then holds only
     // the pseudo-header sum.
-    const unfinished = checksum === fold(addresses + UDP + length16)
-    if (fold(sum) !== 0xffff && !unfinished && !(checksumOptional && checksum === 0)) return false
+    const unfinished = checksum === foldChecksum(addresses + UDP_PROTOCOL_FIELD + length16)
+    if (foldChecksum(sum) !== 0xffff && !unfinished && !(checksumOptional && checksum === 0)) return false
     inbox.lengths[i * 16 + 14] = copiedBytes
     inbox.from[i * ADDRESS_WORDS] = ports << 16
     return true
@@ -158,7 +160,7 @@ export class FrameCodec {
   write(outbox: Outbox, o: number, frame: number): number {
     const { halves, words, links } = this
     const t = o * ADDRESS_WORDS
-    const link = links.at(outbox.to[t]! & 0xffff)
+    const link = links.offsetOf(outbox.to[t]! & 0xffff)
     if (link < 0) return 0
     const a = links.word(link)
     const b = links.word(link + 1)
@@ -179,15 +181,16 @@ export class FrameCodec {
     }
     const size = outbox.lengths[o * 4 + 2]!
     const v4 = outbox.family === 4
-    halves[(ip >> 1) - 1] = v4 ? TYPE4 : TYPE6
+    halves[(ip >> 1) - 1] = v4 ? ETHERTYPE_IPV4 : ETHERTYPE_IPV6
     const addresses = v4 ? this.write4(outbox, o, ip >> 2, size) : this.write6(outbox, o, ip >> 2, size)
     const udp = ip + (v4 ? 20 : 40)
     const u = udp >> 2
-    const length16 = swap(size + 8)
+    const length16 = swapBytes16(size + 8)
     const ports = (outbox.to[t]! & -65536) | this.port
     words[u] = ports
     const body = this.copy(outbox.words, o * outbox.strideWords, words, u + 2, size)
-    const sum = ~fold(addresses + UDP + length16 + halvesOf(ports) + length16 + body) & 0xffff
+    const sum =
+      ~foldChecksum(addresses + UDP_PROTOCOL_FIELD + length16 + sumOfHalves(ports) + length16 + body) & 0xffff
     words[u + 1] = length16 | ((sum === 0 ? 0xffff : sum) << 16)
     return udp + 8 + size - frame
   }
@@ -200,11 +203,14 @@ export class FrameCodec {
     const { words } = this
     const from = outbox.control[o * outbox.controlWords + 5]!
     const to = outbox.to[o * ADDRESS_WORDS + 1]!
-    const addresses = halvesOf(from) + halvesOf(to)
-    const total = swap(size + 28)
+    const addresses = sumOfHalves(from) + sumOfHalves(to)
+    const total = swapBytes16(size + 28)
     words[w] = 0x45 | (total << 16)
     words[w + 1] = 0x00400000
-    words[w + 2] = TTL | UDP | (~fold(0x45 + total + 0x40 + (TTL | UDP) + addresses) << 16)
+    words[w + 2] =
+      TTL |
+      UDP_PROTOCOL_FIELD |
+      (~foldChecksum(0x45 + total + 0x40 + (TTL | UDP_PROTOCOL_FIELD) + addresses) << 16)
     words[w + 3] = from
     words[w + 4] = to
     return addresses
@@ -213,23 +219,23 @@ export class FrameCodec {
   private write6(outbox: Outbox, o: number, w: number, size: number): number {
     const { words } = this
     words[w] = 0x60
-    words[w + 1] = swap(size + 8) | (UDP << 8) | (TTL << 24)
+    words[w + 1] = swapBytes16(size + 8) | (UDP_PROTOCOL_FIELD << 8) | (TTL << 24)
     const t = o * ADDRESS_WORDS + 2
     const c = o * outbox.controlWords + 4
     for (let k = 0; k < 4; k++) {
       words[w + 2 + k] = outbox.control[c + k]!
       words[w + 6 + k] = outbox.to[t + k]!
     }
-    return this.sum(w + 2, 32)
+    return this.checksumSum(w + 2, 32)
   }
 
   /** Returns the unfolded checksum of `bytes` bytes starting at word `w`. */
-  private sum(w: number, bytes: number): number {
+  private checksumSum(w: number, bytes: number): number {
     const { words } = this
     const headerSum = w + (bytes >> 2)
     let sum = 0
-    for (let k = w; k < headerSum; k++) sum += halvesOf(words[k]!)
-    return (bytes & 3) === 0 ? sum : sum + halvesOf(words[headerSum]! & ((1 << ((bytes & 3) * 8)) - 1))
+    for (let k = w; k < headerSum; k++) sum += sumOfHalves(words[k]!)
+    return (bytes & 3) === 0 ? sum : sum + sumOfHalves(words[headerSum]! & ((1 << ((bytes & 3) * 8)) - 1))
   }
 
   /** Copies `bytes` bytes, rounded up to a whole word, and returns their unfolded checksum. */
@@ -256,6 +262,6 @@ export class FrameCodec {
     if ((bytes & 3) === 0) return sum
     const last = source[from + count]! & ((1 << ((bytes & 3) * 8)) - 1)
     target[to + count] = last
-    return sum + halvesOf(last)
+    return sum + sumOfHalves(last)
   }
 }

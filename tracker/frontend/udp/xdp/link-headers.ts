@@ -21,8 +21,8 @@ export class LinkHeaderTable {
   private readonly numbers = Uint16Array.from({ length: SLOTS }, (_, slot) => slot)
   private readonly seed: number
   /** Position among the probed slots of the next eviction. */
-  private next = 0
-  private last = 0
+  private nextEvictionProbe = 0
+  private lastUsedSlot = 0
 
   /** `seed` prevents attackers from choosing addresses that collide. */
   constructor(seed: number) {
@@ -30,22 +30,22 @@ export class LinkHeaderTable {
   }
 
   /** Returns the 16-bit number of a header, inserting it if needed. */
-  number(a: number, b: number, c: number, tag: number): number {
-    if (this.has(this.last, a, b, c, tag)) return this.numbers[this.last]!
+  internHeader(a: number, b: number, c: number, tag: number): number {
+    if (this.has(this.lastUsedSlot, a, b, c, tag)) return this.numbers[this.lastUsedSlot]!
     let hash = this.seed
     for (const word of [a, b, c, tag]) hash = Math.imul(hash ^ word, 0x9e3779b1) ^ (hash >>> 15)
     hash = (hash ^ (hash >>> 15)) & (SLOTS - 1)
     for (let i = 0; i < MAX_PROBES; i++) {
       const slot = (hash + i) & (SLOTS - 1)
-      if (this.has(slot, a, b, c, tag)) return this.use(slot)
+      if (this.has(slot, a, b, c, tag)) return this.markUsed(slot)
       if (this.has(slot, 0, 0, 0, 0)) return this.insert(slot, a, b, c, tag)
     }
-    this.next = (this.next + 1) % MAX_PROBES
-    return this.insert((hash + this.next) & (SLOTS - 1), a, b, c, tag)
+    this.nextEvictionProbe = (this.nextEvictionProbe + 1) % MAX_PROBES
+    return this.insert((hash + this.nextEvictionProbe) & (SLOTS - 1), a, b, c, tag)
   }
 
   /** Returns the word offset of entry `number`, or -1 if it has been evicted. */
-  at(number: number): number {
+  offsetOf(number: number): number {
     const slot = number & (SLOTS - 1)
     return this.numbers[slot] === number ? slot * LINK_WORDS : -1
   }
@@ -60,14 +60,14 @@ export class LinkHeaderTable {
     return words[at] === a && words[at + 1] === b && words[at + 2] === c && words[at + 3] === tag
   }
 
-  private use(slot: number): number {
-    this.last = slot
+  private markUsed(slot: number): number {
+    this.lastUsedSlot = slot
     return this.numbers[slot]!
   }
 
   private insert(slot: number, a: number, b: number, c: number, tag: number): number {
     this.words.set([a, b, c, tag], slot * LINK_WORDS)
     this.numbers[slot]! += SLOTS
-    return this.use(slot)
+    return this.markUsed(slot)
   }
 }

@@ -21,11 +21,11 @@ export const NETWORK_KEY_BYTES = 8 + ADDRESS_BYTES
 /** Maximum number of queues. Must be a power of two. */
 export const MAX_QUEUES = 64
 /** Each queue has a 64-bit drop counter on its own cache line. */
-const LINE_BITS = 6
-export const DROPS_BYTES = MAX_QUEUES << LINE_BITS
+const CACHE_LINE_BITS = 6
+export const DROPS_BYTES = MAX_QUEUES << CACHE_LINE_BITS
 
 /** File descriptors of the program's maps. */
-export type Maps = {
+export type BpfMapDescriptors = {
   /** Maps each queue to its AF_XDP socket. */
   readonly map: number
   /** The set of local listening addresses. */
@@ -37,19 +37,19 @@ export type Maps = {
 }
 
 /** Stack offsets of the two map keys. */
-const TO = -ADDRESS_BYTES
-const NETWORK = TO - NETWORK_KEY_BYTES
-const [VERSION, FROM] = [NETWORK + 4, NETWORK + 8]
+const DESTINATION_KEY_OFFSET = -ADDRESS_BYTES
+const NETWORK_KEY_OFFSET = DESTINATION_KEY_OFFSET - NETWORK_KEY_BYTES
+const [VERSION_OFFSET, SOURCE_ADDRESS_OFFSET] = [NETWORK_KEY_OFFSET + 4, NETWORK_KEY_OFFSET + 8]
 
 /** Minimum frame size: Ethernet, IPv4 and UDP headers. */
 const MIN_FRAME_BYTES = 42
 /** EtherTypes and TPIDs as a little-endian machine reads them. */
-const IPV4 = 0x0008
-const IPV6 = 0xdd86
-const TAGS = [0x0081, 0xa888]
-const UDP = 17
+const ETHERTYPE_IPV4 = 0x0008
+const ETHERTYPE_IPV6 = 0xdd86
+const VLAN_ETHERTYPES = [0x0081, 0xa888]
+const IPPROTO_UDP = 17
 /** Mask for the More Fragments flag and the fragment offset. */
-const FRAGMENT = 0xff3f
+const IPV4_FRAGMENT_MASK = 0xff3f
 
 /** Byte range of the action in a BEP 15 request, and the action of a connect. */
 const [ACTION, ACTION_END, CONNECT] = [8, 12, 0]
@@ -59,9 +59,9 @@ const MAP_LOOKUP = 1
 const REDIRECT_MAP = 51
 
 /** Field offsets in struct xdp_md. */
-const DATA = 0
-const DATA_END = 4
-const QUEUE = 16
+const XDP_MD_DATA = 0
+const XDP_MD_DATA_END = 4
+const XDP_MD_RX_QUEUE_INDEX = 16
 
 const [BYTE, HALF, WORD, DOUBLE] = [0x10, 0x08, 0x00, 0x18]
 /**
@@ -79,64 +79,65 @@ const EQUAL_64 = 0x15
 
 /** A minimal BPF assembler with jumps to labels. */
 class Assembler {
-  private readonly lines: { code: number; registers: number; to: number | string; value: number }[] = []
-  private readonly names = new Map<string, number>()
+  private readonly instructions: { code: number; registers: number; to: number | string; value: number }[] =
+    []
+  private readonly labels = new Map<string, number>()
 
-  put(code: number, target: number, source: number, to: number | string, value: number): this {
-    this.lines.push({ code, registers: target | (source << 4), to, value })
+  emit(code: number, target: number, source: number, to: number | string, value: number): this {
+    this.instructions.push({ code, registers: target | (source << 4), to, value })
     return this
   }
   /** target = size bytes at [source + at]. */
   load(size: number, target: number, source: number, at: number): this {
-    return this.put(0x61 | size, target, source, at, 0)
+    return this.emit(0x61 | size, target, source, at, 0)
   }
   /** [target + at] = source. */
   store(size: number, target: number, at: number, source: number): this {
-    return this.put(0x63 | size, target, source, at, 0)
+    return this.emit(0x63 | size, target, source, at, 0)
   }
   copy(target: number, source: number): this {
-    return this.put(0xbf, target, source, 0, 0)
+    return this.emit(0xbf, target, source, 0, 0)
   }
   /** Sets a 32-bit immediate and clears the upper half. */
   set(target: number, value: number): this {
-    return this.put(0xb4, target, 0, 0, value)
+    return this.emit(0xb4, target, 0, 0, value)
   }
   add(target: number, value: number): this {
-    return this.put(0x07, target, 0, 0, value)
+    return this.emit(0x07, target, 0, 0, value)
   }
   jump(to: string): this {
-    return this.put(0x05, 0, 0, to, 0)
+    return this.emit(0x05, 0, 0, to, 0)
   }
   jumpIf(condition: number, register: number, value: number, to: string): this {
-    return this.put(condition, register, 0, to, value)
+    return this.emit(condition, register, 0, to, value)
   }
   /** Jumps to `to` if `bytes` bytes from `register` extend past the end of the frame. */
   jumpIfPastEnd(register: number, bytes: number, to: string): this {
-    return this.copy(R3, register).add(R3, bytes).put(0x2d, R3, END, to, 0)
+    return this.copy(R3, register).add(R3, bytes).emit(0x2d, R3, END, to, 0)
   }
-  map(target: number, fd: number): this {
-    return this.put(0x18, target, 1, 0, fd).put(0, 0, 0, 0, 0)
+  loadMapFd(target: number, fd: number): this {
+    return this.emit(0x18, target, 1, 0, fd).emit(0, 0, 0, 0, 0)
   }
   /** Loads the address of an array map's only value. */
-  value(target: number, fd: number): this {
-    return this.put(0x18, target, 2, 0, fd).put(0, 0, 0, 0, 0)
+  loadMapValueAddress(target: number, fd: number): this {
+    return this.emit(0x18, target, 2, 0, fd).emit(0, 0, 0, 0, 0)
   }
   call(helper: number): this {
-    return this.put(0x85, 0, 0, 0, helper)
+    return this.emit(0x85, 0, 0, 0, helper)
   }
   end(): this {
-    return this.put(0x95, 0, 0, 0, 0)
+    return this.emit(0x95, 0, 0, 0, 0)
   }
-  name(name: string): this {
-    this.names.set(name, this.lines.length)
+  label(name: string): this {
+    this.labels.set(name, this.instructions.length)
     return this
   }
   bytes(): Uint8Array {
-    const view = new DataView(new ArrayBuffer(this.lines.length * 8))
-    this.lines.forEach(({ code, registers, to, value }, i) => {
+    const view = new DataView(new ArrayBuffer(this.instructions.length * 8))
+    this.instructions.forEach(({ code, registers, to, value }, i) => {
       view.setUint8(i * 8, code)
       view.setUint8(i * 8 + 1, registers)
-      view.setInt16(i * 8 + 2, typeof to === 'number' ? to : this.names.get(to)! - i - 1, true)
+      view.setInt16(i * 8 + 2, typeof to === 'number' ? to : this.labels.get(to)! - i - 1, true)
       view.setInt32(i * 8 + 4, value, true)
     })
     return new Uint8Array(view.buffer)
@@ -147,49 +148,59 @@ class Assembler {
 export function redirectProgram(
   port: number,
   mac: string,
-  { map, addresses, denied, drops }: Maps,
+  { map, addresses, denied, drops }: BpfMapDescriptors,
 ): Uint8Array {
   const macBytes = new DataView(Uint8Array.from(mac.split(':'), (byte) => Number.parseInt(byte, 16)).buffer)
   const wanted = ((port & 0xff) << 8) | (port >>> 8)
   const a = new Assembler()
-  a.copy(CONTEXT, R1).load(WORD, R2, CONTEXT, DATA).load(WORD, END, CONTEXT, DATA_END)
+  a.copy(CONTEXT, R1).load(WORD, R2, CONTEXT, XDP_MD_DATA).load(WORD, END, CONTEXT, XDP_MD_DATA_END)
   a.jumpIfPastEnd(R2, MIN_FRAME_BYTES, 'pass')
   a.load(WORD, R4, R2, 0).jumpIf(UNEQUAL, R4, macBytes.getInt32(0, true), 'pass')
   a.load(HALF, R4, R2, 4).jumpIf(UNEQUAL, R4, macBytes.getUint16(4, true), 'pass')
   a.load(HALF, TYPE, R2, 12).copy(PACKET, R2).add(PACKET, 14)
-  for (const tag of TAGS) a.jumpIf(EQUAL, TYPE, tag, 'tagged')
-  a.jump('untagged').name('tagged').load(HALF, TYPE, R2, 16).add(PACKET, 4).name('untagged')
-  a.jumpIf(UNEQUAL, TYPE, IPV4, 'six').jumpIfPastEnd(PACKET, 28 + ACTION_END, 'pass')
+  for (const tag of VLAN_ETHERTYPES) a.jumpIf(EQUAL, TYPE, tag, 'tagged')
+  a.jump('untagged').label('tagged').load(HALF, TYPE, R2, 16).add(PACKET, 4).label('untagged')
+  a.jumpIf(UNEQUAL, TYPE, ETHERTYPE_IPV4, 'six').jumpIfPastEnd(PACKET, 28 + ACTION_END, 'pass')
   a.load(BYTE, R4, PACKET, 0).jumpIf(UNEQUAL, R4, 0x45, 'pass')
-  a.load(BYTE, R4, PACKET, 9).jumpIf(UNEQUAL, R4, UDP, 'pass')
-  a.load(HALF, R4, PACKET, 6).jumpIf(ANY_BIT, R4, FRAGMENT, 'pass')
+  a.load(BYTE, R4, PACKET, 9).jumpIf(UNEQUAL, R4, IPPROTO_UDP, 'pass')
+  a.load(HALF, R4, PACKET, 6).jumpIf(ANY_BIT, R4, IPV4_FRAGMENT_MASK, 'pass')
   a.load(HALF, R4, PACKET, 22).jumpIf(UNEQUAL, R4, wanted, 'pass')
   a.load(WORD, REQUEST_ACTION, PACKET, 28 + ACTION)
-  for (const key of [FROM, TO]) {
+  for (const key of [SOURCE_ADDRESS_OFFSET, DESTINATION_KEY_OFFSET]) {
     a.set(R4, 0).store(DOUBLE, STACK, key, R4)
     a.set(R4, -65536).store(WORD, STACK, key + 8, R4)
-    a.load(WORD, R4, PACKET, key === FROM ? 12 : 16).store(WORD, STACK, key + 12, R4)
+    a.load(WORD, R4, PACKET, key === SOURCE_ADDRESS_OFFSET ? 12 : 16).store(WORD, STACK, key + 12, R4)
   }
-  a.set(R4, 4).store(WORD, STACK, VERSION, R4).jump('ours')
-  a.name('six')
-    .jumpIf(UNEQUAL, TYPE, IPV6, 'pass')
+  a.set(R4, 4).store(WORD, STACK, VERSION_OFFSET, R4).jump('ours')
+  a.label('six')
+    .jumpIf(UNEQUAL, TYPE, ETHERTYPE_IPV6, 'pass')
     .jumpIfPastEnd(PACKET, 48 + ACTION_END, 'pass')
-  a.load(BYTE, R4, PACKET, 6).jumpIf(UNEQUAL, R4, UDP, 'pass')
+  a.load(BYTE, R4, PACKET, 6).jumpIf(UNEQUAL, R4, IPPROTO_UDP, 'pass')
   a.load(HALF, R4, PACKET, 42).jumpIf(UNEQUAL, R4, wanted, 'pass')
   a.load(WORD, REQUEST_ACTION, PACKET, 48 + ACTION)
   // The two addresses are adjacent on the stack, in the same order as in the header.
   for (let at = 0; at < 2 * ADDRESS_BYTES; at += 4)
-    a.load(WORD, R4, PACKET, 8 + at).store(WORD, STACK, FROM + at, R4)
-  a.set(R4, 6).store(WORD, STACK, VERSION, R4)
-  a.name('ours').map(R1, addresses).copy(R2, STACK).add(R2, TO).call(MAP_LOOKUP)
+    a.load(WORD, R4, PACKET, 8 + at).store(WORD, STACK, SOURCE_ADDRESS_OFFSET + at, R4)
+  a.set(R4, 6).store(WORD, STACK, VERSION_OFFSET, R4)
+  a.label('ours').loadMapFd(R1, addresses).copy(R2, STACK).add(R2, DESTINATION_KEY_OFFSET).call(MAP_LOOKUP)
   a.jumpIf(EQUAL_64, R0, 0, 'pass')
-  a.set(R4, (NETWORK_KEY_BYTES - 4) * 8).store(WORD, STACK, NETWORK, R4)
-  a.map(R1, denied).copy(R2, STACK).add(R2, NETWORK).call(MAP_LOOKUP).jumpIf(EQUAL_64, R0, 0, 'allowed')
-  a.load(WORD, R2, CONTEXT, QUEUE).put(AND, R2, 0, 0, MAX_QUEUES - 1)
-  a.put(SHIFT_LEFT, R2, 0, 0, LINE_BITS).value(R1, drops).put(ADD_REGISTER, R1, R2, 0, 0)
-  a.set(R2, 1).put(ATOMIC_ADD, R1, R2, 0, 0).set(R0, XDP_DROP).end()
-  a.name('allowed').jumpIf(EQUAL, REQUEST_ACTION, CONNECT, 'pass')
+  a.set(R4, (NETWORK_KEY_BYTES - 4) * 8).store(WORD, STACK, NETWORK_KEY_OFFSET, R4)
+  a.loadMapFd(R1, denied)
+    .copy(R2, STACK)
+    .add(R2, NETWORK_KEY_OFFSET)
+    .call(MAP_LOOKUP)
+    .jumpIf(EQUAL_64, R0, 0, 'allowed')
+  a.load(WORD, R2, CONTEXT, XDP_MD_RX_QUEUE_INDEX).emit(AND, R2, 0, 0, MAX_QUEUES - 1)
+  a.emit(SHIFT_LEFT, R2, 0, 0, CACHE_LINE_BITS)
+    .loadMapValueAddress(R1, drops)
+    .emit(ADD_REGISTER, R1, R2, 0, 0)
+  a.set(R2, 1).emit(ATOMIC_ADD, R1, R2, 0, 0).set(R0, XDP_DROP).end()
+  a.label('allowed').jumpIf(EQUAL, REQUEST_ACTION, CONNECT, 'pass')
   // If the queue has no socket, the frame passes to the kernel.
-  a.map(R1, map).load(WORD, R2, CONTEXT, QUEUE).set(R3, XDP_PASS).call(REDIRECT_MAP).end()
-  return a.name('pass').set(R0, XDP_PASS).end().bytes()
+  a.loadMapFd(R1, map)
+    .load(WORD, R2, CONTEXT, XDP_MD_RX_QUEUE_INDEX)
+    .set(R3, XDP_PASS)
+    .call(REDIRECT_MAP)
+    .end()
+  return a.label('pass').set(R0, XDP_PASS).end().bytes()
 }

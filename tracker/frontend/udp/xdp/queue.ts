@@ -8,14 +8,14 @@
 
 import { setEntry } from '../../../native/bpf.ts'
 import {
+  allocatePinned,
   bind,
   close,
   errno,
   errorName,
   getsockopt,
-  type Mapped,
+  type MappedMemory,
   mapMemory,
-  pin,
   putAddress,
   sendto,
   setsockopt,
@@ -28,21 +28,21 @@ import { FrameCodec } from './frames.ts'
 
 const FRAME_BYTES = 2048
 /** Approximate size that the kernel charges to a socket buffer for a small datagram. */
-const COUNTED_BYTES = 768
+const SOCKET_BYTES_PER_DATAGRAM = 768
 /**
  * Both must be powers of two. They total 6 MiB per queue, so one queue fits into the default memlock limit.
  */
 const RECEIVE_FRAMES = 2048
 const SEND_FRAMES = 1024
 /** The kernel reserves 256 bytes before a frame. Two more make the IP header word-aligned. */
-const HEADROOM = 2
+const HEADROOM_BYTES = 2
 /** Send frames start at one of this many cache lines, so that they do not all map to the same cache sets. */
-const FIRST_LINES = 7
+const SEND_FRAME_STAGGER_LINES = 7
 /**
  * Maximum number of system calls per batch. The kernel sends 32 frames per call, or up to `SEND_BUDGET` since
  * Linux 6.17.
  */
-const SEND_CALLS = 64
+const MAX_SEND_CALLS_PER_BATCH = 64
 const SEND_BUDGET = 256
 
 const AF_XDP = 44
@@ -52,12 +52,12 @@ const [MMAP_OFFSETS, RECEIVE_RING, SEND_RING, MEMORY, FILL_RING, COMPLETION_RING
 ]
 const MAX_TX_SKB_BUDGET = 9
 /** The mmap offset of each ring. */
-const PAGES = [0, 0x80000000, 0x100000000, 0x180000000] as const
+const RING_MMAP_OFFSETS = [0, 0x80000000, 0x100000000, 0x180000000] as const
 const [XDP_COPY, XDP_USE_NEED_WAKEUP] = [2, 8]
 const MSG_DONTWAIT = 0x40
 const [EAGAIN, EBUSY, ENOBUFS, EINTR] = [11, 16, 105, 4]
 
-const { words: scratch, address: scratchAddress } = pin()
+const { words: scratch, address: scratchAddress } = allocatePinned()
 
 /** An AF_XDP ring: free-running 32-bit producer and consumer counters, and `mask + 1` entries. */
 class Ring {
@@ -66,7 +66,7 @@ class Ring {
   readonly consumer: number
   readonly entries: number
   readonly mask: number
-  readonly mapped: Mapped
+  readonly mapped: MappedMemory
   /** Our position in the ring. The kernel's position is read each time it is needed. */
   at = 0
 
@@ -76,7 +76,7 @@ class Ring {
    */
   constructor(fd: number, which: number, count: number, entryWords: number, offsets: readonly number[]) {
     const [producer, consumer, entries] = offsets as [number, number, number]
-    const mapped = mapMemory(entries + count * entryWords * 4, fd, PAGES[which]!)
+    const mapped = mapMemory(entries + count * entryWords * 4, fd, RING_MMAP_OFFSETS[which]!)
     if (mapped === null) throw new Error(`mapping an AF_XDP ring failed with ${errorName()}`)
     this.mapped = mapped
     this.words = new Int32Array(mapped.buffer)
@@ -102,13 +102,13 @@ export class XdpQueue {
    */
   readonly virtualSockets: readonly [FamilySocket, FamilySocket]
   private readonly frames: FrameCodec
-  private readonly memory: Mapped
+  private readonly memory: MappedMemory
   private readonly rx: Ring
   private readonly tx: Ring
-  private readonly fill: Ring
-  private readonly completion: Ring
+  private readonly fillRing: Ring
+  private readonly completionRing: Ring
   /** Addresses of the free send frames. */
-  private readonly free = new Int32Array(SEND_FRAMES)
+  private readonly freeSendFrames = new Int32Array(SEND_FRAMES)
   private freeCount = 0
   /** Number of frames left in the RX ring after the last `receive`. */
   remainingFrames = 0
@@ -126,25 +126,29 @@ export class XdpQueue {
     putAddress(scratch, 0, memory.address)
     scratch[2] = bytes
     scratch[4] = FRAME_BYTES
-    scratch[5] = HEADROOM
+    scratch[5] = HEADROOM_BYTES
     this.checkResult('registering packet memory', setsockopt(this.fd, SOL_XDP, MEMORY, scratchAddress, 32))
-    this.set(FILL_RING, RECEIVE_FRAMES)
-    this.set(COMPLETION_RING, SEND_FRAMES)
-    this.set(RECEIVE_RING, RECEIVE_FRAMES)
-    this.set(SEND_RING, SEND_FRAMES)
+    this.setSocketOption(FILL_RING, RECEIVE_FRAMES)
+    this.setSocketOption(COMPLETION_RING, SEND_FRAMES)
+    this.setSocketOption(RECEIVE_RING, RECEIVE_FRAMES)
+    this.setSocketOption(SEND_RING, SEND_FRAMES)
     // struct xdp_mmap_offsets has four 64-bit fields per ring: producer, consumer, entries and flags.
     scratch[64] = 128
-    this.checkResult('setting up the rings', getsockopt(this.fd, SOL_XDP, MMAP_OFFSETS, scratchAddress, scratchAddress + 256))
+    this.checkResult(
+      'setting up the rings',
+      getsockopt(this.fd, SOL_XDP, MMAP_OFFSETS, scratchAddress, scratchAddress + 256),
+    )
     const offsets = [0, 8, 16, 24].map((at) => [scratch[at]!, scratch[at + 2]!, scratch[at + 4]!])
     this.rx = new Ring(this.fd, 0, RECEIVE_FRAMES, 4, offsets[0]!)
     this.tx = new Ring(this.fd, 1, SEND_FRAMES, 4, offsets[1]!)
-    this.fill = new Ring(this.fd, 2, RECEIVE_FRAMES, 2, offsets[2]!)
-    this.completion = new Ring(this.fd, 3, SEND_FRAMES, 2, offsets[3]!)
+    this.fillRing = new Ring(this.fd, 2, RECEIVE_FRAMES, 2, offsets[2]!)
+    this.completionRing = new Ring(this.fd, 3, SEND_FRAMES, 2, offsets[3]!)
     this.frames = new FrameCodec(memory.buffer, attachment.port, limits.seed)
     for (let i = 0; i < RECEIVE_FRAMES; i++) this.recycle(i * FRAME_BYTES)
-    Atomics.store(this.fill.words, this.fill.producer, this.fill.at)
+    Atomics.store(this.fillRing.words, this.fillRing.producer, this.fillRing.at)
     for (let i = 0; i < SEND_FRAMES; i++)
-      this.free[this.freeCount++] = (RECEIVE_FRAMES + i) * FRAME_BYTES + (i % FIRST_LINES) * 64 + HEADROOM
+      this.freeSendFrames[this.freeCount++] =
+        (RECEIVE_FRAMES + i) * FRAME_BYTES + (i % SEND_FRAME_STAGGER_LINES) * 64 + HEADROOM_BYTES
     this.virtualSockets = [
       new FamilySocket(this, 4, attachment.port, limits),
       new FamilySocket(this, 6, attachment.port, limits),
@@ -158,7 +162,7 @@ export class XdpQueue {
     setEntry(attachment.map, new Uint32Array([queue]), new Uint32Array([this.fd]))
   }
 
-  private set(option: number, value: number): void {
+  private setSocketOption(option: number, value: number): void {
     scratch[0] = value
     this.checkResult('setting up the rings', setsockopt(this.fd, SOL_XDP, option, scratchAddress, 4))
   }
@@ -167,7 +171,8 @@ export class XdpQueue {
     if (result === 0) return
     const code = errorName()
     close(this.fd)
-    const hint = code === 'ENOBUFS' ? ': raise the locked memory limit (ulimit -l, LimitMEMLOCK=infinity)' : ''
+    const hint =
+      code === 'ENOBUFS' ? ': raise the locked memory limit (ulimit -l, LimitMEMLOCK=infinity)' : ''
     throw new Error(`${step} failed with ${code}${hint}`)
   }
 
@@ -193,23 +198,23 @@ export class XdpQueue {
       rx.at = (rx.at + 1) | 0
     }
     Atomics.store(words, rx.consumer, rx.at)
-    Atomics.store(this.fill.words, this.fill.producer, this.fill.at)
+    Atomics.store(this.fillRing.words, this.fillRing.producer, this.fillRing.at)
   }
 
   /** Returns a frame to the fill ring. The kernel sees it once the producer counter is published. */
   private recycle(frame: number): void {
-    const { fill } = this
-    const entry = fill.entries + (fill.at & fill.mask) * 2
-    fill.words[entry] = frame
-    fill.words[entry + 1] = 0
-    fill.at = (fill.at + 1) | 0
+    const { fillRing } = this
+    const entry = fillRing.entries + (fillRing.at & fillRing.mask) * 2
+    fillRing.words[entry] = frame
+    fillRing.words[entry + 1] = 0
+    fillRing.at = (fillRing.at + 1) | 0
   }
 
   /** Sends the outbox. Returns the number of responses processed before the free frames ran out. */
   send(outbox: Outbox): number {
     const n = outbox.count
     outbox.count = 0
-    const { tx, frames, free } = this
+    const { tx, frames, freeSendFrames } = this
     const { words, entries, mask } = tx
     this.reclaimSendFrames()
     let sent = 0
@@ -219,7 +224,7 @@ export class XdpQueue {
         this.reclaimSendFrames()
         if (this.freeCount === 0) break
       }
-      const frame = free[this.freeCount - 1]!
+      const frame = freeSendFrames[this.freeCount - 1]!
       const length = frames.write(outbox, sent, frame)
       if (length === 0) continue
       this.freeCount--
@@ -236,13 +241,13 @@ export class XdpQueue {
 
   /** Moves completed send frames back to the free list. */
   private reclaimSendFrames(): void {
-    const { completion, free } = this
-    const { words, entries, mask } = completion
-    const end = Atomics.load(words, completion.producer)
-    if (end === completion.at) return
-    for (; completion.at !== end; completion.at = (completion.at + 1) | 0)
-      free[this.freeCount++] = words[entries + (completion.at & mask) * 2]!
-    Atomics.store(words, completion.consumer, end)
+    const { completionRing, freeSendFrames } = this
+    const { words, entries, mask } = completionRing
+    const end = Atomics.load(words, completionRing.producer)
+    if (end === completionRing.at) return
+    for (; completionRing.at !== end; completionRing.at = (completionRing.at + 1) | 0)
+      freeSendFrames[this.freeCount++] = words[entries + (completionRing.at & mask) * 2]!
+    Atomics.store(words, completionRing.consumer, end)
   }
 
   /**
@@ -251,7 +256,7 @@ export class XdpQueue {
   private flush(): void {
     const { words, producer, consumer, at } = this.tx
     Atomics.store(words, producer, at)
-    for (let i = 0; i < SEND_CALLS && Atomics.load(words, consumer) !== at; i++) {
+    for (let i = 0; i < MAX_SEND_CALLS_PER_BATCH && Atomics.load(words, consumer) !== at; i++) {
       if ((sendto(this.fd, 0, 0, MSG_DONTWAIT, 0, 0) as number) >= 0) continue
       const code = errno()
       if (code !== EAGAIN && code !== EBUSY && code !== ENOBUFS && code !== EINTR) return
@@ -264,7 +269,7 @@ export class XdpQueue {
    */
   close(): void {
     close(this.fd)
-    for (const { mapped } of [this.rx, this.tx, this.fill, this.completion]) unmapMemory(mapped)
+    for (const { mapped } of [this.rx, this.tx, this.fillRing, this.completionRing]) unmapMemory(mapped)
     unmapMemory(this.memory)
   }
 
@@ -281,7 +286,7 @@ class FamilySocket implements UdpSocket {
   readonly fd: number
   readonly family: 4 | 6
   readonly port: number
-  readonly receiveBufferBytes = RECEIVE_FRAMES * COUNTED_BYTES
+  readonly receiveBufferBytes = RECEIVE_FRAMES * SOCKET_BYTES_PER_DATAGRAM
   readonly inbox: Inbox
   readonly outbox: Outbox
   readonly sendErrors = 0

@@ -64,38 +64,37 @@ export const hasRecentSignalFrom = (peer: WebPeer, from: string, nowMs: number):
   peer.recentSignals.some((item) => item.from === from && nowMs - item.atMs < PARTNER_TTL_MS)
 
 export class PeerRegistry {
-  private readonly all = new Map<string, WebPeer>()
-  private round: Iterator<WebPeer> = this.all.values()
+  private readonly peersByKey = new Map<string, WebPeer>()
+  private refreshIterator: Iterator<WebPeer> = this.peersByKey.values()
 
   get size(): number {
-    return this.all.size
+    return this.peersByKey.size
   }
 
   get(key: string): WebPeer | undefined {
-    return this.all.get(key)
+    return this.peersByKey.get(key)
   }
 
   /** Registers or updates a peer for a connection. Returns false if a limit is reached. */
   register(key: string, client: Client, { seeder, downloadedBytes, uploadedBytes }: AnnouncedState): boolean {
     const state = { seeder, downloadedBytes, uploadedBytes }
-    let peer = this.all.get(key)
+    let peer = this.peersByKey.get(key)
     if (peer?.activeClient === client) {
       peer.state = state
       return true
     }
     if (client.peers.size >= MAX_TORRENTS_PER_CLIENT) return false
     if (peer === undefined) {
-      if (this.all.size >= MAX_PEERS) return false
+      if (this.peersByKey.size >= MAX_PEERS) return false
       peer = { key, clients: [], activeClient: client, state, recentSignals: [] }
-      this.all.set(key, peer)
+      this.peersByKey.set(key, peer)
     }
     peer.state = state
     peer.activeClient = client
     if (client.peers.has(peer)) return true
     peer.clients.push(client)
     client.peers.add(peer)
-    if (peer.clients.length > MAX_CLIENTS_PER_PEER)
-      peer.clients.splice(1, 1)[0]!.peers.delete(peer)
+    if (peer.clients.length > MAX_CLIENTS_PER_PEER) peer.clients.splice(1, 1)[0]!.peers.delete(peer)
     return true
   }
 
@@ -110,21 +109,21 @@ export class PeerRegistry {
       if (peer.activeClient === client) peer.activeClient = last
       return false
     }
-    return this.all.delete(peer.key)
+    return this.peersByKey.delete(peer.key)
   }
 
   /** Removes a peer with all its connections, for example when its torrent is denied. */
   drop(peer: WebPeer): void {
     for (const client of peer.clients) client.peers.delete(peer)
-    this.all.delete(peer.key)
+    this.peersByKey.delete(peer.key)
   }
 
   /** Yields the next `count` peers in round-robin order, or fewer at the end of a round. */
   *next(count: number): Generator<WebPeer> {
     for (let i = 0; i < count; i++) {
-      const { value, done } = this.round.next()
+      const { value, done } = this.refreshIterator.next()
       if (done === true) {
-        this.round = this.all.values()
+        this.refreshIterator = this.peersByKey.values()
         return
       }
       yield value

@@ -63,7 +63,7 @@ class Fixture {
   }
 
   /** Starts the next iteration with a budget of `left` messages. */
-  turn(left: number): void {
+  runIteration(left: number): void {
     this.left = left
     for (const task of this.tasks.splice(0)) task.runTimeSlice()
   }
@@ -168,7 +168,7 @@ test("defers messages beyond the iteration's work budget and keeps their order",
   assert.deepEqual(w.received, ['hello', '0', '1'])
   while (w.received.length < 11) {
     const before = w.received.length
-    w.turn(3)
+    w.runIteration(3)
     assert(w.received.length <= before + 3)
     await new Promise((done) => setImmediate(done))
   }

@@ -46,7 +46,7 @@ export type Handshake = {
 }
 
 /** The work budget of a client address per event loop iteration. */
-export type Share = {
+export type ConnectionShare = {
   readonly from: Origin
   /** True if some budget is left in this iteration. */
   hasRoom(): boolean
@@ -95,17 +95,22 @@ export class WebSockets {
   }
 
   /** Completes the WebSocket handshake. `rest` holds the bytes read after the request. */
-  upgrade(socket: Duplex, { method, path, passkey, fields }: Handshake, rest: Buffer, share: Share): void {
+  upgrade(
+    socket: Duplex,
+    { method, path, passkey, fields }: Handshake,
+    rest: Buffer,
+    share: ConnectionShare,
+  ): void {
     const headers: Record<string, string> = {}
     for (const [name, value] of fields)
       headers[name] = headers[name] === undefined ? value : `${headers[name]}, ${value}`
     const request = { method, url: path, headers } as unknown as IncomingMessage
     if (this.stopping) socket.destroy()
     else
-      this.server.handleUpgrade(request, socket, rest, (webSocket) => this.opened(webSocket, passkey, share))
+      this.server.handleUpgrade(request, socket, rest, (webSocket) => this.onOpen(webSocket, passkey, share))
   }
 
-  private opened(webSocket: WebSocket, passkey: string | null, share: Share): void {
+  private onOpen(webSocket: WebSocket, passkey: string | null, share: ConnectionShare): void {
     const { counts, now } = this.options
     counts.sockets++
     const client = new WebSocketClient(webSocket, this.options, share, this.queued, now())
@@ -152,16 +157,16 @@ class WebSocketClient implements Client {
   private readonly webSocket: WebSocket
   private readonly options: WebSocketsOptions
   readonly from: Origin
-  private readonly share: Share
+  private readonly share: ConnectionShare
   private readonly totals: BufferTotals
   /** Messages that wait for the client's time slice. */
   private queued: Buffer[] = []
   /** Bytes that the client has not read yet, and the time of its last progress. */
-  private unread = 0
-  private unreadMs = 0
-  private receivedMs: number
-  private pingedMs: number
-  private messages = 0
+  private unreadBytes = 0
+  private unreadSinceMs = 0
+  private lastReceivedMs: number
+  private lastPingMs: number
+  private messagesSinceSweep = 0
   /** Total number of bytes sent to the client. */
   private sentBytes = 0
   private paused = false
@@ -170,7 +175,7 @@ class WebSocketClient implements Client {
   constructor(
     webSocket: WebSocket,
     options: WebSocketsOptions,
-    share: Share,
+    share: ConnectionShare,
     totals: BufferTotals,
     nowMs: number,
   ) {
@@ -179,10 +184,10 @@ class WebSocketClient implements Client {
     this.from = share.from
     this.share = share
     this.totals = totals
-    this.receivedMs = this.pingedMs = nowMs
+    this.lastReceivedMs = this.lastPingMs = nowMs
     webSocket.on('message', (data: RawData) => this.onMessage(data))
     webSocket.on('pong', () => {
-      this.receivedMs = options.now()
+      this.lastReceivedMs = options.now()
     })
     webSocket.on('error', () => {
       options.counts.closedProtocolError++
@@ -191,8 +196,8 @@ class WebSocketClient implements Client {
 
   private onMessage(data: RawData): void {
     if (this.terminating) return
-    this.receivedMs = this.options.now()
-    this.messages++
+    this.lastReceivedMs = this.options.now()
+    this.messagesSinceSweep++
     this.queued.push(data as Buffer)
     this.totals.unprocessed += sizeOf(data as Buffer)
     if (this.queued.length === 1) this.runTimeSlice()
@@ -224,7 +229,7 @@ class WebSocketClient implements Client {
 
   /** Pauses or resumes reading, depending on whether the client has used up its share. */
   private updateFlow(): void {
-    const pause = this.messages >= MAX_MESSAGES_PER_SWEEP || this.queued.length > 0
+    const pause = this.messagesSinceSweep >= MAX_MESSAGES_PER_SWEEP || this.queued.length > 0
     if (pause === this.paused) return
     this.paused = pause
     if (pause) {
@@ -234,41 +239,41 @@ class WebSocketClient implements Client {
   }
 
   send(text: string): boolean {
-    if (this.isClosed || this.terminating || this.unread > MAX_UNREAD_BYTES) return false
-    if (this.unread > 0 && this.totals.unread > MAX_TOTAL_UNREAD_BYTES) {
+    if (this.isClosed || this.terminating || this.unreadBytes > MAX_UNREAD_BYTES) return false
+    if (this.unreadBytes > 0 && this.totals.unread > MAX_TOTAL_UNREAD_BYTES) {
       this.closeUnread()
       return false
     }
     const bytes = text.length
-    if (this.unread === 0) this.unreadMs = this.options.now()
-    this.unread += bytes
+    if (this.unreadBytes === 0) this.unreadSinceMs = this.options.now()
+    this.unreadBytes += bytes
     this.totals.unread += bytes
     this.sentBytes += bytes
     this.webSocket.send(text, () => {
       if (this.isClosed) return
-      this.unread -= bytes
+      this.unreadBytes -= bytes
       this.totals.unread -= bytes
-      this.unreadMs = this.options.now()
+      this.unreadSinceMs = this.options.now()
     })
     return true
   }
 
   sweep(nowMs: number): void {
     if (this.terminating) return
-    this.messages = 0
+    this.messagesSinceSweep = 0
     this.updateFlow()
     const { counts } = this.options
-    if (this.unread > 0 && nowMs - this.unreadMs > UNREAD_TIMEOUT_MS) this.closeUnread()
-    else if (this.peers.size === 0 && nowMs - this.receivedMs > IDLE_TIMEOUT_MS) {
+    if (this.unreadBytes > 0 && nowMs - this.unreadSinceMs > UNREAD_TIMEOUT_MS) this.closeUnread()
+    else if (this.peers.size === 0 && nowMs - this.lastReceivedMs > IDLE_TIMEOUT_MS) {
       counts.closedIdle++
       this.terminate()
-    } else if (nowMs - this.pingedMs > PING_INTERVAL_MS) {
-      if (this.receivedMs < this.pingedMs) {
+    } else if (nowMs - this.lastPingMs > PING_INTERVAL_MS) {
+      if (this.lastReceivedMs < this.lastPingMs) {
         counts.closedIdle++
         this.terminate()
         return
       }
-      this.pingedMs = nowMs
+      this.lastPingMs = nowMs
       this.webSocket.ping()
     }
   }
@@ -281,8 +286,8 @@ class WebSocketClient implements Client {
   /** Releases the client's buffers after its socket has closed. */
   onClosed(): void {
     this.isClosed = true
-    this.totals.unread -= this.unread
-    this.unread = 0
+    this.totals.unread -= this.unreadBytes
+    this.unreadBytes = 0
     for (const data of this.queued) this.totals.unprocessed -= sizeOf(data)
     this.queued = []
   }

@@ -11,14 +11,14 @@ import type { Handshake } from '../connection/server.ts'
 
 export type RelayedAgents = 'nobody' | 'passkey' | 'anyone'
 
-const SIGNED = /(^|&)mac=/
+const SIGNED_QUERY_PATTERN = /(^|&)mac=/
 
 export class AgentAdmission {
   private readonly authenticator: Authenticator
   private readonly policy: RelayedAgents
   private readonly store: Store
   /** Number of the most recently checked passkey or key, or 0 for none. */
-  private number = 0
+  private lastCredentialNumber = 0
 
   constructor(store: Store, policy: RelayedAgents) {
     this.authenticator = new Authenticator(store)
@@ -30,8 +30,8 @@ export class AgentAdmission {
    * Returns a function that is true as long as the most recently admitted credential has not been revoked.
    */
   captureValidityCheck(): () => boolean {
-    const { number, store } = this
-    return () => number === 0 || credentialOffsetOf(store, number) >= 0
+    const { lastCredentialNumber, store } = this
+    return () => lastCredentialNumber === 0 || credentialOffsetOf(store, lastCredentialNumber) >= 0
   }
 
   /** Authenticates an agent. Returns the rejection message for its user, or '' if it is admitted. */
@@ -40,10 +40,10 @@ export class AgentAdmission {
     const { authenticator } = this
     const credential = new PresentedCredential()
     if (passkey !== null) credential.parsePasskeyText(passkey, 0, passkey.length)
-    else if (SIGNED.test(query)) credential.parseSignedQuery(path, query, 0, query.length)
+    else if (SIGNED_QUERY_PATTERN.test(query)) credential.parseSignedQuery(path, query, 0, query.length)
     if (credential.kind === NO_CREDENTIAL && this.policy === 'passkey')
       return 'this tracker relays only agents with a passkey: set --relay to a personal announce URL'
-    this.number = credential.kind === NO_CREDENTIAL ? 0 : credential.number
+    this.lastCredentialNumber = credential.kind === NO_CREDENTIAL ? 0 : credential.number
     authenticator.refresh()
     return AUTH_FAILURE_MESSAGES[authenticator.authenticate(credential, new Int32Array(0), 0, 0)]!
   }

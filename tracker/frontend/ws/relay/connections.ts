@@ -93,7 +93,7 @@ export class ConnectedAgent {
   readonly onReplaced: () => void
   private readonly send: (frame: Uint8Array) => void
   private readonly calls = new Map<number, Caller>()
-  private last = 0
+  private lastChannel = 0
 
   constructor(identifier: string, send: (frame: Uint8Array) => void, onReplaced: () => void) {
     this.identifier = identifier
@@ -102,7 +102,7 @@ export class ConnectedAgent {
   }
 
   call(first: Uint8Array, caller: Caller): Callee {
-    const channel = ++this.last
+    const channel = ++this.lastChannel
     if (this.calls.size >= MAX_CALLS_PER_AGENT) {
       caller.close(
         CLOSE.busy,

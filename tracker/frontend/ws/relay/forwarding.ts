@@ -49,7 +49,7 @@ export class AgentCalls {
   private readonly outgoing = new Map<number, OutgoingCall>()
   /** Calls to local agents, keyed by the calling replica and its channel. */
   private readonly incoming = new Map<string, { readonly from: number; readonly callee: Callee }>()
-  private last = 0
+  private lastChannel = 0
 
   constructor(agents: ConnectedAgents, relay: (to: number, body: Uint8Array) => void) {
     this.agents = agents
@@ -63,7 +63,7 @@ export class AgentCalls {
       caller.close(RELAY_CLOSE.agentNotFound, 'this agent is not connected')
       return noAgent
     }
-    const channel = ++this.last
+    const channel = ++this.lastChannel
     const outgoing: OutgoingCall = {
       caller,
       pendingMembers: new Set(this.reachable),
@@ -105,7 +105,7 @@ export class AgentCalls {
         this.incoming.get(`${from}/${channel}`)?.callee.deliver(body)
         return
       case END_AGENT:
-        this.forget(`${from}/${channel}`)
+        this.removeIncomingCall(`${from}/${channel}`)
         return
       default:
         this.handleReply(from, bytes[RELAY_PREFIX.length]!, channel, body)
@@ -138,24 +138,24 @@ export class AgentCalls {
     if (kind === NOT_FOUND) {
       outgoing.pendingMembers.delete(from)
       if (outgoing.pendingMembers.size === 0)
-        this.end(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
+        this.endOutgoingCall(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
       return
     }
     outgoing.agentMember = from
     if (kind === TO_UI) outgoing.caller.deliver(body)
     else if (kind === END_UI) {
       const { code, reason } = decodeEndBody(body)
-      this.end(channel, code, reason)
+      this.endOutgoingCall(channel, code, reason)
     }
   }
 
-  private end(channel: number, code: number, reason: string): void {
+  private endOutgoingCall(channel: number, code: number, reason: string): void {
     const outgoing = this.outgoing.get(channel)
     this.outgoing.delete(channel)
     outgoing?.caller.close(code, reason)
   }
 
-  private forget(key: string): void {
+  private removeIncomingCall(key: string): void {
     const incoming = this.incoming.get(key)
     this.incoming.delete(key)
     incoming?.callee.close()
@@ -166,13 +166,13 @@ export class AgentCalls {
     this.reachable = new Set(members)
     for (const [channel, { agentMember: owner }] of this.outgoing)
       if (owner !== 0 && !this.reachable.has(owner))
-        this.end(channel, SERVICE_RESTART, 'the replica that relays this agent is unreachable')
-    for (const [key, { from }] of this.incoming) if (!this.reachable.has(from)) this.forget(key)
+        this.endOutgoingCall(channel, SERVICE_RESTART, 'the replica that relays this agent is unreachable')
+    for (const [key, { from }] of this.incoming) if (!this.reachable.has(from)) this.removeIncomingCall(key)
   }
 
   sweep(nowMs: number): void {
     for (const [channel, { agentMember: owner, startedMs }] of this.outgoing)
       if (owner === 0 && nowMs - startedMs > LOOKUP_TIMEOUT_MS)
-        this.end(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
+        this.endOutgoingCall(channel, RELAY_CLOSE.agentNotFound, 'this agent is not connected')
   }
 }

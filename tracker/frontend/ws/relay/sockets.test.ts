@@ -102,7 +102,7 @@ async function cluster(t: TestContext): Promise<readonly [Replica, Replica, Map<
 }
 
 const nextMessage = async (socket: WebSocket): Promise<string> => String((await once(socket, 'message'))[0])
-const ended = async (socket: WebSocket): Promise<unknown[]> => {
+const waitForClose = async (socket: WebSocket): Promise<unknown[]> => {
   const [code, reason] = await once(socket, 'close')
   return [code, String(reason)]
 }
@@ -123,7 +123,7 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
     webUi.send(Buffer.from('hello'))
     assert.equal(await nextMessage(webUi), 'hello')
     webUi.send(Buffer.from('end'))
-    assert.deepEqual(await ended(webUi), [RELAY_CLOSE.code, 'expired'])
+    assert.deepEqual(await waitForClose(webUi), [RELAY_CLOSE.code, 'expired'])
   }
   assert.equal(item.sockets.agentCount, 1)
 })
@@ -136,7 +136,7 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
     const webUi = await replica.acceptWebUi(Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret)))
     await nextMessage(webUi)
     webUi.send(Buffer.from('long-reason'))
-    assert.deepEqual(await ended(webUi), [1011, 'é'.repeat(61)])
+    assert.deepEqual(await waitForClose(webUi), [1011, 'é'.repeat(61)])
   }
 })
 
@@ -146,25 +146,25 @@ test('disconnects an agent whose passkey or key is revoked', async (t) => {
   item.isCredentialValid = false
   item.nowMs = 60_000
   item.sockets.sweep(item.nowMs)
-  assert.equal((await ended(agent))[0], CLOSE.unauthorized)
+  assert.equal((await waitForClose(agent))[0], CLOSE.unauthorized)
 })
 
 test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
   const [item, other] = await cluster(t)
   const secret = newSecret()
   const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret))
-  assert.equal((await ended(await other.acceptWebUi(identifier)))[0], RELAY_CLOSE.agentNotFound)
+  assert.equal((await waitForClose(await other.acceptWebUi(identifier)))[0], RELAY_CLOSE.agentNotFound)
   const agent = await item.agent(secret)
   const webUi = await other.acceptWebUi(identifier)
   await nextMessage(webUi)
   agent.terminate()
-  assert.equal((await ended(webUi))[0], 1012)
+  assert.equal((await waitForClose(webUi))[0], 1012)
   // Now the agent's replica becomes unreachable.
   await item.agent(secret)
   const next = await other.acceptWebUi(identifier)
   await nextMessage(next)
   other.sockets.calls.setReachable([])
-  assert.equal((await ended(next))[0], 1012)
+  assert.equal((await waitForClose(next))[0], 1012)
 })
 
 test('rejects an agent that cannot prove its key or is not authorized', async (t) => {
@@ -174,7 +174,7 @@ test('rejects an agent that cannot prove its key or is not authorized', async (t
   assert.equal(item.sockets.agentCount, 0)
   item.rejectionReason = 'no passkey'
   const refused = item.dial(AGENT_PROTOCOL)
-  assert.deepEqual(await ended(refused), [CLOSE.unauthorized, 'no passkey'])
+  assert.deepEqual(await waitForClose(refused), [CLOSE.unauthorized, 'no passkey'])
   assert.equal(item.counts.agentsRefused, 1)
 })
 
@@ -182,10 +182,10 @@ test('closes web UI connections that are cross-origin, malformed or idle', async
   const [item] = await cluster(t)
   const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(newSecret()))
   assert.equal(
-    (await ended(await item.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0],
+    (await waitForClose(await item.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0],
     CLOSE.unauthorized,
   )
-  assert.equal((await ended(await item.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
+  assert.equal((await waitForClose(await item.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
   const silent = item.dial(WEB_UI_PROTOCOL)
   await once(silent, 'open')
   item.nowMs = 11_000

@@ -19,7 +19,7 @@ import { CLOSE, encodeCloseReason } from '@skep/wire/agent/control-socket.ts'
 import { KEY_BYTES, noiseInitiate } from '@skep/wire/crypto/noise.ts'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import type { WebCounts } from '../connection/counters.ts'
-import type { Handshake, Share } from '../connection/server.ts'
+import type { ConnectionShare, Handshake } from '../connection/server.ts'
 import { type Callee, type ConnectedAgent, ConnectedAgents, parseCallTarget } from './connections.ts'
 import { AgentCalls } from './forwarding.ts'
 
@@ -30,8 +30,8 @@ const MAX_UI_CLIENTS = 1000
  * Maximum number of unread bytes per connection. End-to-end flow control normally stops both sides much
  * earlier (wire/crypto/secure-channel.ts).
  */
-const UI_UNREAD_BYTES = 512 * 1024
-const AGENT_UNREAD_BYTES = 8 * 1024 * 1024
+const MAX_UI_UNREAD_BYTES = 512 * 1024
+const MAX_AGENT_UNREAD_BYTES = 8 * 1024 * 1024
 /** Time limit for an agent to identify itself, or for a web UI client to name an agent, in milliseconds. */
 const IDENTIFY_TIMEOUT_MS = 10_000
 /** WebSocket close codes for an internal error and for a service restart. */
@@ -93,7 +93,7 @@ export class AgentSockets {
     return this.webUiClients
   }
 
-  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: Share): void {
+  upgrade(socket: Duplex, handshake: Handshake, rest: Buffer, share: ConnectionShare): void {
     const headers = Object.fromEntries(handshake.fields)
     const request = { method: handshake.method, url: handshake.path, headers } as unknown as IncomingMessage
     this.server.handleUpgrade(request, socket, rest, (webSocket) => {
@@ -117,7 +117,7 @@ export class AgentSockets {
     })
   }
 
-  private acceptAgent(client: RelayClient, handshake: Handshake, share: Share): void {
+  private acceptAgent(client: RelayClient, handshake: Handshake, share: ConnectionShare): void {
     const { counts } = this.options
     const { webSocket } = client
     const rejection = this.options.rejectionReason(handshake)
@@ -129,7 +129,7 @@ export class AgentSockets {
       return
     }
     client.isCredentialValid = this.options.captureValidityCheck()
-    const send = (frame: Uint8Array): void => this.send(webSocket, frame, AGENT_UNREAD_BYTES)
+    const send = (frame: Uint8Array): void => this.send(webSocket, frame, MAX_AGENT_UNREAD_BYTES)
     let proof: { readonly key: Uint8Array; readonly finish: (answer: Uint8Array) => object | null } | null =
       null
     let connected: ConnectedAgent | null = null
@@ -157,7 +157,7 @@ export class AgentSockets {
     })
   }
 
-  private acceptWebUi(client: RelayClient, headers: Record<string, string>, share: Share): void {
+  private acceptWebUi(client: RelayClient, headers: Record<string, string>, share: ConnectionShare): void {
     const { webSocket } = client
     const { counts, now } = this.options
     const { origin, host } = headers
@@ -174,7 +174,7 @@ export class AgentSockets {
     }
     this.webUiClients++
     const caller = {
-      deliver: (bytes: Uint8Array) => this.send(webSocket, bytes, UI_UNREAD_BYTES),
+      deliver: (bytes: Uint8Array) => this.send(webSocket, bytes, MAX_UI_UNREAD_BYTES),
       close: (code: number, reason: string) => {
         if (code === RELAY_CLOSE.agentNotFound) counts.agentNotConnected++
         close(webSocket, code, reason)
@@ -200,7 +200,7 @@ export class AgentSockets {
    * Passes messages to `onMessage`. Pauses the socket until the next iteration once its address has used up
    * its work budget.
    */
-  private listen(webSocket: WebSocket, share: Share, onMessage: (bytes: Uint8Array) => void): void {
+  private listen(webSocket: WebSocket, share: ConnectionShare, onMessage: (bytes: Uint8Array) => void): void {
     webSocket.on('message', (data: RawData, isBinary) => {
       if (webSocket.readyState !== webSocket.OPEN) return
       if (!isBinary) return webSocket.close(CLOSE.malformed, 'messages must be binary')
@@ -238,7 +238,7 @@ export class AgentSockets {
       client.pongReceived = false
       webSocket.ping()
       if (identified && webSocket.protocol === AGENT_PROTOCOL)
-        this.send(webSocket, encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY), AGENT_UNREAD_BYTES)
+        this.send(webSocket, encodeFrame(FRAME_KIND.heartbeat, 0, EMPTY), MAX_AGENT_UNREAD_BYTES)
     }
   }
 
