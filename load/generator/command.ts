@@ -69,13 +69,9 @@ const parseJoinsPermille = (text: string): number =>
   text === 'all' ? 1000 : integerArgumentParser(0, 1000)(text)
 const parseCommaList = (text: string): string[] => text.split(',').filter((part) => part !== '')
 
-function command(): Command {
-  return newCommand(
-    'skep bench udp',
-    'Send a mix of announces, scrapes and connects from many source addresses, and verify every response:\n' +
-      'its transaction ID, length and counts, and that each returned peer belongs to the swarm.',
-  )
-    .argument('<target>', 'udp://host:port, host:port, [::1]:port, or a local port.')
+/** Adds the options that describe the peer population and its requests. */
+function addWorkloadOptions(base: Command): Command {
+  return base
     .option('--mix <a:s:c>', 'Ratio of announces, scrapes and connects.', parseRequestMix, [1000, 10, 1])
     .option('--torrents <n>', 'swarms', integerArgumentParser(1, 10_000_000), 10_000)
     .option('--peers <n>', 'Total number of peers.', integerArgumentParser(1, MAX_PEERS), 100_000)
@@ -93,6 +89,15 @@ function command(): Command {
       parseJoinsPermille,
       0,
     )
+}
+
+function command(): Command {
+  const base = newCommand(
+    'skep bench udp',
+    'Send a mix of announces, scrapes and connects from many source addresses, and verify every response:\n' +
+      'its transaction ID, length and counts, and that each returned peer belongs to the swarm.',
+  ).argument('<target>', 'udp://host:port, host:port, [::1]:port, or a local port.')
+  return addWorkloadOptions(base)
     .option('--window <n>', 'Outstanding requests per source address.', integerArgumentParser(1, 1024), 24)
     .option(
       '--rate <n>',

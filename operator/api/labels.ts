@@ -29,7 +29,7 @@ export const FINALIZER = 'skep.dev/cluster'
  * label.
  */
 export const CLUSTER_LABEL = 'skep.dev/cluster'
-/** The component that an object belongs to. See `Part` for the values. */
+/** The component that an object belongs to. See `ClusterPart` for the values. */
 export const PART_LABEL = 'skep.dev/part'
 /** Name of the TrackerBackup that an object belongs to. */
 export const BACKUP_LABEL = 'skep.dev/backup'

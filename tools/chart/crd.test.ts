@@ -27,7 +27,7 @@ const LIMITS_SCHEMA = v.object({
 })
 const SPEC_SCHEMA = v.object({
   name: required(STRING, 'Name.'),
-  limits: defaulted(LIMITS_SCHEMA, {}, 'Limits.'),
+  limits: withDefault(LIMITS_SCHEMA, {}, 'Limits.'),
 })
 
 test('a field yields its description, limits and default, and an object default includes nested defaults', () => {

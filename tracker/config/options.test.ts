@@ -31,7 +31,7 @@ const completion = (shell: string): string =>
   })
 
 type Inputs = AnyGiven<TrackerConfig>
-const provided = (some: Partial<Inputs>): Inputs => ({
+const inputsWith = (some: Partial<Inputs>): Inputs => ({
   flags: new Map(),
   environment: {},
   file: null,

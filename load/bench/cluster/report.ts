@@ -42,15 +42,9 @@ export function clusterGoals(results: ClusterResults): Goal[] {
   const paced = joins.filter(({ name }) => !name.startsWith('saturated'))
   const best = Math.max(...saturated.map((row) => row.joinsPerSecond))
   if (saturated.length > 0) {
+    const lowestCpuUs = Math.min(...saturated.map((row) => row.cpuUsPerJoin))
     goals.push(goalAtLeast('first joins', best, MIN_JOINS_PER_SECOND, 'a second'))
-    goals.push(
-      goalAtMost(
-        'first joins: CPU, three processes',
-        Math.min(...saturated.map((r) => r.cpuUsPerJoin)),
-        MAX_JOIN_US,
-        'us',
-      ),
-    )
+    goals.push(goalAtMost('first joins: CPU, three processes', lowestCpuUs, MAX_JOIN_US, 'us'))
   }
   for (const row of paced) {
     goals.push(goalAtMost(`${row.name}: CPU`, row.cpuUsPerJoin, MAX_JOIN_36K_US, 'us'))

@@ -65,7 +65,7 @@ async function print(text: string): Promise<void> {
 /** Watches the swarm list until `signal` aborts. Rejects with `CallError`. */
 export async function watchList(
   service: FailoverClient,
-  options: Listing,
+  options: ListOptions,
   signal: AbortSignal,
 ): Promise<number> {
   const { filter = '', sort = 'size', reverse = false, limit = Number.POSITIVE_INFINITY, json } = options

@@ -106,8 +106,8 @@ export class AllSwarmsWatch<T> implements Watch<T> {
   }
 
   /**
-   * Returns the changed swarms from `next` on, as many as fit in a message. Swarms that no longer match the
-   * filter are added to `gone`.
+   * Returns the changed swarms from `nextTorrentNumber` on, as many as fit in a message. Swarms that no
+   * longer match the filter are added to `gone`.
    */
   private collectChanged(gone: Hash[]): T[] {
     const { changes, row, sentThroughScan } = this

@@ -30,7 +30,7 @@ export class Leases {
   private readonly notifiedMembers = new Set<number>()
   private readonly echoes = new Echoes()
   private leader = 0
-  /** Inputs of the last leader lease computation. `echoed` is true if a frame has arrived since. */
+  /** Inputs of the last leader lease computation. `hasNewEcho` is true if a frame has arrived since. */
   private lastInputs: LeaseInput | null = null
   private hasNewEcho = true
   /** Time until which reads may be served, or -Infinity if there is no lease. */

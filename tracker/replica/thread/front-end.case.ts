@@ -22,7 +22,7 @@ export class FrontEnd {
   readonly changes = new ChangeRing(this.buffers.changes)
   readonly outcomes = new OutcomeRing(this.buffers.outcomes)
   readonly control: Control
-  /** Set when the replica has failed, so that `join` throws instead of waiting. */
+  /** Set when the replica has failed, so that `addPeers` throws instead of waiting. */
   dead: Error | null = null
   constructor(control: SharedArrayBuffer) {
     this.control = new Control(control)

@@ -125,7 +125,7 @@ export function syncFinding(directory: string, ms: number): Finding {
   const message = `a synced write in ${directory} takes ${ms.toFixed(1)} ms`
   return ms <= MAX_SYNC_MS
     ? goodFinding(message)
-    : fair(
+    : fairFinding(
         `${message}: the first announce of each peer waits that long`,
         'use a faster disk, or one that other programs do not use',
       )
@@ -149,7 +149,10 @@ export async function checkDiskSync(dataDir: string): Promise<Finding> {
       await rm(path, { force: true })
     }
   } catch (error) {
-    return fair(`cannot measure the sync latency of ${dataDir}: ${(error as NodeJS.ErrnoException).code}`, '')
+    return fairFinding(
+      `cannot measure the sync latency of ${dataDir}: ${(error as NodeJS.ErrnoException).code}`,
+      '',
+    )
   }
 }
 

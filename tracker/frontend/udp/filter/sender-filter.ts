@@ -157,7 +157,8 @@ export class SenderFilter {
   }
 
   /**
-   * Loads the start of the sender's address into `a0` and `a1` (only `a0` for IPv4). Returns true for IPv6.
+   * Loads the start of the sender's address into `addressWord0` and `addressWord1` (only the first for IPv4).
+   * Returns true for IPv6.
    */
   private readAddress({ family, from }: Inbox, i: number): boolean {
     const f = i * ADDRESS_WORDS

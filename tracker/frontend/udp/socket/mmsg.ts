@@ -241,7 +241,8 @@ export class BatchSocket implements UdpSocket {
 }
 
 /**
- * Creates an eventfd. Writing 8 bytes to it (with `signal` or fs.writeSync) wakes a thread in `Poller.wait`.
+ * Creates an eventfd. Writing 8 bytes to it (with `signalEventFd` or fs.writeSync) wakes a thread in
+ * `Poller.wait`.
  */
 export function createEventFd(): number {
   const fd = eventfd(0, EFD_FLAGS) as number
@@ -249,7 +250,9 @@ export function createEventFd(): number {
   return fd
 }
 
-/** Words 0-1 hold the value that `signal` writes. Words 16-17 receive the value read from an eventfd. */
+/**
+ * Words 0-1 hold the value that `signalEventFd` writes. Words 16-17 receive the value read from an eventfd.
+ */
 const eventFdValue = allocatePinned()
 eventFdValue.words[0] = 1
 
@@ -284,8 +287,8 @@ export class Poller {
   }
 
   /**
-   * Like `wait`, but on a thread pool thread. The process cannot exit until it returns, so call `signal` at
-   * shutdown. Only one wait may be in progress, and its sockets must stay open meanwhile.
+   * Like `wait`, but on a thread pool thread. The process cannot exit until it returns, so call
+   * `signalEventFd` at shutdown. Only one wait may be in progress, and its sockets must stay open meanwhile.
    */
   waitAsync(timeoutMs: number): Promise<void> {
     return new Promise((resolve, reject) =>
