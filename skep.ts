@@ -92,7 +92,7 @@ async function bench(args: string[]): Promise<number> {
 
 async function completions(args: string[]): Promise<number> {
   const { completionCommand } = await import('./cli/options/completion.ts')
-  const { TABLE } = await import('./tracker/config/table.ts')
+  const { OPTION_TABLE } = await import('./tracker/config/table.ts')
   const { CTL_COMPLETIONS } = await import('./tracker/commands/ctl/main.ts')
   const { AGENT_COMMAND_NAMES: AGENT_WORDS } = await import('./agent/commands/commands.ts')
   const { AGENT_FLAGS } = await import('./agent/options.ts')
@@ -105,7 +105,7 @@ async function completions(args: string[]): Promise<number> {
   return await completionCommand(args, {
     commands: COMMANDS.map(([name, note]) => [name, note]),
     commandsWithOptions: ['start', 'tracker'],
-    table: TABLE,
+    table: OPTION_TABLE,
     extraFlags: { start: startFlags() },
     subcommands: {
       ctl: CTL_COMPLETIONS,

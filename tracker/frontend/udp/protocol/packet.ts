@@ -57,7 +57,7 @@ import { UdpPrefetcher } from './prefetch.ts'
 
 const { COMPLETED, IPV6, LEAVE, PUT, peerTag, SEEDER, STARTED } = change
 const { ANNOUNCE, CONNECT, ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED } = bep15
-const { looksLikeConnect, MAGIC_HI, MAGIC_LO, SCRAPE, swap } = bep15
+const { looksLikeConnect, MAGIC_HI, MAGIC_LO, SCRAPE, swapBytes32 } = bep15
 
 /** Address family masks, as Announcer takes them. */
 const IPV4_ONLY = 1
@@ -277,7 +277,7 @@ export class PacketHandler {
       return this.writeAddressError(outbox, transaction, addressRejectionMessage(kind, v6, [a0, a1, a2, a3]))
 
     const maxPeers = v6 ? this.numwantMax6 : this.numwantMax4
-    const numwant = swap(words[w + 23]!)
+    const numwant = swapBytes32(words[w + 23]!)
     let want = numwant < 0 ? this.numwantDefault : numwant
     if (want > maxPeers) want = maxPeers
     const event = words[w + 20]!
@@ -408,9 +408,9 @@ export class PacketHandler {
     const out = outbox.words
     out[o] = ANNOUNCE
     out[o + 1] = transaction | 0
-    out[o + 2] = swap(interval)
-    out[o + 3] = swap(announcer.leechers)
-    out[o + 4] = swap(announcer.seeders)
+    out[o + 2] = swapBytes32(interval)
+    out[o + 3] = swapBytes32(announcer.leechers)
+    out[o + 4] = swapBytes32(announcer.seeders)
     return 20 + announcer.count4 * 6 + announcer.count6 * 18
   }
 
@@ -428,9 +428,9 @@ export class PacketHandler {
     out[o++] = words[w + 3]!
     for (let j = 0; j < n; j++) {
       announcer.scrape(words, w + 4 + 5 * j)
-      out[o++] = swap(announcer.seeders)
-      out[o++] = swap(announcer.completed)
-      out[o++] = swap(announcer.leechers)
+      out[o++] = swapBytes32(announcer.seeders)
+      out[o++] = swapBytes32(announcer.completed)
+      out[o++] = swapBytes32(announcer.leechers)
     }
     return 8 + 12 * n
   }

@@ -60,12 +60,12 @@ export class UdpPrefetcher {
       const i = (first + j) | 0
       const at = this.ring.at(i)
       this.reader.register(
-        i & MASK,
+        i & SLOT_MASK,
         words,
         at + WORD_HASH,
         words[at + WORD_ADDRESS]!,
         words[at]!,
-        this.draw(i),
+        this.drawRandomForSlot(i),
       )
     }
     this.reader.prefetchForResponses()
