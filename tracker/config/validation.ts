@@ -44,7 +44,12 @@ function portError(config: TrackerConfig): string | null {
  */
 const MAX_UNFRAGMENTED_BYTES = 1232
 
-function engineError({ udpEngine, udpInterface, udpPort, udpMaxResponseBytes }: TrackerConfig): string | null {
+function engineError({
+  udpEngine,
+  udpInterface,
+  udpPort,
+  udpMaxResponseBytes,
+}: TrackerConfig): string | null {
   if (udpEngine !== 'xdp') return udpInterface === null ? null : '--udp-interface needs --udp-engine xdp'
   if (udpInterface === null) return '--udp-engine xdp needs --udp-interface NAME, such as eth0'
   if (udpMaxResponseBytes > MAX_UNFRAGMENTED_BYTES)

@@ -12,7 +12,10 @@ test('one sidecar holds the lock per replica, and another acquires it after rele
   const replica = { host: '127.0.0.1', port: process.pid & 0xffff }
   const [first, second] = [new SidecarLock(replica), new SidecarLock(replica)]
   const other = new SidecarLock({ ...replica, host: '::1' })
-  assert.deepEqual([await first.tryAcquire(), await second.tryAcquire(), await other.tryAcquire()], [true, false, true])
+  assert.deepEqual(
+    [await first.tryAcquire(), await second.tryAcquire(), await other.tryAcquire()],
+    [true, false, true],
+  )
   assert.deepEqual([await first.tryAcquire(), await second.tryAcquire()], [true, false])
   first.release()
   assert.deepEqual([await second.tryAcquire(), await first.tryAcquire()], [true, false])

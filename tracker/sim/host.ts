@@ -10,9 +10,9 @@ import type { BootstrapRecord } from '../swarm/entries/entry.ts'
 import type { Store } from '../swarm/table/store.ts'
 import type { ProducerBuffers } from '../threads/producer.ts'
 import type { Control } from '../threads/state.ts'
+import type { EventKind } from './env/trace.ts'
 import type { SimulatedPasskey } from './passkeys.ts'
 import type { Restores } from './restores.ts'
-import type { EventKind } from './env/trace.ts'
 
 export const KEEPALIVE_MS = 1000
 /** Number of missed keepalives after which the leader is considered dead. */

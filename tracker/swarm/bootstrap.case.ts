@@ -1,9 +1,9 @@
 // Creates a table bootstrapped at the newest cluster version, with its state machine. For tests and fuzzers.
 
-import { EntryApplier } from './machine/apply.ts'
 import { bootstrapEntry } from './entries/entry.ts'
-import { allocate, type Limits } from './table/layout.ts'
+import { EntryApplier } from './machine/apply.ts'
 import { MAX_CLUSTER_VERSION } from './table/cluster-version.ts'
+import { allocate, type Limits } from './table/layout.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { Store } from './table/store.ts'
 

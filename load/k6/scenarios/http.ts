@@ -34,7 +34,8 @@ export function run(): void {
   ]
   const response = http.get(`${URL}?${query.join('&')}`, { tags: { name: 'announce' }, timeout: '10s' })
   check(response, {
-    'the response is bencoded and has an interval': ({ body }) => /^d.*8:intervali\d+e.*e$/s.test(String(body)),
+    'the response is bencoded and has an interval': ({ body }) =>
+      /^d.*8:intervali\d+e.*e$/s.test(String(body)),
     'no failure': ({ body }) => !String(body).includes('failure reason'),
   })
 }

@@ -7,13 +7,18 @@ import { INVALID_TOKEN_BURST, InvalidTokenLimiter } from './token-rate-limit.ts'
 test('the wait grows with each invalid token, decays over time and is per address', () => {
   let now = 0
   const limiter = new InvalidTokenLimiter(() => now)
-  const waits = (count: number) => Array.from({ length: count }, () => limiter.recordFailure('192.0.2.1').retryAfterSeconds)
+  const waits = (count: number) =>
+    Array.from({ length: count }, () => limiter.recordFailure('192.0.2.1').retryAfterSeconds)
   assert.deepEqual(new Set(waits(INVALID_TOKEN_BURST)), new Set([0]))
   assert.deepEqual(waits(4), [6, 12, 18, 24])
   assert.deepEqual(limiter.recordFailure('192.0.2.2'), { retryAfterSeconds: 0, delayMs: 0 })
   assert.equal(limiter.warnings().length, 1)
   now += 24_000
-  assert.equal(limiter.recordFailure('192.0.2.1').retryAfterSeconds, 6, 'an attempt during the wait extends it')
+  assert.equal(
+    limiter.recordFailure('192.0.2.1').retryAfterSeconds,
+    6,
+    'an attempt during the wait extends it',
+  )
   now += 12_000
   assert.equal(limiter.recordFailure('192.0.2.1').retryAfterSeconds, 0)
 })

@@ -11,7 +11,8 @@ const MAX_ENDPOINTS = 16
  */
 export function parseEndpoints(text: string, port: number): readonly string[] {
   const endpoints = text.split(',').map((endpoint) => parseEndpoint(endpoint.trim(), port))
-  if (endpoints.length > MAX_ENDPOINTS) throw new UsageError(`--http takes at most ${MAX_ENDPOINTS} addresses`)
+  if (endpoints.length > MAX_ENDPOINTS)
+    throw new UsageError(`--http takes at most ${MAX_ENDPOINTS} addresses`)
   return [...new Set(endpoints)]
 }
 

@@ -3,8 +3,8 @@
 import { OK } from '@skep/cli/exit-codes.ts'
 import { LiveScreen } from '@skep/cli/terminal/live-screen.ts'
 import { sanitizeForTerminal, truncateToColumns } from '@skep/cli/terminal/screen.ts'
-import type { SwarmWatchEvent } from './watch.ts'
 import { SwarmState } from './swarm-state.ts'
+import type { SwarmWatchEvent } from './watch.ts'
 
 /**
  * Redraws the screen until the event stream ends. `lines` must not return lines wider than `columns`. The
@@ -20,7 +20,9 @@ export async function drawSwarms(
   const screen = new LiveScreen(process.stdout, (columns, rows) => [
     ...lines(state, columns, rows - 1).slice(0, rows - 1),
     truncateToColumns(
-      sanitizeForTerminal(connectionError === '' ? `${source()}; press Ctrl-C to exit` : `${connectionError}; retrying`),
+      sanitizeForTerminal(
+        connectionError === '' ? `${source()}; press Ctrl-C to exit` : `${connectionError}; retrying`,
+      ),
       columns,
     ),
   ])

@@ -48,7 +48,13 @@ export type PacketBenchOptions = {
 
 /** Creates a packet handler over the caller's store. */
 export function packetBench(buffers: StoreBuffers, options: PacketBenchOptions = {}): PacketBench {
-  const { maxResponseBytes = 1200, requestTimeoutMs = 3500, seed = 1, routeWords = 0, rateLimiter = null } = options
+  const {
+    maxResponseBytes = 1200,
+    requestTimeoutMs = 3500,
+    seed = 1,
+    routeWords = 0,
+    rateLimiter = null,
+  } = options
   const producer = options.producer ?? producerBuffers(1024, 1024)
   const store = new Store(buffers)
   const ring = new ChangeRing(producer.changes)

@@ -44,7 +44,9 @@ test('does not coalesce when the worker is busy', () => {
 })
 
 test('slows closed-loop clients for less than 1.5 % of the time', () => {
-  const coalescedMs = simulate(new WakeupCoalescer(DELAY_US), 0, 10_000, (isCoalescing) => (isCoalescing ? 5 : 30))
+  const coalescedMs = simulate(new WakeupCoalescer(DELAY_US), 0, 10_000, (isCoalescing) =>
+    isCoalescing ? 5 : 30,
+  )
   assert.ok(coalescedMs > 0 && coalescedMs < 150, `${coalescedMs} ms of 10,000`)
 })
 

@@ -1,9 +1,9 @@
 // Per-address rate limiting for the changes of WebSocket peers. It takes effect only under overload, and
 // callers do not apply it to leaves.
 
-import { type RateLimiter, createRateLimiter } from '../../ratelimit/rate-limiter.ts'
-import { WORD_HASH } from '../../swarm/table/change.ts'
+import { createRateLimiter, type RateLimiter } from '../../ratelimit/rate-limiter.ts'
 import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
+import { WORD_HASH } from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { Client } from './connection/peer-registry.ts'
 

@@ -10,7 +10,10 @@ const neighbor = (name: string): Neighbor => ({ name, addresses: ['192.0.2.1'], 
 let sessions = 0
 const createSidecar = (name: string) => {
   const core = new NeighborTable(() => (++sessions).toString(16).padStart(16, '0'))
-  const message = (nowMs: number): NeighborMessage => ({ neighbor: neighbor(name), ...core.nextSessionFields(nowMs) })
+  const message = (nowMs: number): NeighborMessage => ({
+    neighbor: neighbor(name),
+    ...core.nextSessionFields(nowMs),
+  })
   const known = (nowMs: number): string[] => core.current(nowMs).map((item) => item.name)
   return { core, announcement: message, known }
 }
@@ -41,7 +44,10 @@ test('duplicates are rejected, while reordering within the window is accepted', 
   a.core.receive(b.announcement(0), 0)
   const messages = Array.from({ length: 40 }, () => a.announcement(0))
   const take = (i: number): string => b.core.receive(messages[i]!, 0)
-  assert.deepEqual([take(2), take(0), take(1), take(0), take(2)], ['new', 'known', 'known', 'duplicate', 'duplicate'])
+  assert.deepEqual(
+    [take(2), take(0), take(1), take(0), take(2)],
+    ['new', 'known', 'known', 'duplicate', 'duplicate'],
+  )
   assert.deepEqual([take(39), take(38), take(7), take(39)], ['known', 'known', 'duplicate', 'duplicate'])
 })
 

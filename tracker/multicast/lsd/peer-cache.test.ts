@@ -17,7 +17,11 @@ test('a peer silent for two intervals is reported as gone once per swarm', () =>
   assert.deepEqual(peerCache.takeExpired(11 * MINUTE, 9), [{ ...peer, infoHashes: [A] }])
   assert.deepEqual(peerCache.takeExpired(15 * MINUTE, 9), [])
   assert.deepEqual(peerCache.takeExpired(16 * MINUTE, 9), [{ ...peer, infoHashes: [B] }])
-  assert.deepEqual(peerCache.takeExpired(99 * MINUTE, 9), [], 'swarms that the tracker never accepted are not reported')
+  assert.deepEqual(
+    peerCache.takeExpired(99 * MINUTE, 9),
+    [],
+    'swarms that the tracker never accepted are not reported',
+  )
 })
 
 test('departures are returned in limited batches, each peer with all its swarms', () => {
@@ -45,8 +49,9 @@ test('departures are returned in limited batches, each peer with all its swarms'
 test('messages are rate-limited per address and in total', () => {
   const peerCache = new LsdPeerCache()
   const count = (address: (i: number) => string): number =>
-    Array.from({ length: 1000 }, (_, i) => peerCache.allowForward({ address: address(i), port: 1 }, 0)).filter(Boolean)
-      .length
+    Array.from({ length: 1000 }, (_, i) =>
+      peerCache.allowForward({ address: address(i), port: 1 }, 0),
+    ).filter(Boolean).length
   assert.equal(
     count(() => '10.0.0.1'),
     32,

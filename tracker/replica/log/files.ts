@@ -57,7 +57,10 @@ class FileDisk implements LogDisk {
       const rest = (await readdir(this.location)).filter((name) => name !== 'lost+found' && name !== 'owner')
       if (rest.length > 0) {
         const what = rest.slice(0, 3).join(', ')
-        throw new LogDamaged(`${this.location}, file FORMAT`, `the FORMAT file is missing, but the directory contains ${what}`)
+        throw new LogDamaged(
+          `${this.location}, file FORMAT`,
+          `the FORMAT file is missing, but the directory contains ${what}`,
+        )
       }
       await writeSynced(join(this.location, 'FORMAT'), FORMAT_LINE)
     } else await syncFile(join(this.location, 'FORMAT'))

@@ -42,7 +42,8 @@ export const writeSnapshotBlob = async (
       // Skip empty chunks, because a length of 0 marks the end.
       const some = all.filter((chunk) => chunk.byteLength > 0)
       for (const { byteLength } of some) {
-        if (byteLength > CHUNK_LIMIT_BYTES) throw new RangeError(`invalid snapshot chunk size: ${byteLength} bytes`)
+        if (byteLength > CHUNK_LIMIT_BYTES)
+          throw new RangeError(`invalid snapshot chunk size: ${byteLength} bytes`)
         bytes += byteLength
         chunks++
       }
@@ -81,7 +82,9 @@ export async function* readSnapshotBlob(disk: LogDisk, record: SnapshotRecord): 
       else at += frame.length
       const whole = frame ?? assembler.completeFrame()
       if (assembler.length > CHUNK_LIMIT_BYTES + HEADER_BYTES)
-        throw damaged(`snapshot chunk ${chunks} has an invalid length of ${assembler.length - HEADER_BYTES} bytes`)
+        throw damaged(
+          `snapshot chunk ${chunks} has an invalid length of ${assembler.length - HEADER_BYTES} bytes`,
+        )
       if (whole === null) continue
       const chunk = whole.subarray(HEADER_BYTES)
       crc = crc32(chunk, crc)

@@ -11,7 +11,10 @@ import { withDir } from './front-end.case.ts'
  * Runs the child process and kills it after `lines` rounds. Returns the number of peers that it found at
  * startup and the number that it acknowledged.
  */
-const runUntilKilled = async (dir: string, lines: number): Promise<{ found: number; acknowledged: number }> => {
+const runUntilKilled = async (
+  dir: string,
+  lines: number,
+): Promise<{ found: number; acknowledged: number }> => {
   const child = spawn(process.execPath, [join(import.meta.dirname, 'kill.case.ts'), dir], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })

@@ -4,12 +4,12 @@
 
 import type { Logger } from '@skep/cli/log.ts'
 import type { LiveConfig } from '../../config/overrides.ts'
-import type { XdpSetup } from './xdp-engine.ts'
-import { type OpenControlListener, openControlListener } from '../listeners/control-listener.ts'
-import { openDataDir } from './data-dir.ts'
-import { type OpenHealth, openHealth } from '../listeners/health.ts'
 import { listenHostsOf } from '../components.ts'
+import { type OpenControlListener, openControlListener } from '../listeners/control-listener.ts'
+import { type OpenHealth, openHealth } from '../listeners/health.ts'
 import { openTls, type Tls } from '../listeners/tls.ts'
+import { openDataDir } from './data-dir.ts'
+import type { XdpSetup } from './xdp-engine.ts'
 
 export type RunOptions = {
   readonly setup: LiveConfig

@@ -1,8 +1,8 @@
 // Wraps a simulated member's state machine to report each applied entry and restored snapshot to the
 // checkers, and to inject the selected canary.
 
-import type { StateMachine } from '../../replica/ready-loop/state-machine.ts'
 import type { Replica } from '../../replica/ready-loop/replica.ts'
+import type { StateMachine } from '../../replica/ready-loop/state-machine.ts'
 import { canaryMachine, canaryOrder } from '../canaries.ts'
 import type { NodeEnvironment } from '../host.ts'
 

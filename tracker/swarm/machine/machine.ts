@@ -1,10 +1,10 @@
 // Exposes the swarm table as a Raft state machine with apply, snapshot and restore. It matches the interface
 // that replica/ expects structurally, so neither imports the other.
 
-import { EntryApplier, type ApplierEvents } from './apply.ts'
 import { isStaged, Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { type ReadLog, Staging } from '../snapshot/staging.ts'
 import type { Store } from '../table/store.ts'
+import { type ApplierEvents, EntryApplier } from './apply.ts'
 
 export class SwarmMachine {
   private readonly store: Store

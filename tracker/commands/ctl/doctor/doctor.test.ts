@@ -76,7 +76,9 @@ test('reports an unready replica, hidden client IPs, disconnected members and un
   })
   assert.match(checkReplica(waiting)[0]!.message, /not serving announces \(no response from r1\)/)
   const counted = (all: bigint, privateCount: bigint) =>
-    checkClientAddresses(create(StatusResponseSchema, { load: { announces: all, announcesPrivate: privateCount } }))
+    checkClientAddresses(
+      create(StatusResponseSchema, { load: { announces: all, announcesPrivate: privateCount } }),
+    )
   assert.deepEqual(counted(0n, 0n), [])
   assert.deepEqual([counted(10n, 1n)[0]!.verdict, counted(10n, 9n)[0]!.verdict], ['good', 'fair'])
   const status = create(StatusResponseSchema, {

@@ -26,9 +26,14 @@
   }
 
   const [section, key, errorLine, list] = ['swarms', 'key', 'error', 'list'].map(byId)
-  const [filter, order, statusLine, rows, previous, next] = ['filter', 'order', 'status', 'rows', 'previous', 'next'].map(
-    byId,
-  )
+  const [filter, order, statusLine, rows, previous, next] = [
+    'filter',
+    'order',
+    'status',
+    'rows',
+    'previous',
+    'next',
+  ].map(byId)
   /** Page tokens of all result pages up to the current one. */
   let pages = ['']
   let nextPage = ''
@@ -97,7 +102,9 @@
       rows.replaceChildren(...result.swarms.map(rowOf))
       const first = (pages.length - 1) * PAGE_SIZE
       const shown =
-        result.swarms.length === 0 ? '' : `${formatCount(first + 1)} to ${formatCount(first + result.swarms.length)} of `
+        result.swarms.length === 0
+          ? ''
+          : `${formatCount(first + 1)} to ${formatCount(first + result.swarms.length)} of `
       const text = `${shown}${formatCount(result.totalCount)} ${result.totalCount === 1 ? 'swarm' : 'swarms'}`
       if (!quiet || statusLine.textContent !== text) statusLine.textContent = text
       previous.disabled = pages.length === 1

@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import fc from 'fast-check'
-import { PendingCommits } from './pending.ts'
 import { Inbox } from '../socket/slots.ts'
+import { PendingCommits } from './pending.ts'
 import { RequestQueue } from './request-queue.ts'
 
 const inbox = new Inbox(4, 1)

@@ -20,7 +20,11 @@ export type OpenXdpQueues = {
 export const NO_XDP: OpenXdpQueues = { sockets: [], polled: [], queues: 0, error: '' }
 
 /** Assigns the queues to workers round-robin and returns those of `worker`. Returns null without AF_XDP. */
-export function assignmentOf(attachment: XdpAttachment | null, worker: number, workers: number): XdpAssignment | null {
+export function assignmentOf(
+  attachment: XdpAttachment | null,
+  worker: number,
+  workers: number,
+): XdpAssignment | null {
   if (attachment === null) return null
   return { attachment, queues: [...attachment.sockets.keys()].filter((queue) => queue % workers === worker) }
 }

@@ -19,7 +19,11 @@ export type XdpHandle = {
   detach(): void
 }
 
-export function startMapSync(attachment: XdpAttachment, hosts: readonly string[], buffers: StoreBuffers): XdpHandle {
+export function startMapSync(
+  attachment: XdpAttachment,
+  hosts: readonly string[],
+  buffers: StoreBuffers,
+): XdpHandle {
   const addresses = new XdpAddressMap(attachment, hosts)
   const denied = new XdpDenyList(attachment, new Store(buffers))
   let attached = true

@@ -41,7 +41,8 @@ export async function openNamespaces() {
   try {
     for (const name of names) run(`ip netns add ${name}`)
     run(`ip -n ${a} link add va type veth peer name ${SERVER_INTERFACE} netns ${b}`)
-    for (const address of [TEST_ADDRESSES.client, TEST_ADDRESSES.other]) run(`ip -n ${a} addr add ${address}/24 dev va`)
+    for (const address of [TEST_ADDRESSES.client, TEST_ADDRESSES.other])
+      run(`ip -n ${a} addr add ${address}/24 dev va`)
     for (const address of [TEST_ADDRESSES.server, ...TEST_ADDRESSES.more])
       run(`ip -n ${b} addr add ${address}/24 dev ${SERVER_INTERFACE}`)
     run(`ip -n ${a} addr add ${TEST_ADDRESSES.client6}/64 dev va nodad`)

@@ -1,8 +1,8 @@
 // Opens a worker's AF_XDP queues. It never throws: a queue that cannot be opened is left to the regular
 // socket on the same port, and the result gives the reason.
 
-import { type XdpLimits, XdpQueue } from './queue.ts'
 import type { OpenXdpQueues, XdpAssignment } from './assignment.ts'
+import { type XdpLimits, XdpQueue } from './queue.ts'
 
 export function openQueues({ attachment, queues }: XdpAssignment, limits: XdpLimits): OpenXdpQueues {
   const opened: XdpQueue[] = []

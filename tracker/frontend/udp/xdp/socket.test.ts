@@ -10,7 +10,7 @@ import { producerBuffers } from '../../../threads/producer.ts'
 import { LocalReplica } from '../local-replica.case.ts'
 import { socketCases } from '../socket/socket.case.ts'
 import { createEventFd, startUdpWorkers, type UdpOptions } from '../start.ts'
-import { TEST_ADDRESSES, openNamespaces, SERVER_INTERFACE } from './namespaces.case.ts'
+import { openNamespaces, SERVER_INTERFACE, TEST_ADDRESSES } from './namespaces.case.ts'
 
 const { reason, atServer, close } = await openNamespaces()
 
@@ -52,7 +52,8 @@ else {
       assert.throws(
         () => attach(SERVER_INTERFACE, 2),
         (error) =>
-          error instanceof XdpUnavailableError && /another XDP program is already attached to vb/.test(error.message),
+          error instanceof XdpUnavailableError &&
+          /another XDP program is already attached to vb/.test(error.message),
       )
       detach(first)
       detach(attach(SERVER_INTERFACE, 2))

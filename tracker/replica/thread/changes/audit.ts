@@ -1,9 +1,9 @@
 // Replicates audit events to every member's event log, so that they outlive the replica that received the
 // request. If the proposal is rejected, the event is recorded locally only. Requests do not wait for this.
 
-import type { EventKind } from '../../events.ts'
 import { type AuditEvent, auditEventEntry } from '../../../swarm/entries/entry.ts'
 import { monotonicMs } from '../../../threads/state.ts'
+import type { EventKind } from '../../events.ts'
 
 type EventSink = {
   readonly term: number
@@ -18,7 +18,8 @@ export async function recordAuditEvent(
   propose: Propose | null,
 ): Promise<undefined> {
   const record = { atMs: Date.now(), detail }
-  if (propose === null || (await propose(auditEventEntry(record))) === 'refused') applyAuditEvent(member, record)
+  if (propose === null || (await propose(auditEventEntry(record))) === 'refused')
+    applyAuditEvent(member, record)
 }
 
 export const applyAuditEvent = ({ term, events }: EventSink, { atMs, detail }: AuditEvent): void =>

@@ -11,7 +11,7 @@ import type { Limits } from '../../../swarm/table/layout.ts'
 import type { LogStore } from '../../log/log.ts'
 import { memberIdOf } from '../../membership/bootstrap/decide.ts'
 import { BootstrapError, type RestoreStep } from '../../membership/bootstrap/flow.ts'
-import { verifyBackupFile, readFilePieces, restoreBackup } from '../../snapshot/backup-file.ts'
+import { readFilePieces, restoreBackup, verifyBackupFile } from '../../snapshot/backup-file.ts'
 import type { ReplicaOptions } from '../common/messages.ts'
 
 /**

@@ -5,9 +5,9 @@
 // advertises in its hello. Once certificates are required, both ports accept them, so that addresses do not
 // change.
 
+import type { Address } from '../frames/types.ts'
 import { type Pem, rootsOf } from './certificates.ts'
 import type { Psk } from './psk.ts'
-import type { Address } from '../frames/types.ts'
 
 export type Certificates = {
   /** Returns the active certificate and trusted CAs. Called for each handshake. */
@@ -53,7 +53,8 @@ export const routesTo = (
     auth: 'certificate',
   })
   const samePort = usesCertificate(address.port)
-  const advertised = advertisedPort === 0 || advertisedPort === address.port ? [] : [usesCertificate(advertisedPort)]
+  const advertised =
+    advertisedPort === 0 || advertisedPort === address.port ? [] : [usesCertificate(advertisedPort)]
   if (!certificates.required) return [...advertised, ...byKey, samePort]
   const guess = address.port + certificates.portOffset
   return advertised.length > 0 || guess === address.port || guess > 65_535
