@@ -66,6 +66,7 @@ export const countsOf = (
 export type TorrentRowInput = {
   readonly record: TorrentRecord
   readonly contents: Contents | null
+  /** The running torrent with its peer connections, or null if it is not running. */
   readonly run: TorrentRun | null
   /** Bitfield of the verified pieces when the torrent last ran, or null if it has never run. */
   readonly stoppedHave: Uint8Array | null

@@ -8,6 +8,7 @@ import { formatSuggestion } from '../suggest.ts'
 import { currentName, deprecationWarning, removalWarning } from './aliases.ts'
 import { environmentVariableName, type Key, type OptionTable, optionKeys, optionOf } from './options.ts'
 
+/** The source of an option's value. `page` means that it was set in the web UI. */
 export type Source = 'page' | 'flag' | 'environment' | 'file' | 'default'
 
 export type ConfigInputs<C> = {

@@ -28,7 +28,7 @@ async function downloadFromClient(
   shared: SharedTorrent,
   source: string,
 ): Promise<string> {
-  fixture.startClient(client, CLIENT_HOST_INDEX, shared.torrent, shared.folder, true)
+  fixture.startClient(client, CLIENT_HOST_INDEX, shared.torrentPath, shared.folder, true)
   await fixture.waitForSeeder(shared.infoHash)
   const agent = await fixture.startAgent('leecher', AGENT_HOST_INDEX)
   const startMs = performance.now()
@@ -45,7 +45,7 @@ async function seedToClient(
   source: string,
 ): Promise<string> {
   const agent = await fixture.startAgent('seeder', AGENT_HOST_INDEX, { downloads: shared.folder })
-  await agent.client.add(shared.torrent)
+  await agent.client.add(shared.torrentPath)
   await fixture.waitForSeeder(shared.infoHash)
   const startMs = performance.now()
   const content = join(fixture.folder, 'arrives')
@@ -67,7 +67,7 @@ const clientScenarios = (client: Client): Scenario[] =>
         ...(quick && { quick }),
         async run(fixture) {
           const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
-          return play(fixture, client, shared, by === 'magnet' ? magnetLinkOf(shared) : shared.torrent)
+          return play(fixture, client, shared, by === 'magnet' ? magnetLinkOf(shared) : shared.torrentPath)
         },
       }
     }),
@@ -83,15 +83,15 @@ async function createWithLibtorrent(
   const [name, folder] = ['content', join(fixture.folder, 'whole')]
   mkdirSync(folder)
   const content = await makeContent(join(folder, name), name, CONTENT_BYTES, fixture.seed)
-  const torrent = join(fixture.folder, 'content.torrent')
+  const torrentPath = join(fixture.folder, 'content.torrent')
   const script = join(import.meta.dirname, 'libtorrent-peer.py')
-  const done = spawnSync('python3', [script, 'make', version, join(folder, name), torrent, TRACKER_URL], {
+  const done = spawnSync('python3', [script, 'make', version, join(folder, name), torrentPath, TRACKER_URL], {
     encoding: 'utf8',
     env: { ...process.env, PYTHONPATH: process.env[LIBTORRENT_DIR_VARIABLE] },
   })
   if (done.status !== 0) throw new Error(`libtorrent could not create the torrent: ${done.stderr}`)
   const { infoHash, magnet } = JSON.parse(done.stdout) as CreatedTorrent
-  return { ...content, infoHash: Uint8Array.fromHex(infoHash), torrent, folder, magnet }
+  return { ...content, infoHash: Uint8Array.fromHex(infoHash), torrentPath, folder, magnet }
 }
 
 const versionScenarios = (version: 'v2' | 'hybrid'): Scenario[] =>
@@ -101,11 +101,11 @@ const versionScenarios = (version: 'v2' | 'hybrid'): Scenario[] =>
       libtorrent: true as const,
       async run(fixture: Fixture) {
         const shared = await createWithLibtorrent(fixture, version)
-        fixture.startLibtorrent(CLIENT_HOST_INDEX, { folder: shared.folder, sources: [shared.torrent] })
+        fixture.startLibtorrent(CLIENT_HOST_INDEX, { folder: shared.folder, sources: [shared.torrentPath] })
         await fixture.waitForSeeder(shared.infoHash)
         const agent = await fixture.startAgent('leecher', AGENT_HOST_INDEX)
         const startMs = performance.now()
-        await agent.client.addSource(by === 'magnet' ? shared.magnet : shared.torrent)
+        await agent.client.addSource(by === 'magnet' ? shared.magnet : shared.torrentPath)
         await fixture.waitForDownload(agent, shared)
         return formatElapsedSeconds(startMs)
       },
@@ -116,11 +116,11 @@ const versionScenarios = (version: 'v2' | 'hybrid'): Scenario[] =>
       async run(fixture: Fixture) {
         const shared = await createWithLibtorrent(fixture, version)
         const agent = await fixture.startAgent('seeder', AGENT_HOST_INDEX, { downloads: shared.folder })
-        await agent.client.add(shared.torrent)
+        await agent.client.add(shared.torrentPath)
         await fixture.waitForSeeder(shared.infoHash)
         const startMs = performance.now()
         const folder = join(fixture.folder, 'arrives')
-        const sources = [by === 'magnet' ? shared.magnet : shared.torrent]
+        const sources = [by === 'magnet' ? shared.magnet : shared.torrentPath]
         await fixture.waitForFile(
           folder,
           shared,

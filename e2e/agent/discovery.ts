@@ -21,12 +21,12 @@ const EXTRA_CAPTURE_MS = 15_000
 /** Returns a private torrent (BEP 27) for the same content. It has a different info hash. */
 function toPrivateTorrent(shared: SharedTorrent): SharedTorrent {
   const info = { ...shared.info, private: 1 }
-  const torrent = `${shared.torrent}-private`
-  writeFileSync(torrent, encode({ announce: TRACKER_URL, info }))
+  const torrentPath = `${shared.torrentPath}-private`
+  writeFileSync(torrentPath, encode({ announce: TRACKER_URL, info }))
   return {
     ...shared,
     info,
-    torrent,
+    torrentPath,
     infoHash: new Uint8Array(createHash('sha1').update(encode(info)).digest()),
   }
 }
@@ -61,9 +61,9 @@ const privateTorrentScenario: Scenario = {
       }),
     ]
     for (const shared of [open, closed]) {
-      await agents[0]!.client.add(shared.torrent, shared.folder)
+      await agents[0]!.client.add(shared.torrentPath, shared.folder)
       await fixture.waitForSeeder(shared.infoHash)
-      await agents[1]!.client.add(shared.torrent)
+      await agents[1]!.client.add(shared.torrentPath)
       await fixture.waitForDownload(agents[1]!, shared)
     }
     await new Promise((done) => setTimeout(done, EXTRA_CAPTURE_MS))
@@ -94,8 +94,8 @@ const dhtOnlyScenario: Scenario = {
     const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder, extraFlags })
     const leecher = await fixture.startAgent('leecher', 1, { extraFlags })
     const startMs = performance.now()
-    await seeder.client.add(shared.torrent)
-    await leecher.client.add(shared.torrent)
+    await seeder.client.add(shared.torrentPath)
+    await leecher.client.add(shared.torrentPath)
     await fixture.waitForDownload(leecher, shared)
     return `${((performance.now() - startMs) / 1000).toFixed(1)} s`
   },
@@ -110,12 +110,12 @@ const lsdOnlyScenario: Scenario = {
     const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder, extraFlags })
     const leecher = await fixture.startAgent('leecher', 1, { extraFlags })
     const startMs = performance.now()
-    await seeder.client.add(shared.torrent)
-    await leecher.client.add(shared.torrent)
+    await seeder.client.add(shared.torrentPath)
+    await leecher.client.add(shared.torrentPath)
     await fixture.waitForDownload(leecher, shared)
     const ours = ((performance.now() - startMs) / 1000).toFixed(1)
     const folder = join(fixture.folder, 'arrives')
-    const options = { folder, sources: [shared.torrent], settings: { enable_lsd: true } }
+    const options = { folder, sources: [shared.torrentPath], settings: { enable_lsd: true } }
     await fixture.waitForFile(folder, shared, fixture.startLibtorrent(2, options))
     return `${ours} s; libtorrent completed ${((performance.now() - startMs) / 1000).toFixed(1)} s after its start`
   },

@@ -27,11 +27,11 @@ const killAndResumeScenario: Scenario = {
   async run(fixture) {
     const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
     const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder })
-    await seeder.client.add(shared.torrent)
+    await seeder.client.add(shared.torrentPath)
     await fixture.waitForSeeder(shared.infoHash)
     const limited = ['--dht', 'off', '--lsd', 'off', '--max-down', String(2 * DOWNLOAD_BYTES_PER_SECOND)]
     const first = await fixture.startAgent('leecher', 1, { extraFlags: limited })
-    await first.client.add(shared.torrent)
+    await first.client.add(shared.torrentPath)
     const half = await until('half of the torrent is downloaded', PROGRESS_TIMEOUT_MS, async () => {
       const { progress } = await torrentStatus(first)
       return progress > 0.4 ? progress : undefined
@@ -76,11 +76,11 @@ const leaderKillScenario: Scenario = {
         urls as [string, ...string[]],
       )
       const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder })
-      await seeder.client.add(shared.torrent)
+      await seeder.client.add(shared.torrentPath)
       await fixture.waitForSeeder(shared.infoHash, leader.slot.address)
       const extraFlags = ['--dht', 'off', '--lsd', 'off', '--max-down', String(DOWNLOAD_BYTES_PER_SECOND)]
       const leecher = await fixture.startAgent('leecher', 1, { extraFlags })
-      await leecher.client.add(shared.torrent)
+      await leecher.client.add(shared.torrentPath)
       const arrived = async (): Promise<number> => (await torrentStatus(leecher)).downloadedBytes
       const reach = (part: number): Promise<true> =>
         until(

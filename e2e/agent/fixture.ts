@@ -23,7 +23,7 @@ const PEER_PORT = 7001
 const CONTROL_PORT = 5550
 
 /** A generated file, the path of its .torrent file, and the folder that holds the complete file. */
-export type SharedTorrent = Content & { readonly torrent: string; readonly folder: string }
+export type SharedTorrent = Content & { readonly torrentPath: string; readonly folder: string }
 
 export type Agent = {
   readonly name: string
@@ -71,9 +71,9 @@ export class Fixture {
     const folder = join(this.folder, `${name}-whole`)
     mkdirSync(folder)
     const content = await makeContent(join(folder, name), name, bytes, this.seed + this.programs.length)
-    const torrent = join(this.folder, `${name}.torrent`)
-    writeTorrent(torrent, content, tiers)
-    return { ...content, torrent, folder }
+    const torrentPath = join(this.folder, `${name}.torrent`)
+    writeTorrent(torrentPath, content, tiers)
+    return { ...content, torrentPath, folder }
   }
 
   /** Starts an agent on the host with index `number`. Reusing a name reuses that agent's directories. */

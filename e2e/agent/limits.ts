@@ -31,7 +31,7 @@ const rateLimitScenario: Scenario = {
     const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
     const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder })
     const leecher = await fixture.startAgent('leecher', 1)
-    const torrent = await seeder.client.add(shared.torrent)
+    const torrent = await seeder.client.add(shared.torrentPath)
     const torrents = [torrent]
     await fixture.waitForSeeder(shared.infoHash)
     const cases: readonly [
@@ -66,7 +66,7 @@ const rateLimitScenario: Scenario = {
       ],
     ]
     await leecher.client.request({ command: 'settings', down: cases[0]![1] })
-    await leecher.client.add(shared.torrent)
+    await leecher.client.add(shared.torrentPath)
     await until('data flows', FIRST_DATA_TIMEOUT_MS, async () => (await downloadedBytesOf(leecher)) > 0)
     const results: string[] = []
     const wrong: string[] = []

@@ -16,7 +16,7 @@ import { availableWebTorrent, installWebTorrent, WEBTORRENT_CLIENT } from './web
 const HOST_COUNT = 5
 const ALL_SCENARIOS = scenariosWith([...CLIENTS, WEBTORRENT_CLIENT])
 
-type Options = { only?: string; quick?: true; track?: true; install: boolean }
+type Options = { only?: string; quick?: true; keep?: true; install: boolean }
 
 const command = suiteCommand(
   'agent',
@@ -41,7 +41,7 @@ await runSuite<Options>(command, {
     if (install) await installClients(print)
     if (install && !quick) await installWebTorrent()
   },
-  async run(suite, { only = '', quick, track }) {
+  async run(suite, { only = '', quick, keep }) {
     const clients = [...availableClients(), ...availableWebTorrent()]
     const hasLibtorrent = clients.some(({ name }) => name === 'libtorrent')
     const scenarios = scenariosWith(clients).filter(
@@ -57,7 +57,7 @@ await runSuite<Options>(command, {
         () => fixture.logTails(),
       )
       await fixture.stopAll()
-      if (passed && !track) rmSync(fixture.folder, { recursive: true, force: true })
+      if (passed && !keep) rmSync(fixture.folder, { recursive: true, force: true })
     }
   },
 })

@@ -23,15 +23,15 @@ test('the documented client retry table matches the expectations', () => {
 })
 
 test('every tested failure has one documented row with the expected HTTP and UDP symptoms', () => {
-  for (const { cause, symptoms } of FAILURES) {
-    const rows = httpReferenceLines.filter((line) => line.startsWith(`| ${cause}`))
-    assert.equal(rows.length, 1, `one row begins with "${cause}"`)
+  for (const { docsRowPrefix, symptoms } of FAILURES) {
+    const rows = httpReferenceLines.filter((line) => line.startsWith(`| ${docsRowPrefix}`))
+    assert.equal(rows.length, 1, `one row begins with "${docsRowPrefix}"`)
     const [, http, udp] = splitTableRow(rows[0]!)
     if (symptoms.http !== undefined)
-      assert.ok(http!.startsWith(SYMPTOM_TEXT[symptoms.http]), `${cause} by HTTP: ${http}`)
+      assert.ok(http!.startsWith(SYMPTOM_TEXT[symptoms.http]), `${docsRowPrefix} by HTTP: ${http}`)
     const byUdp = udp === 'the same' ? http! : udp!
-    if (symptoms.udp === undefined) assert.equal(udp, '', `${cause} is no failure by UDP`)
-    else assert.ok(byUdp.startsWith(SYMPTOM_TEXT[symptoms.udp]), `${cause} by UDP: ${udp}`)
+    if (symptoms.udp === undefined) assert.equal(udp, '', `${docsRowPrefix} is no failure by UDP`)
+    else assert.ok(byUdp.startsWith(SYMPTOM_TEXT[symptoms.udp]), `${docsRowPrefix} by UDP: ${udp}`)
   }
 })
 

@@ -78,19 +78,27 @@ export type Transport = 'udp' | 'http'
 export type Failure = {
   readonly name: string
   /** Start of this failure's row in docs/reference/http.md. */
-  readonly cause: string
+  readonly docsRowPrefix: string
   readonly symptoms: Partial<Record<Transport, Symptom>>
 }
 
 /** Failures that a test can inject. Every other failure has the same symptom as one of these. */
 export const FAILURES: readonly Failure[] = [
-  { name: 'no leader', cause: 'no leader', symptoms: { udp: 'silence', http: 'busy' } },
-  { name: 'full disk', cause: 'the disk is full', symptoms: { udp: 'error', http: 'busy' } },
-  { name: 'full table', cause: 'the table is full', symptoms: { udp: 'unstored', http: 'unstored' } },
-  { name: 'too many connections', cause: 'the HTTP connection limit', symptoms: { http: 'closed' } },
-  { name: 'denied torrent', cause: 'an access list denies', symptoms: { udp: 'error', http: 'refused' } },
-  { name: 'refused address', cause: 'the address cannot be', symptoms: { udp: 'error', http: 'refused' } },
-  { name: 'missing proxy header', cause: 'a trusted proxy omits', symptoms: { http: 'refused' } },
+  { name: 'no leader', docsRowPrefix: 'no leader', symptoms: { udp: 'silence', http: 'busy' } },
+  { name: 'full disk', docsRowPrefix: 'the disk is full', symptoms: { udp: 'error', http: 'busy' } },
+  { name: 'full table', docsRowPrefix: 'the table is full', symptoms: { udp: 'unstored', http: 'unstored' } },
+  { name: 'too many connections', docsRowPrefix: 'the HTTP connection limit', symptoms: { http: 'closed' } },
+  {
+    name: 'denied torrent',
+    docsRowPrefix: 'an access list denies',
+    symptoms: { udp: 'error', http: 'refused' },
+  },
+  {
+    name: 'refused address',
+    docsRowPrefix: 'the address cannot be',
+    symptoms: { udp: 'error', http: 'refused' },
+  },
+  { name: 'missing proxy header', docsRowPrefix: 'a trusted proxy omits', symptoms: { http: 'refused' } },
 ]
 
 /** The wording of each symptom in the documented table of causes. */

@@ -43,7 +43,8 @@ export const sidecarContainer = (s: ResolvedSpec): object => {
       `127.0.0.1:${CONTROL_PORT}`,
       '--network-key-file',
       `${KEY_FOLDER}/network.key`,
-      // The kubelet, the operator and Prometheus connect to the node's address.
+      // Listen on all IPv4 addresses, because the kubelet, the operator and Prometheus connect to the node's
+      // address.
       '--health-host',
       '0.0.0.0',
       '--health-port',

@@ -13,10 +13,11 @@ import type { Process, RaftGroup } from './raft-group.ts'
 
 type Node = { up: boolean; lostMs: number }
 type Container = {
-  retryMs: number
+  nextStartAtMs: number
   exitCode: number | null
-  endMs: number | null
-  keysMs: number
+  stopAtMs: number | null
+  /** Time at which the container next reads the network keys from its mounted Secret. */
+  nextKeyRefreshAtMs: number
   readyMs: number
 }
 
@@ -96,7 +97,7 @@ export class Kubernetes {
   kill(pod: StoredObject, exitCode: number): void {
     this.group.processes.delete(pod.metadata.uid!)
     const c = this.containers.get(pod.metadata.uid!)
-    if (c !== undefined) Object.assign(c, { exitCode, retryMs: this.nowMs + 1000 })
+    if (c !== undefined) Object.assign(c, { exitCode, nextStartAtMs: this.nowMs + 1000 })
   }
 
   private syncStatefulSets(): void {
@@ -188,10 +189,10 @@ export class Kubernetes {
       this.server.update(claim, { status: { phase: 'Bound' } })
       this.server.update(pod, { spec: { ...pod.spec, nodeName: node }, status: { phase: 'Pending' } })
       this.containers.set(pod.metadata.uid!, {
-        retryMs: this.nowMs + this.random.between(300, 3000),
+        nextStartAtMs: this.nowMs + this.random.between(300, 3000),
         exitCode: null,
-        endMs: null,
-        keysMs: 0,
+        stopAtMs: null,
+        nextKeyRefreshAtMs: 0,
         readyMs: 0,
       })
     }
@@ -236,16 +237,16 @@ export class Kubernetes {
       return
     }
     if (process === undefined) {
-      if (this.nowMs >= c.retryMs) this.startContainer(pod, c)
+      if (this.nowMs >= c.nextStartAtMs) this.startContainer(pod, c)
       return
     }
-    if (this.nowMs >= c.keysMs) this.readKeys(process, c)
+    if (this.nowMs >= c.nextKeyRefreshAtMs) this.readKeys(process, c)
     this.setReadiness(pod, this.group.isReadyAt(process, this.nowMs))
   }
 
   /** Models the preStop hook: transfers leadership and keeps serving for a while. */
   private stopContainer(pod: StoredObject, c: Container, process: Process | undefined): void {
-    c.endMs ??= this.nowMs + this.random.between(500, 4000)
+    c.stopAtMs ??= this.nowMs + this.random.between(500, 4000)
     if (process !== undefined && !process.draining) {
       process.draining = true
       const self = this.group.diskOf(process)?.memberID
@@ -256,7 +257,7 @@ export class Kubernetes {
         this.group.handleRequest(process, this.nowMs, { kind: 'transfer', ids: [candidates[0].id] })
     }
     this.setReadiness(pod, false)
-    if (this.nowMs < c.endMs) return
+    if (this.nowMs < c.stopAtMs) return
     this.group.processes.delete(pod.metadata.uid!)
     this.server.remove(this.server.get('Pod', 'n', pod.metadata.name)!)
   }
@@ -265,7 +266,7 @@ export class Kubernetes {
     const { name, uid } = pod.metadata
     const image = (pod.spec as { image: string }).image
     const waiting = (reason: string): void => {
-      c.retryMs = this.nowMs + 5000
+      c.nextStartAtMs = this.nowMs + 5000
       const containerStatuses = [
         {
           name: 'tracker',
@@ -305,7 +306,7 @@ export class Kubernetes {
       version: image.split(':').at(-1)!,
       draining: false,
     })
-    c.keysMs = this.nowMs + this.random.between(1000, 60_000)
+    c.nextKeyRefreshAtMs = this.nowMs + this.random.between(1000, 60_000)
     const containerStatuses = [{ name: 'tracker', state: { running: {} } }]
     this.server.update(this.server.get('Pod', 'n', name)!, {
       status: { phase: 'Running', podIP: `10.0.0.${uid}`, conditions: [], containerStatuses },
@@ -317,7 +318,7 @@ export class Kubernetes {
     const names = this.keys()
     // Mounted files remain after their Secret is deleted.
     if (names.length > 0) process.keys.names = names
-    c.keysMs = this.nowMs + this.random.between(1000, 60_000)
+    c.nextKeyRefreshAtMs = this.nowMs + this.random.between(1000, 60_000)
   }
 
   private keys(): string[] {

@@ -57,6 +57,7 @@ export const clusterEn = {
   saved: 'Saved. Changes apply at the next start.',
   reset: 'Reset',
   options: { id: 'ID', host: 'Addresses', 'udp-port': 'UDP port', 'http-port': 'HTTP port' },
+  // Labels for the source of an option's value. The source `page` is the web UI.
   origins: {
     default: 'Default',
     file: 'Configuration file',

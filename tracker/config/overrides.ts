@@ -61,9 +61,9 @@ export class LiveConfig {
   }
 
   /** Records the ports that were allocated for port 0, so that a restart keeps them. */
-  pinPorts({ udp, http }: { readonly udp: number; readonly http: number }): void {
+  pinPorts(bound: { readonly udpPort: number; readonly httpPort: number }): void {
     const { udpPort, httpPort } = this.config
-    this.config = { ...this.config, udpPort: udpPort || udp, httpPort: httpPort || http }
+    this.config = { ...this.config, udpPort: udpPort || bound.udpPort, httpPort: httpPort || bound.httpPort }
   }
 
   /**

@@ -11,7 +11,7 @@ const WARNING_DURATION_MS = 60_000
  * How long after a loss to keep looking for senders if none was found, in milliseconds. A process that was
  * paused has no samples from the time of the loss.
  */
-const SAMPLE_GRACE_MS = 10_000
+const SENDER_SEARCH_AFTER_LOSS_MS = 10_000
 
 export class PacketLossWarning {
   private droppedDatagrams = 0
@@ -25,7 +25,10 @@ export class PacketLossWarning {
   update(lost: number, networks: () => readonly Talker[], nowMs: number): void {
     if (lost > this.droppedDatagrams) this.lastDropMs = nowMs
     const since = nowMs - this.lastDropMs
-    if (lost > this.droppedDatagrams || (this.reportedTalkers.length === 0 && since < SAMPLE_GRACE_MS))
+    if (
+      lost > this.droppedDatagrams ||
+      (this.reportedTalkers.length === 0 && since < SENDER_SEARCH_AFTER_LOSS_MS)
+    )
       this.reportedTalkers = networks().filter(({ share }) => share >= MIN_REPORTED_SHARE)
     else if (since >= WARNING_DURATION_MS) this.reportedTalkers = []
     this.droppedDatagrams = lost

@@ -23,7 +23,8 @@ export const AGENT_PROTOCOL = 'skep.relay.agent.v1'
 export const WEB_UI_PROTOCOL = 'skep.relay.page.v1'
 /**
  * Noise prologues: one for the agent's registration with a replica, and one for a client's session with the
- * agent.
+ * agent. Both sides hash these exact strings, so they cannot change: "hold" means registration, and "talk"
+ * means a session.
  */
 export const REGISTER_PROLOGUE = 'skep relay hold v1'
 export const SESSION_PROLOGUE = 'skep relay talk v1'

@@ -103,7 +103,7 @@ export type UdpErrorResponse = {
 }
 export type UdpResponse = UdpConnectResponse | UdpAnnounceResponse | UdpScrapeResponse | UdpErrorResponse
 
-/** A decoding failure and its reason. */
+/** The result of decoding a malformed packet. It is not a tracker's error response. */
 export type UdpDecodeFailure = {
   readonly kind: 'refused'
   readonly reason: 'too short' | 'bad magic' | 'bad action' | 'truncated option' | 'bad length'

@@ -25,7 +25,7 @@ const MAX_SPARE_CHUNKS = 64
 /** Owner of cached chunks. `forget` is called when one of them is evicted. */
 export type ChunkOwner = { forget(key: number): void }
 
-export class Memory {
+export class MemorySlab {
   readonly bytes: Buffer
   readonly chunksCount: number
   private readonly freeChunks: Int32Array
@@ -47,6 +47,7 @@ export class Memory {
   private lentCount = 0
   /** True if an allocation failed, so that `onMemoryAvailable` is due when a chunk becomes available. */
   private allocationFailed = false
+  /** Called when a chunk becomes available after an allocation has failed. */
   onMemoryAvailable: () => void = () => {}
 
   /** If `shared` is set, the slab is a `SharedArrayBuffer` that other threads can hash. */

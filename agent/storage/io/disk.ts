@@ -3,7 +3,7 @@
 // (agent/storage/store.ts).
 
 import { FileHandleCache } from '../fs/handles.ts'
-import { CHUNK_BYTES, Memory } from '../fs/memory.ts'
+import { CHUNK_BYTES, MemorySlab } from '../fs/memory.ts'
 import type { Preallocate } from '../fs/preallocate.ts'
 import type { Boundary } from '../guard/boundary.ts'
 import { Registry } from '../guard/registry.ts'
@@ -44,7 +44,7 @@ export type MemoryConsumer = {
 }
 
 export class Disk {
-  readonly slab: Memory
+  readonly slab: MemorySlab
   readonly handles: FileHandleCache
   readonly registry: Registry
   readonly hashPool = new HashPool()
@@ -61,7 +61,7 @@ export class Disk {
     this.registry = new Registry(boundary)
     this.recheckAll = recheckAll ?? false
     this.preallocate = preallocate ?? null
-    this.slab = new Memory(memoryBytes ?? DEFAULT_MEMORY_BYTES, false)
+    this.slab = new MemorySlab(memoryBytes ?? DEFAULT_MEMORY_BYTES, false)
     this.handles = new FileHandleCache(maxOpenFiles ?? DEFAULT_MAX_OPEN_FILES)
     this.slab.onMemoryAvailable = () => {
       for (const consumer of this.consumers) consumer.onMemoryAvailable()

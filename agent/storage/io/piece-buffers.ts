@@ -3,7 +3,7 @@
 // memory use does not depend on the piece length. The torrent core decides which blocks to accept.
 
 import { bytesOfBits, hasBit, setBit } from '../../torrent/state/bitfield.ts'
-import { CHUNK_BYTES, type Memory } from '../fs/memory.ts'
+import { CHUNK_BYTES, type MemorySlab } from '../fs/memory.ts'
 import type { Digest } from './digest.ts'
 
 const BLOCK_BYTES = 16 * 1024
@@ -57,7 +57,7 @@ export type PieceBackend = {
 export type VerifyResult = { readonly ok: boolean; readonly blockHashes: Uint8Array | null }
 
 export class PieceBuffers {
-  private readonly memory: Memory
+  private readonly memory: MemorySlab
   private readonly backend: PieceBackend
   private readonly partialPieces = new Map<number, PartialPiece>()
   private lastUsedPiece: PartialPiece | null = null
@@ -69,14 +69,14 @@ export class PieceBuffers {
   private readonly pendingVerifications = new Map<number, Promise<VerifyResult>>()
   private isSpilling = false
 
-  constructor(memory: Memory, backend: PieceBackend) {
+  constructor(memory: MemorySlab, backend: PieceBackend) {
     this.memory = memory
     this.backend = backend
   }
 
   /**
    * Returns the memory offset for the piece's byte at `begin`. Returns -1 if memory is full;
-   * `Memory.onMemoryAvailable` is called once there is space.
+   * `MemorySlab.onMemoryAvailable` is called once there is space.
    */
   offsetFor(piece: number, begin: number): number {
     const partial = this.lastUsedPiece?.piece === piece ? this.lastUsedPiece : this.getOrCreatePartial(piece)

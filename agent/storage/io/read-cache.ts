@@ -2,7 +2,7 @@
 // lent to sockets without copying. Adjacent requests from the same event loop iteration are merged into one
 // read. There is no read-ahead beyond the requested chunks.
 
-import { CHUNK_BYTES, type ChunkOwner, type Memory } from '../fs/memory.ts'
+import { CHUNK_BYTES, type ChunkOwner, type MemorySlab } from '../fs/memory.ts'
 
 /** Maximum number of chunks in one read. */
 const MAX_CHUNKS_PER_READ = 16
@@ -16,7 +16,7 @@ export type ReadCacheBackend = {
 }
 
 export class ReadCache implements ChunkOwner {
-  private readonly memory: Memory
+  private readonly memory: MemorySlab
   private readonly backend: ReadCacheBackend
   private readonly chunksPerPiece: number
   /**
@@ -27,7 +27,7 @@ export class ReadCache implements ChunkOwner {
   private readonly requestedKeys = new Set<number>()
   private readonly keysBeingRead = new Set<number>()
 
-  constructor(memory: Memory, backend: ReadCacheBackend, pieceLengthBytes: number) {
+  constructor(memory: MemorySlab, backend: ReadCacheBackend, pieceLengthBytes: number) {
     this.memory = memory
     this.backend = backend
     this.chunksPerPiece = Math.ceil(pieceLengthBytes / CHUNK_BYTES)

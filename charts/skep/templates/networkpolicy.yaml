@@ -1,5 +1,6 @@
 {{- if .Values.networkPolicy.enabled }}
-# Operator: only Prometheus and the kubelet need to connect. Egress is unrestricted because the API server's address is unknown.
+# The operator accepts connections only on its metrics port, from networkPolicy.metricsFrom or, if that is empty, from anywhere.
+# Egress is unrestricted because the API server's address is unknown.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

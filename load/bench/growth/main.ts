@@ -42,7 +42,7 @@ type Options = { maxPeers: number; rounds: number; save?: boolean; folder?: stri
 
 const command = newCommand(
   'npm run bench -- growth',
-  'Measure throughput, memory and disk use by table size, and joins by cluster size. See docs/performance/sizing.md.',
+  'Measure throughput, memory and disk use by table size, and the cost of adding peers by cluster size. See docs/performance/sizing.md.',
 )
   .option('--max-peers <n>', 'Largest table size to measure.', integerArgumentParser(10_000), 50_000_000)
   .option('--rounds <n>', 'Number of rounds per measurement.', integerArgumentParser(1), 3)

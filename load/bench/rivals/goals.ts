@@ -26,9 +26,9 @@ export type Goal = {
 }
 
 const MAX_OVER_ECHO_US = { hot: 0.6, cold: 0.9 } as const
-const MIN_SPEED_OF_ECHO = { hot: 0.85, cold: 0.8, large: 0.82 } as const
-const MIN_SPEED_OF_RIVALS = { cold: 1.1, large: 1.15 } as const
-const MIN_FIXED_RATE_SPEED = 0.8
+const MIN_SPEED_RELATIVE_TO_ECHO = { hot: 0.85, cold: 0.8, large: 0.82 } as const
+const MIN_SPEED_RELATIVE_TO_RIVALS = { cold: 1.1, large: 1.15 } as const
+const MIN_SPEED_RELATIVE_TO_ECHO_AT_FIXED_RATE = 0.8
 const MAX_FIXED_RATE_P99_MS = 1
 const MAX_PEER_BYTES = 32
 const MAX_PEER_BYTES_10M = 24
@@ -77,7 +77,7 @@ export function evaluateGoals(results: Results): Goal[] {
       goalAtLeast(
         `${row.name}: speed relative to the echo server`,
         ours?.speedOfEcho ?? Number.NaN,
-        MIN_SPEED_OF_ECHO[key],
+        MIN_SPEED_RELATIVE_TO_ECHO[key],
         'x',
       ),
     )
@@ -87,7 +87,7 @@ export function evaluateGoals(results: Results): Goal[] {
           goalAtLeast(
             `${row.name}: times ${rival.name}`,
             rival.failed === undefined && ours !== undefined ? rival.cpuRelativeToSkep : Number.NaN,
-            MIN_SPEED_OF_RIVALS[key],
+            MIN_SPEED_RELATIVE_TO_RIVALS[key],
             'x',
           ),
         )
@@ -98,7 +98,7 @@ export function evaluateGoals(results: Results): Goal[] {
       goalAtLeast(
         `${row.name}: speed relative to the echo server`,
         ours?.speedOfEcho ?? Number.NaN,
-        MIN_FIXED_RATE_SPEED,
+        MIN_SPEED_RELATIVE_TO_ECHO_AT_FIXED_RATE,
         'x',
       ),
     )

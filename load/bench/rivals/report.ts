@@ -11,7 +11,7 @@ const TABLE_HEADER = [
   'contender',
   'responses/s',
   'CPU us',
-  'over echo us',
+  'CPU us above echo server',
   '[quartiles]',
   'speed/echo',
   'CPU/ours',

@@ -64,7 +64,7 @@ async function setUp(t: TestContext, path: (folder: string) => string, before?: 
   }
 }
 
-const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
+const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no FIFOs' } : {}
 
 /** Creates an empty file and returns its path, so that the caller can extend it to a huge sparse file. */
 const createEmptyFile = (path: string): string => {

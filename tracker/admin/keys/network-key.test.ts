@@ -29,7 +29,7 @@ import {
   WatchedKeys,
 } from './network-key.ts'
 
-const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
+const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no FIFOs' } : {}
 
 function createTempFolder(t: TestContext): string {
   const folder = mkdtempSync(join(tmpdir(), 'skep-keys-'))

@@ -81,7 +81,7 @@ export class Listeners {
         if (!server.listening) await this.listen(server, this.hosts[i]!)
       this.suspended = false
     } catch {
-      // Stay suspended.
+      // A port could not be reopened. The listeners stay suspended, and the caller retries.
     }
     this.reopening = false
     return !this.suspended

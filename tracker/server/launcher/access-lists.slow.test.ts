@@ -28,7 +28,7 @@ import {
   tempDir,
 } from './process.case.ts'
 
-const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no named pipes' } : {}
+const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no FIFOs' } : {}
 const NEEDS_FUSE =
   process.getuid?.() === 0 && existsSync('/dev/fuse') && existsSync('/bin/mount')
     ? {}

@@ -15,7 +15,7 @@ import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
 import { get, LOCAL_JSON_FLAGS, type LogLine, spawnSkep, startServing, tempDir } from './process.case.ts'
 
 const POSIX_ONLY =
-  process.platform === 'win32' ? { skip: 'posix: Windows has neither named pipes nor SIGUSR1' } : {}
+  process.platform === 'win32' ? { skip: 'posix: Windows has neither FIFOs nor SIGUSR1' } : {}
 const NEEDS_DEV_FULL = existsSync('/dev/full') ? {} : { skip: 'linux: needs /dev/full' }
 
 /** Reads log lines from a named pipe until one matches, then closes the pipe. */

@@ -95,8 +95,8 @@ export async function runReplica(
       enterStandby: async () => {
         const lastRun = {
           ...(await replica.status()),
-          udp: udp.ports.udp,
-          http: http.port,
+          udpPort: udp.ports.udp,
+          httpPort: http.port,
           hosts: http.hosts,
         }
         await stop(false)

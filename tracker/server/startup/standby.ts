@@ -23,8 +23,8 @@ const PLACEHOLDER_RING_CAPACITY = 64
 type LastRunState = {
   readonly members: readonly Member[]
   /** The bound UDP and HTTP ports. A port that was configured as 0 keeps its number across the restart. */
-  readonly udp: number
-  readonly http: number
+  readonly udpPort: number
+  readonly httpPort: number
   /**
    * The addresses that the HTTP port was bound to. Other configured addresses may not exist on this machine.
    */
@@ -79,7 +79,7 @@ export async function enterStandby<T>(
 async function openStandbyHttp(
   { controlListener, tls }: BaseServices,
   { setup, version, log }: RunOptions,
-  { members, http: port, hosts }: LastRunState,
+  { members, httpPort: port, hosts }: LastRunState,
 ): Promise<Pick<HttpFrontEnd, 'failed' | 'stop'>> {
   const { config } = setup
   const control = controlBuffer()

@@ -42,7 +42,10 @@ export type MemberReport = {
 const encodeReport = (report: MemberReport): Uint8Array =>
   new TextEncoder().encode(JSON.stringify({ v: 1, ...report, lives: report.lives.map(packIncarnation) }))
 
-/** Encodes an incarnation as an array to save space, because every report lists every member. */
+/**
+ * Encodes the record of a member's incarnation (one start of its replica). An array saves space, because
+ * every report lists every member.
+ */
 const packIncarnation = ({ id, nonce, incarnation, batch }: KnownIncarnation): unknown => [
   id,
   nonce,
