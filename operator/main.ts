@@ -163,8 +163,10 @@ const runWhileLeader = async (
 
 const newContext = (api: LiveApi, repository: string): { context: ReconcileContext; lists: AccessLists } => {
   const clusterStates: ReconcileContext['clusterStates'] = new Map()
-  const noSecrets = { keys: [], certificates: [] }
-  const clients = controlClients((at) => clusterStates.get(clusterKey(at.namespace, at.cluster)) ?? noSecrets)
+  const noCredentials = { keys: [], certificates: [] }
+  const clients = controlClients(
+    (at) => clusterStates.get(clusterKey(at.namespace, at.cluster)) ?? noCredentials,
+  )
   const context: ReconcileContext = {
     api,
     members: liveMembers(clients),

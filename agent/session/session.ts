@@ -54,6 +54,7 @@ type SettingsUpdate = LimitsUpdate & {
 export type AddOptions = {
   readonly folder: string
   readonly paused: boolean
+  /** Pause as soon as the metadata has been received. */
   readonly untilMetadata: boolean
   readonly sequential: boolean
   readonly trackers: readonly string[]

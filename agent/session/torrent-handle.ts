@@ -79,14 +79,11 @@ export class TorrentHandle {
   private operation: AbortController | null = null
   /** Progress of that operation, from 0 to 1. */
   private checkProgress = 0
-  /**
-   * The missing or changed paths that caused `failure`. `failed` and `last` are their fingerprints at the
-   * failure and at the last scan.
-   */
-  private blockingPaths: {
+  /** The missing or changed files that caused `failure`, with fingerprints to detect their restoration. */
+  private unavailableFiles: {
     readonly paths: readonly string[]
-    readonly failed: string
-    last?: string
+    readonly fingerprintAtFailure: string
+    lastFingerprint?: string
   } | null = null
   /** Another program has changed a file of the running torrent. The next `scan` restarts the torrent. */
   private filesChanged = false
@@ -170,8 +167,8 @@ export class TorrentHandle {
   async pause(): Promise<void> {
     const saved = this.change({ paused: true })
     if (!this.needsReopen) this.operation?.abort()
-    if (this.blockingPaths !== null) this.failure = null
-    this.blockingPaths = null
+    if (this.unavailableFiles !== null) this.failure = null
+    this.unavailableFiles = null
     await Promise.all([saved, this.reconcile()])
   }
 
@@ -197,18 +194,22 @@ export class TorrentHandle {
    * Returns the number of checked files, which is less than `limit` when the torrent's last file was reached.
    */
   async scan(limit: number): Promise<number> {
-    const { run, blockingPaths } = this
+    const { run, unavailableFiles } = this
     if (run !== null) {
       const checked = await run.scan(limit)
       if (this.filesChanged && this.run === run) this.restart()
       return checked
     }
-    if (blockingPaths === null) return 0
-    const fingerprint = await fingerprintOf(blockingPaths.paths)
+    if (unavailableFiles === null) return 0
+    const fingerprint = await fingerprintOf(unavailableFiles.paths)
     // A file that is being restored must not be checked before it is whole.
-    const isStable = fingerprint === blockingPaths.last
-    blockingPaths.last = fingerprint
-    if (isStable && fingerprint !== blockingPaths.failed && this.blockingPaths === blockingPaths)
+    const isStable = fingerprint === unavailableFiles.lastFingerprint
+    unavailableFiles.lastFingerprint = fingerprint
+    if (
+      isStable &&
+      fingerprint !== unavailableFiles.fingerprintAtFailure &&
+      this.unavailableFiles === unavailableFiles
+    )
       this.restart()
     return 0
   }
@@ -297,7 +298,7 @@ export class TorrentHandle {
     this.operation = new AbortController()
     this.checkProgress = 0
     this.failure = null
-    this.blockingPaths = null
+    this.unavailableFiles = null
     this.row = null
     return {
       signal: this.operation.signal,
@@ -447,7 +448,10 @@ export class TorrentHandle {
       if (operation.signal.aborted) this.recheck ??= recheck
       else this.fail(error as Error)
       if (error instanceof DataUnavailableError)
-        this.blockingPaths = { paths: error.paths, failed: await fingerprintOf(error.paths, error.states) }
+        this.unavailableFiles = {
+          paths: error.paths,
+          fingerprintAtFailure: await fingerprintOf(error.paths, error.states),
+        }
     }
     if (this.record.verifying && this.recheck === null) await this.saveInBackground({ verifying: false })
     if (magnet !== null) this.context.peers.closeMagnet(magnet)
@@ -610,7 +614,7 @@ export class TorrentHandle {
       const updated = withFiles(contents, this.record.files, files)
       await this.change({ files: updated })
       // The missing files may be skipped now.
-      if (this.blockingPaths !== null) this.restart()
+      if (this.unavailableFiles !== null) this.restart()
       await run?.setFilePriorities(wantedFiles(contents, updated)).catch((error: Error) => {
         throw new CommandError('impossible', error.message)
       })

@@ -72,19 +72,24 @@ export function costOfBlock(peers: number, pieces: number): BlockCost {
 }
 
 /** Effects that the benchmark ignores. */
-const IGNORED_EFFECTS = [
-  ...([
-    'choke',
-    'unchoke',
-    'interested',
-    'notInterested',
-    'sendBitfield',
-    'have',
-    'cancel',
-    'serve',
-  ] as const),
-  ...(['withdraw', 'reject', 'discard', 'suggest', 'allowedFast', 'pex', 'connect'] as const),
-  ...(['disconnect', 'complete'] as const),
+const IGNORED_EFFECTS: readonly (keyof Effects)[] = [
+  'choke',
+  'unchoke',
+  'interested',
+  'notInterested',
+  'sendBitfield',
+  'have',
+  'cancel',
+  'serve',
+  'cancelUpload',
+  'reject',
+  'discard',
+  'suggest',
+  'allowedFast',
+  'pex',
+  'connect',
+  'disconnect',
+  'onComplete',
 ]
 
 const totalAllocatedBytes = (): number =>

@@ -17,7 +17,7 @@ test('the linear fit recovers the fixed and per-peer cost, and finds the outlier
   const sizes = [1e4, 1e5, 1e6, 1e7].map((peers) => ({ peers, bytes: 5e6 + 25 * peers }))
   const straight = fitBytesPerPeer(sizes)
   assert.deepEqual([straight.fixed, straight.each].map(Math.round), [5e6, 25])
-  assert.ok(Math.abs(straight.largestDeviation.share) < 1e-9)
+  assert.ok(Math.abs(straight.largestDeviation.relativeError) < 1e-9)
   sizes[3]!.bytes *= 1.5
   assert.equal(fitBytesPerPeer(sizes).largestDeviation.peers, 1e7)
 })

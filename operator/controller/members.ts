@@ -27,10 +27,15 @@ export type ControlClient = Client<typeof Cluster>
 
 export type ControlClients = (at: MemberAddress) => ControlClient
 
-/** A cluster's network keys and PEM certificates, each with the active one first. */
-export type Secrets = { readonly keys: readonly string[]; readonly certificates: readonly string[] }
+/** The credentials for calling a cluster's control API. */
+export type ControlCredentials = {
+  /** Network keys, with the active one first. */
+  readonly keys: readonly string[]
+  /** Pinned PEM certificates for TLS connections to the replicas, newest first. */
+  readonly certificates: readonly string[]
+}
 
-export const controlClients = (secretsOf: (at: MemberAddress) => Secrets): ControlClients => {
+export const controlClients = (credentialsOf: (at: MemberAddress) => ControlCredentials): ControlClients => {
   const clients = new Map<string, ControlClient>()
   const plain = new Agent(HTTP_AGENT_OPTIONS)
   return (at) => {
@@ -38,12 +43,12 @@ export const controlClients = (secretsOf: (at: MemberAddress) => Secrets): Contr
     const cached = clients.get(id)
     if (cached !== undefined) return cached
     const host = isIPv6(at.ip) ? `[${at.ip}]` : at.ip
-    const agent = at.tls ? createPinnedAgent(() => secretsOf(at).certificates, HTTP_AGENT_OPTIONS) : plain
+    const agent = at.tls ? createPinnedAgent(() => credentialsOf(at).certificates, HTTP_AGENT_OPTIONS) : plain
     const transport = createConnectTransport({
       baseUrl: `${at.tls ? 'https' : 'http'}://${host}:${CONTROL_PORT}`,
       httpVersion: '1.1',
       nodeOptions: { agent },
-      interceptors: [withToken(() => secretsOf(at).keys.map((key) => controlToken(key, hkdfSync)))],
+      interceptors: [withToken(() => credentialsOf(at).keys.map((key) => controlToken(key, hkdfSync)))],
     })
     const client = createClient(Cluster, transport)
     clients.set(id, client)

@@ -42,7 +42,7 @@ export class Invariants {
   /** By per-replica Service, the time since which its target has been unready. */
   private readonly unreadySince = new Map<string, number>()
   writes = 0
-  readonly counts = new Map<string, number>()
+  readonly actionCounts = new Map<string, number>()
   violation: string | null = null
 
   constructor(server: ApiServer, group: RaftGroup, now: () => number) {
@@ -104,7 +104,7 @@ export class Invariants {
   }
 
   private count(what: string): void {
-    this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
+    this.actionCounts.set(what, (this.actionCounts.get(what) ?? 0) + 1)
   }
 
   /** Checks that a disruptive action is not taken without a quorum. */

@@ -93,7 +93,7 @@ const summarizeOutcomes = (all: readonly Outcome[]): string[] => {
   const converged = all.map((o) => o.convergedSeconds ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
   return [
     `faults    ${merged((o) => o.faults)}, crashes of the operator ${total((o) => o.crashes)}`,
-    `actions   ${merged((o) => o.counts)}`,
+    `actions   ${merged((o) => o.actionCounts)}`,
     `reconciles ${total((o) => o.reconciles)}, writes ${total((o) => o.writes)}; converged after ${converged[Math.floor(converged.length / 2)]} s (median), ${converged.at(-1)} s (longest)`,
   ]
 }

@@ -44,7 +44,7 @@ export type Outcome = {
   readonly reconciles: number
   readonly writes: number
   readonly crashes: number
-  readonly counts: ReadonlyMap<string, number>
+  readonly actionCounts: ReadonlyMap<string, number>
   readonly faults: ReadonlyMap<string, number>
 }
 
@@ -86,7 +86,7 @@ export class Simulation {
   private reconciles = 0
   private crashes = 0
   private downUntilMs = 0
-  private readonly counts = new Map<string, number>()
+  private readonly faultCounts = new Map<string, number>()
   private scheduledHeals: { at: number; heal: () => void }[] = []
 
   constructor(o: SimOptions) {
@@ -180,8 +180,8 @@ export class Simulation {
       reconciles: this.reconciles + this.operator.reconciles,
       writes: this.invariants.writes,
       crashes: this.crashes,
-      counts: this.invariants.counts,
-      faults: this.counts,
+      actionCounts: this.invariants.actionCounts,
+      faults: this.faultCounts,
     }
   }
 
@@ -355,7 +355,7 @@ export class Simulation {
     ]
     const [what, inject] = random.pick(faults)
     this.log(`FAULT ${what}: ${pod.metadata.name}`)
-    this.counts.set(what, (this.counts.get(what) ?? 0) + 1)
+    this.faultCounts.set(what, (this.faultCounts.get(what) ?? 0) + 1)
     this.invariants.faultMs = this.nowMs
     inject()
   }

@@ -39,12 +39,12 @@ export class DecayingCounters {
     this.epoch = Math.floor(nowMs / this.epochMs) | 0
   }
 
-  /** Returns the level of a key without adding to it. */
+  /** Returns a key's decaying count without adding to it. */
   levelOf(key: number): number {
     return this.charge(key, 0)
   }
 
-  /** Adds `cost` to a key and returns its new level. */
+  /** Adds `cost` to a key's decaying count and returns the new count. */
   charge(key: number, cost: number): number {
     const { words, epoch } = this
     // Key 0 is reserved for free slots.

@@ -27,7 +27,7 @@ export class SenderCounters {
     this.networks.setTime(nowMs)
   }
 
-  /** Adds `cost` to a sender and returns its level. */
+  /** Adds `cost` to a sender's decaying request count and returns the new count (the sender's "level"). */
   charge(a0: number, a1: number, v6: boolean, cost: number): number {
     const address = this.addresses.charge(v6 ? this.hashPair(a0, a1) : a0, cost)
     // In a network-order word, the first bytes of the address are the low bits.

@@ -24,7 +24,8 @@ const MAX_LEECHER_CPU_RATIO = 0.7
 const MAX_SEEDER_CPU_RATIO = 0.5
 const MIN_SPEED_RATIO = { pair: 1.5, two: 1.5, three: 1.1 } as const
 const MAX_MEMORY_MB = 128
-const MAX_IDLE_MB = 60
+/** Maximum additional memory for 1,000 idle torrents. */
+const MAX_IDLE_TORRENTS_EXTRA_MB = 60
 const MAX_IDLE_CPU_PERCENT = 0.5
 const MAX_CROWD_CPU_RATIO = 1.3
 const MIN_HOSTILE_SPEED_RATIO = 0.9
@@ -85,7 +86,7 @@ export function agentGoals(results: Results): Goal[] {
   const idle = results.idle?.find(({ name }) => name === SKEP)
   if (idle !== undefined)
     list.push(
-      goalAtMost('1,000 idle torrents: memory', idle.extraBytes / 1e6, MAX_IDLE_MB, 'MB more'),
+      goalAtMost('1,000 idle torrents: memory', idle.extraBytes / 1e6, MAX_IDLE_TORRENTS_EXTRA_MB, 'MB more'),
       goalAtMost('1,000 idle torrents: CPU', idle.cores * 100, MAX_IDLE_CPU_PERCENT, '% of a core'),
     )
   if (results.crowd !== undefined) {

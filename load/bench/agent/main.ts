@@ -86,8 +86,8 @@ async function runMeasurements(
 ): Promise<Results> {
   const tracker = await openTracker(BENCH_ADDRESS)
   let port = FIRST_PORT
-  const context = { folder, tracker, nextPort: () => port++ }
-  const settings: Settings = { context, rounds: options.rounds, seed: options.seed, print }
+  const transferContext = { folder, tracker, nextPort: () => port++ }
+  const settings: Settings = { transferContext, rounds: options.rounds, seed: options.seed, print }
   const results: Results = {}
   const rows = new Set(options.hostile === true ? (['hostile'] as const) : options.rows)
   const main = clients.filter(({ name }) => name.startsWith(SKEP) || name === LIBTORRENT)

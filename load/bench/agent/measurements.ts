@@ -18,7 +18,8 @@ import {
 } from './transfer.ts'
 
 export type Settings = {
-  readonly context: TransferContext
+  /** The working directory, tracker and port allocator that all transfers share. */
+  readonly transferContext: TransferContext
   readonly rounds: number
   readonly seed: number
   readonly print: (line: string) => void
@@ -63,7 +64,7 @@ export async function measureSwarmShape(
   clients: readonly BenchClient[],
   content: Content,
   shape: SwarmShape,
-  { context, rounds, seed, print }: Settings,
+  { transferContext, rounds, seed, print }: Settings,
 ): Promise<ShapeRow> {
   const random = seededRandom(seed)
   const results = new Map<BenchClient, (TransferResult | undefined)[]>(clients.map((one) => [one, []]))
@@ -75,7 +76,7 @@ export async function measureSwarmShape(
       ;[order[i], order[j]] = [order[j]!, order[i]!]
     }
     for (const client of order) {
-      const done = await measureTransfer(context, client, content, shape).catch((error: Error) => {
+      const done = await measureTransfer(transferContext, client, content, shape).catch((error: Error) => {
         failures.set(client, error.message)
         print(`${name}: ${client.name} failed: ${error.message}`)
         return undefined
@@ -102,7 +103,7 @@ export async function measureMemory(
   announce: string,
   settings: Settings,
 ): Promise<ShapeRow> {
-  const folder = join(settings.context.folder, 'large')
+  const folder = join(settings.transferContext.folder, 'large')
   mkdirSync(folder)
   try {
     const content = makeContent(folder, 'large.bin', LARGE_TORRENT_BYTES, LARGE_PIECE_BYTES, announce)
@@ -126,27 +127,29 @@ export type IdleRow = {
 export async function measureIdleCost(
   clients: readonly BenchClient[],
   announce: string,
-  { context, print }: Settings,
+  { transferContext, print }: Settings,
 ): Promise<IdleRow[]> {
-  const folder = join(context.folder, 'idle')
+  const folder = join(transferContext.folder, 'idle')
   mkdirSync(folder)
   const contents = Array.from({ length: IDLE_TORRENTS }, (_, i) =>
     makeContent(folder, `idle-${i}.bin`, IDLE_TORRENT_BYTES, IDLE_TORRENT_BYTES, announce),
   )
   const rows: IdleRow[] = []
   const watch = async (client: BenchClient, some: readonly Content[]): Promise<[number, number]> => {
-    context.tracker.forget()
-    const { server, setup } = await startClient(context, client, some, {
+    transferContext.tracker.forget()
+    const { server, setup } = await startClient(transferContext, client, some, {
       number: 2,
-      port: context.nextPort(),
+      port: transferContext.nextPort(),
       folder,
     })
     try {
       const end = performance.now() + SEEDING_TIMEOUT_MS
-      while (context.tracker.seeded(setup.port) < some.length) {
+      while (transferContext.tracker.seeded(setup.port) < some.length) {
         if (!server.alive()) throw new Error(await server.exited)
         if (performance.now() > end)
-          throw new Error(`the client seeds only ${context.tracker.seeded(setup.port)} of the torrents`)
+          throw new Error(
+            `the client seeds only ${transferContext.tracker.seeded(setup.port)} of the torrents`,
+          )
         await sleep(100)
       }
       await sleep(IDLE_SETTLE_MS)

@@ -12,8 +12,10 @@ export type Plot = {
   /** True for a logarithmic y axis. Values of 0 or less are drawn at the bottom. */
   readonly log?: boolean
   /** Events, drawn as labeled vertical lines. */
-  readonly marks?: readonly { readonly x: number; readonly text: string }[]
+  readonly marks?: readonly PlotMark[]
 }
+
+export type PlotMark = { readonly x: number; readonly label: string }
 
 const [PAGE_WIDTH, HEIGHT] = [760, 280]
 const [MARGIN_LEFT, MARGIN_RIGHT, MARGIN_TOP, MARGIN_BOTTOM] = [64, 16, 48, 40]
@@ -56,7 +58,7 @@ export function linePlot(plot: Plot): string {
   /** The x position at which the last label of each row ends. */
   const ends: number[] = []
   for (const mark of marks) {
-    const length = mark.text.length * CHARACTER_WIDTH
+    const length = mark.label.length * CHARACTER_WIDTH
     const flipped = x(mark.x) + length > width
     const begin = x(mark.x) - (flipped ? length : 0)
     const free = ends.findIndex((end) => end < begin)
@@ -66,7 +68,7 @@ export function linePlot(plot: Plot): string {
     const height = MARGIN_TOP + 10 + row * TEXT_ROW_HEIGHT
     parts.push(
       `<path d="M${at} ${MARGIN_TOP}V${HEIGHT - MARGIN_BOTTOM}" stroke="currentColor" stroke-opacity=".5" stroke-dasharray="2 2"/>`,
-      `<text x="${at}" dx="${flipped ? -3 : 3}" y="${height}" font-size="10"${flipped ? ' text-anchor="end"' : ''}>${escapeXml(mark.text)}</text>`,
+      `<text x="${at}" dx="${flipped ? -3 : 3}" y="${height}" font-size="10"${flipped ? ' text-anchor="end"' : ''}>${escapeXml(mark.label)}</text>`,
     )
   }
   let legend = MARGIN_LEFT

@@ -2,7 +2,7 @@
 
 import { median } from '../../stats/statistics.ts'
 import { formatTable } from '../../stats/table.ts'
-import { linePlot } from '../common/plot.ts'
+import { linePlot, type PlotMark } from '../common/plot.ts'
 import type { BenchmarkResult, ScenarioRun } from './run.ts'
 import { SCENARIOS } from './scenarios.ts'
 
@@ -54,11 +54,9 @@ export function plotTimeline({ replicas, runs }: BenchmarkResult): string {
     (act, i) => runs.findIndex(({ scenario: fixture }) => fixture === act.scenario) === i,
   )
   let fromMs = 0
-  const [answered, unanswered, marks]: [
-    [number, number][],
-    [number, number][],
-    { x: number; text: string }[],
-  ] = [[], [], []]
+  const answered: [number, number][] = []
+  const unanswered: [number, number][] = []
+  const marks: PlotMark[] = []
   for (const act of firsts) {
     const from = fromMs / 1000
     // Drop the last second, which is incomplete.
@@ -67,7 +65,7 @@ export function plotTimeline({ replicas, runs }: BenchmarkResult): string {
       answered.push([from + each.second, each.answered])
       unanswered.push([from + each.second, each.unanswered])
     }
-    marks.push(...act.marks.map(({ atMs, text }) => ({ x: from + atMs / 1000, text })))
+    marks.push(...act.marks.map(({ atMs, text }) => ({ x: from + atMs / 1000, label: text })))
     fromMs += seconds.length * 1000
   }
   return linePlot({

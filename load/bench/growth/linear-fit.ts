@@ -8,7 +8,7 @@
 export function fitBytesPerPeer(sizes: readonly { peers: number; bytes: number }[]): {
   fixed: number
   each: number
-  largestDeviation: { peers: number; share: number }
+  largestDeviation: { peers: number; relativeError: number }
 } {
   const weighted = (pick: (size: (typeof sizes)[number]) => number): number =>
     sizes.reduce((sum, size) => sum + pick(size) / size.bytes ** 2, 0)
@@ -16,10 +16,10 @@ export function fitBytesPerPeer(sizes: readonly { peers: number; bytes: number }
   const [x, y] = [weighted((size) => size.peers) / all, weighted((size) => size.bytes) / all]
   const each = weighted((s) => (s.peers - x) * (s.bytes - y)) / weighted((s) => (s.peers - x) ** 2)
   const start = y - each * x
-  const off = sizes.map(({ peers, bytes }) => ({ peers, share: bytes / (start + each * peers) - 1 }))
+  const off = sizes.map(({ peers, bytes }) => ({ peers, relativeError: bytes / (start + each * peers) - 1 }))
   return {
     fixed: start,
     each,
-    largestDeviation: off.reduce((a, b) => (Math.abs(b.share) > Math.abs(a.share) ? b : a)),
+    largestDeviation: off.reduce((a, b) => (Math.abs(b.relativeError) > Math.abs(a.relativeError) ? b : a)),
   }
 }

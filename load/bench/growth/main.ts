@@ -172,7 +172,7 @@ async function run(options: Options): Promise<number> {
     ]
     const text = [
       formatTable(head, [...sizes, ...shapes].map(formatPopulationRow)),
-      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.largestDeviation.share * 100).toFixed(0)} % at ${formatWithSuffix(line.largestDeviation.peers)} peers\n`,
+      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.largestDeviation.relativeError * 100).toFixed(0)} % at ${formatWithSuffix(line.largestDeviation.peers)} peers\n`,
       formatTable(
         ['replicas', 'first joins/s', 'CPU us, all', 'p99 ms'],
         joins.map(([n, rate, us, ms]) => [

@@ -37,7 +37,7 @@ export function formatSummary(summary: Summary): string {
 const VERDICT_BY_EXIT_CODE: Record<number, string> = {
   0: 'all thresholds passed',
   99: 'thresholds failed',
-  [ABORTED_EXIT_CODE]: 'aborted because the tracker does not respond',
+  [ABORTED_EXIT_CODE]: 'aborted because the tracker or the bridge does not respond',
 }
 const formatVerdict = ({ exitCode }: Summary): string =>
   VERDICT_BY_EXIT_CODE[exitCode] ?? `k6 exited with ${exitCode}`

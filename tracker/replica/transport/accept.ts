@@ -347,7 +347,10 @@ export class Acceptor {
 const isSameIncarnation = (a: Hello, b: Hello): boolean =>
   a.life === undefined || b.life === undefined || a.life.nonce === b.life.nonce
 
-/** Codes of transient rejections, which are not recorded. */
+/**
+ * Codes of transient rejections, which are not recorded. 'held' means that the dialer must wait while this
+ * replica checks whether another process with the same member ID is still running.
+ */
 const TRANSIENT_CODES: readonly string[] = ['superseded', 'held', 'no cluster yet']
 
 const nameOf = (hello: Hello | null): string =>

@@ -71,7 +71,10 @@ export type LinkOptions = {
   readonly reply: (frame: Frame) => void
 }
 
-/** Codes of transient rejections. */
+/**
+ * Codes of transient rejections. 'held' means that the other replica is checking whether another process with
+ * this member ID is still running.
+ */
 const TRANSIENT_CODES: readonly string[] = ['cut by a fault on request', 'no cluster yet', 'held']
 
 export type LinkState = 'stopped' | 'dialing' | 'up' | 'refused'

@@ -1968,7 +1968,7 @@ export declare type AddPasskeyRequest = Message<"skep.cluster.v1.AddPasskeyReque
   name: string;
 
   /**
-   * See Passkey.info_hash.
+   * The only torrent for which the passkey is valid (20 bytes). If empty, it is valid for all torrents.
    *
    * @generated from field: bytes info_hash = 2;
    */
@@ -1982,7 +1982,7 @@ export declare type AddPasskeyRequest = Message<"skep.cluster.v1.AddPasskeyReque
   lifetimeSeconds: bigint;
 
   /**
-   * See Passkey.max_peers.
+   * Maximum number of concurrent clients per torrent. 0 means no limit.
    *
    * @generated from field: uint32 max_peers = 4;
    */
@@ -2005,7 +2005,7 @@ export declare type AddPasskeyResponse = Message<"skep.cluster.v1.AddPasskeyResp
   passkey?: Passkey | undefined;
 
   /**
-   * See GetPasskeyResponse.text.
+   * The secret for the announce URL: /t/TEXT/announce or ?t=TEXT.
    *
    * @generated from field: string text = 2;
    */

@@ -232,7 +232,7 @@ export declare type ScrapeRequest = Message<"skep.tracker.v1.ScrapeRequest"> & {
   infoHashes: Uint8Array[];
 
   /**
-   * See AnnounceRequest.passkey.
+   * The caller's passkey for a private tracker. Empty if it has none or if the request is signed.
    *
    * @generated from field: string passkey = 2;
    */
@@ -347,7 +347,7 @@ export declare type PublishRequest = Message<"skep.tracker.v1.PublishRequest"> &
   private: boolean;
 
   /**
-   * See AnnounceRequest.key.
+   * Together with peer_id, identifies a client after its address changes (BEP 15). 0 means no key.
    *
    * @generated from field: uint32 key = 9;
    */
