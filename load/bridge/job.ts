@@ -139,7 +139,7 @@ export function encodeJobResult(job: Job): Uint8Array {
     words[7] = job.completed
     return new Uint8Array(words.buffer)
   }
-  const latencies = requestedLatencies(job)
+  const latencies = latencySamplesOrQuantiles(job)
   const words = new Uint32Array(
     Math.ceil((2 * record.RECORD_WORDS + latencies.length) / record.RECORD_WORDS) * record.RECORD_WORDS,
   )
@@ -155,7 +155,10 @@ export function encodeJobResult(job: Job): Uint8Array {
   return new Uint8Array(words.buffer)
 }
 
-function requestedLatencies({ request, latencies, answered }: Job): Float32Array {
+/**
+ * Returns a job's latencies. If the request wants quantiles, more than `QUANTILES` are reduced to that many.
+ */
+function latencySamplesOrQuantiles({ request, latencies, answered }: Job): Float32Array {
   const all = latencies.subarray(0, answered)
   if (request.want !== record.WANT_QUANTILES || answered <= record.QUANTILES) return all
   all.sort()

@@ -34,7 +34,7 @@ export type Options = {
   skew: number
   seeders: number
   numwant: number
-  mix: readonly [number, number, number]
+  mix: readonly [announces: number, scrapes: number, connects: number]
   joins: number
   rate: number
   burst: number

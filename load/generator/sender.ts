@@ -20,7 +20,7 @@ import type { ExpectedSwarms } from './verify.ts'
 /** The workload of a measurement. */
 export type Workload = {
   /** Relative weights of announces, scrapes and connects. */
-  readonly mix: readonly [number, number, number]
+  readonly mix: readonly [announces: number, scrapes: number, connects: number]
   /** Joins of new peers per 1,000 announces. The rest refresh preloaded peers. */
   readonly joinsPermille: number
   readonly numwant: number

@@ -41,7 +41,7 @@ test('a cluster that an older operator reported as formed stays ready with a mis
   assert.equal(after('Birth'), 'Forming')
 })
 
-test('the replica count and the pending wait of an older operator are carried over', () => {
+test('upgrading an old status copies wishedReplicas to desiredReplicas and translates waiting.reason', () => {
   const since = '2026-01-01T00:00:00Z'
   const status = upgradeStatus({ wishedReplicas: 7, waiting: { reason: 'Growing', since } })
   assert.equal(status.desiredReplicas, 7)

@@ -105,7 +105,7 @@ export const observe = async (context: ReconcileContext, cluster: TrackerCluster
 const staleCacheReason = (context: ReconcileContext, state: ClusterState): string | null => {
   const stalled = context.api.stalledKind()
   if (stalled !== null) return `${stalled} (its watch is stalled)`
-  return state.written.pendingWrite(context.api, context.nowMs())
+  return state.written.nameOfStaleCachedObject(context.api, context.nowMs())
 }
 
 /**

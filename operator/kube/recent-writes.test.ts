@@ -16,28 +16,28 @@ const cacheContaining = (object: KubeObject | null): Pick<Api, 'cached'> => ({ c
 test('a cache is behind until it shows the written version or a newer one', () => {
   const written = newWriteTracker()
   written.recordWrite(statefulSetAt('9'), 0)
-  assert.equal(written.pendingWrite(cacheContaining(null), 1), 'StatefulSet demo')
-  assert.equal(written.pendingWrite(cacheContaining(statefulSetAt('8')), 1), 'StatefulSet demo')
-  assert.equal(written.pendingWrite(cacheContaining(statefulSetAt('10')), 1), null)
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 1), 'StatefulSet demo')
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('8')), 1), 'StatefulSet demo')
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('10')), 1), null)
   // A write that was observed once is no longer tracked.
-  assert.equal(written.pendingWrite(cacheContaining(null), 1), null)
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 1), null)
 })
 
 test('a cache is behind until the deleted object is gone or terminating', () => {
   const written = newWriteTracker()
   written.recordDelete('StatefulSet', 'ns', 'demo', 'u-1', 0)
-  assert.equal(written.pendingWrite(cacheContaining(statefulSetAt('8')), 1), 'StatefulSet demo')
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('8')), 1), 'StatefulSet demo')
   assert.equal(
-    written.pendingWrite(cacheContaining(statefulSetAt('8', { deletionTimestamp: 'now' })), 1),
+    written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('8', { deletionTimestamp: 'now' })), 1),
     null,
   )
   written.recordDelete('StatefulSet', 'ns', 'demo', 'u-1', 0)
-  assert.equal(written.pendingWrite(cacheContaining(statefulSetAt('12', { uid: 'u-2' })), 1), null)
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('12', { uid: 'u-2' })), 1), null)
 })
 
 test('a write that never appears in the cache expires after 30 s', () => {
   const written = newWriteTracker()
   written.recordWrite(statefulSetAt('9'), 0)
-  assert.equal(written.pendingWrite(cacheContaining(null), 29_000), 'StatefulSet demo')
-  assert.equal(written.pendingWrite(cacheContaining(null), 31_000), null)
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 29_000), 'StatefulSet demo')
+  assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 31_000), null)
 })

@@ -15,7 +15,7 @@ export type WriteTracker = {
   recordWrite(object: KubeObject, nowMs: number): void
   recordDelete(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void
   /** Returns `Kind name` of a write that the cache has not seen yet, or null if the caches are up to date. */
-  pendingWrite(api: Pick<Api, 'cached'>, nowMs: number): string | null
+  nameOfStaleCachedObject(api: Pick<Api, 'cached'>, nowMs: number): string | null
 }
 
 type PendingWrite = {
@@ -42,7 +42,7 @@ export const newWriteTracker = (): WriteTracker => {
     recordDelete(kind, namespace, name, uid, nowMs) {
       put({ kind, namespace, name, version: null, uid, atMs: nowMs })
     },
-    pendingWrite(api, nowMs) {
+    nameOfStaleCachedObject(api, nowMs) {
       for (const [key, note] of notes) {
         if (
           nowMs - note.atMs > EXPIRY_MS ||

@@ -26,7 +26,8 @@ type PartialPiece = {
   readonly lengthBytes: number
   /** For each chunk of the piece, the index of its memory chunk, or -1 if it has none. */
   readonly chunks: Int32Array
-  readonly blocks: Uint8Array
+  /** For each block of the piece, its `BLOCK_*` state flags. */
+  readonly blockFlags: Uint8Array
   digest: Digest
   /** Number of leading chunks that have been hashed. */
   hashedChunks: number
@@ -91,15 +92,16 @@ export class PieceBuffers {
       partial.chunks[index] = chunk
     }
     const block = Math.floor(begin / BLOCK_BYTES)
-    if ((partial.blocks[block]! & (BLOCK_IN_MEMORY | BLOCK_ON_DISK)) !== 0) this.resetBlock(partial, block)
-    partial.blocks[block]! |= BLOCK_RECEIVING
+    if ((partial.blockFlags[block]! & (BLOCK_IN_MEMORY | BLOCK_ON_DISK)) !== 0)
+      this.resetBlock(partial, block)
+    partial.blockFlags[block]! |= BLOCK_RECEIVING
     return chunk * CHUNK_BYTES + (begin % CHUNK_BYTES)
   }
 
   /** Resets a block that another peer is sending again. Restarts the hash if it already covers the block. */
   private resetBlock(partial: PartialPiece, block: number): void {
     partial.replacedBlocks++
-    partial.blocks[block] = 0
+    partial.blockFlags[block] = 0
     const index = Math.floor(block / BLOCKS_PER_CHUNK)
     partial.writtenChunks = Math.min(partial.writtenChunks, index)
     if (partial.hashedChunks <= index) return
@@ -111,7 +113,7 @@ export class PieceBuffers {
   onBlockReceived(piece: number, begin: number): void {
     const partial = this.partialPieces.get(piece)
     if (partial === undefined) return
-    partial.blocks[Math.floor(begin / BLOCK_BYTES)] = BLOCK_IN_MEMORY
+    partial.blockFlags[Math.floor(begin / BLOCK_BYTES)] = BLOCK_IN_MEMORY
     if (partial.lengthBytes > MAX_BUFFERED_PIECE_BYTES) {
       this.hashAvailable(partial)
       this.writeBehind(partial)
@@ -121,14 +123,14 @@ export class PieceBuffers {
   /** Discards a partially received block after its sender disconnected. */
   onBlockAbandoned(piece: number, begin: number): void {
     const partial = this.partialPieces.get(piece)
-    if (partial !== undefined) partial.blocks[Math.floor(begin / BLOCK_BYTES)]! &= ~BLOCK_RECEIVING
+    if (partial !== undefined) partial.blockFlags[Math.floor(begin / BLOCK_BYTES)]! &= ~BLOCK_RECEIVING
   }
 
   /** Restores the blocks that a previous run wrote to disk. `blocks` is a bitfield, high bit first. */
   resume(piece: number, blocks: Uint8Array): void {
     const partial = this.getOrCreatePartial(piece)
-    for (const block of partial.blocks.keys())
-      if (hasBit(blocks, block)) partial.blocks[block] = BLOCK_ON_DISK
+    for (const block of partial.blockFlags.keys())
+      if (hasBit(blocks, block)) partial.blockFlags[block] = BLOCK_ON_DISK
   }
 
   /**
@@ -167,7 +169,7 @@ export class PieceBuffers {
       hashedChunks === 0 &&
       chunks.every((_, index) => this.isChunkComplete(partial, index))
     )
-      return verifyInMemory(this.blockViews(partial, 0, partial.blocks.length))
+      return verifyInMemory(this.blockViews(partial, 0, partial.blockFlags.length))
     await this.hashRest(partial)
     return digest.matches()
   }
@@ -205,8 +207,8 @@ export class PieceBuffers {
     for (const partial of [...this.partialPieces.values()]) {
       if (writing) await this.writeChunks(partial, 0, partial.chunks.length)
       if (partial.isClosed) continue
-      const blocks = new Uint8Array(bytesOfBits(partial.blocks.length))
-      for (const [block, state] of partial.blocks.entries())
+      const blocks = new Uint8Array(bytesOfBits(partial.blockFlags.length))
+      for (const [block, state] of partial.blockFlags.entries())
         if ((state & BLOCK_ON_DISK) !== 0) setBit(blocks, block)
       if (blocks.some((byte) => byte !== 0)) found.set(partial.piece, blocks)
     }
@@ -226,7 +228,7 @@ export class PieceBuffers {
         piece,
         lengthBytes,
         chunks: new Int32Array(Math.ceil(lengthBytes / CHUNK_BYTES)).fill(NO_CHUNK),
-        blocks: new Uint8Array(Math.ceil(lengthBytes / BLOCK_BYTES)),
+        blockFlags: new Uint8Array(Math.ceil(lengthBytes / BLOCK_BYTES)),
         digest: this.backend.digest(piece),
         hashedChunks: 0,
         writtenChunks: 0,
@@ -248,9 +250,9 @@ export class PieceBuffers {
 
   /** True if every block of the chunk is in memory. */
   private isChunkComplete(partial: PartialPiece, index: number): boolean {
-    const end = Math.min(partial.blocks.length, (index + 1) * BLOCKS_PER_CHUNK)
+    const end = Math.min(partial.blockFlags.length, (index + 1) * BLOCKS_PER_CHUNK)
     for (let block = index * BLOCKS_PER_CHUNK; block < end; block++)
-      if ((partial.blocks[block]! & BLOCK_IN_MEMORY) === 0) return false
+      if ((partial.blockFlags[block]! & BLOCK_IN_MEMORY) === 0) return false
     return true
   }
 
@@ -292,9 +294,9 @@ export class PieceBuffers {
 
   /** Returns the concatenated hashes of all blocks, which identify the bad blocks after a hash failure. */
   private async blockHashes(partial: PartialPiece): Promise<Uint8Array> {
-    const hashes = new Uint8Array(partial.blocks.length * BLOCK_HASH_BYTES)
+    const hashes = new Uint8Array(partial.blockFlags.length * BLOCK_HASH_BYTES)
     const scratch = Buffer.allocUnsafeSlow(BLOCK_BYTES)
-    for (const [block, state] of partial.blocks.entries()) {
+    for (const [block, state] of partial.blockFlags.entries()) {
       const begin = block * BLOCK_BYTES
       const length = Math.min(BLOCK_BYTES, partial.lengthBytes - begin)
       let bytes: Uint8Array = scratch.subarray(0, length)
@@ -349,10 +351,10 @@ export class PieceBuffers {
    */
   private writeChunks(partial: PartialPiece, from: number, to: number): Promise<void> {
     const next = partial.writing.then(async () => {
-      const end = Math.min(partial.blocks.length, to * BLOCKS_PER_CHUNK)
+      const end = Math.min(partial.blockFlags.length, to * BLOCKS_PER_CHUNK)
       for (let block = from * BLOCKS_PER_CHUNK; block < end; ) {
         const first = block
-        while (block < end && (partial.blocks[block]! & ~BLOCK_RECEIVING) === BLOCK_IN_MEMORY) block++
+        while (block < end && (partial.blockFlags[block]! & ~BLOCK_RECEIVING) === BLOCK_IN_MEMORY) block++
         if (block > first) await this.writeRun(partial, first, block)
         else block++
       }
@@ -386,7 +388,7 @@ export class PieceBuffers {
     await this.backend.write(partial.piece, first * BLOCK_BYTES, this.blockViews(partial, first, end))
     // A block was replaced during the write. Leave the range unmarked so that it is written again.
     if (partial.replacedBlocks !== replacedBlocks) return
-    for (let block = first; block < end; block++) partial.blocks[block]! |= BLOCK_ON_DISK
+    for (let block = first; block < end; block++) partial.blockFlags[block]! |= BLOCK_ON_DISK
   }
 
   /**
@@ -396,7 +398,7 @@ export class PieceBuffers {
     let count = 0
     for (const [index, chunk] of partial.chunks.entries()) {
       if (chunk === NO_CHUNK) continue
-      const blocks = partial.blocks.subarray(index * BLOCKS_PER_CHUNK, (index + 1) * BLOCKS_PER_CHUNK)
+      const blocks = partial.blockFlags.subarray(index * BLOCKS_PER_CHUNK, (index + 1) * BLOCKS_PER_CHUNK)
       if (blocks.some((state) => state !== 0 && (state & ~BLOCK_IN_MEMORY) !== BLOCK_ON_DISK)) continue
       for (const [block, state] of blocks.entries()) blocks[block] = state & BLOCK_ON_DISK
       this.memory.deallocate(chunk)

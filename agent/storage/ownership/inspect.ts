@@ -248,7 +248,7 @@ async function gatherFacts(
     const isPlain = !now.symlink && now.links === 1n && (now.mode & 0o222) !== 0
     if (read && !isComplete && isPlain) candidates.set(file, now)
   }
-  resolveLegacyRoles(facts, data.history)
+  markOldVersionDownloadsAsCreated(facts, data.history)
   const users = await disk.registry.usersOf(ledger, candidates)
   const paths = new Paths(ledger, disk.registry)
   for (const file of candidates.keys())
@@ -258,7 +258,10 @@ async function gatherFacts(
 }
 
 /** Gives the role `created` to the `legacy` files in `facts` that an earlier version downloaded. */
-function resolveLegacyRoles(facts: Map<number, FileFacts>, history: LegacyHistory | null): void {
+function markOldVersionDownloadsAsCreated(
+  facts: Map<number, FileFacts>,
+  history: LegacyHistory | null,
+): void {
   const legacy = [...facts]
     .filter(([, { record }]) => record.role === 'legacy')
     .map(([file, { now, evidence }]) => ({ file, now, evidence }))

@@ -1,5 +1,5 @@
 // Tests the handling of reject messages (BEP 6). A reject must never strand an available piece, get an honest
-// peer banned or cause an endless request loop.
+// peer banned or cause retries without a delay.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -113,7 +113,7 @@ test('retries a piece that the only seeder rejected, and stays interested meanwh
   assert.deepEqual(fixture.interestMessages, ['interested', 'not interested'])
 })
 
-test('downloads the remaining pieces from a peer that lost half of them, without a ban or a request loop', () => {
+test('a peer that lost half its pieces serves the rest, is not banned, and gets at most one retry per block per second', () => {
   const fixture = new Fixture(1)
   fixture.servesPiece = (_, piece) => piece % 2 === 0
   fixture.simulateSeconds(60)

@@ -290,7 +290,7 @@ async function run(options: Options): Promise<number> {
       echoPeers: NUMWANT,
       workers: 1,
       peerDetails: false,
-      memory: '1GiB',
+      skepMaxTableSize: '1GiB',
       floodProtection: true,
     })
     try {

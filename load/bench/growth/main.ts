@@ -84,7 +84,7 @@ async function measurePopulation(
     peerDetails: false,
     print,
     measuresMemory: true,
-    memory: `${Math.max(1, Math.ceil((peers * 2 * BYTES_PER_PEER) / 2 ** 30))}GiB`,
+    skepMaxTableSize: `${Math.max(1, Math.ceil((peers * 2 * BYTES_PER_PEER) / 2 ** 30))}GiB`,
   })
   try {
     const { running, failed, bytesPerPeer, insertUs: joinUs } = servers.servers[0]!

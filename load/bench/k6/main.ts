@@ -249,7 +249,7 @@ async function main(args: string[]): Promise<number> {
     cores: undefined,
     workers: 1,
     peerDetails: false,
-    memory: '64MiB',
+    skepMaxTableSize: '64MiB',
   })
   const rows: VariantResult[] = []
   try {

@@ -1,5 +1,5 @@
 // The measurements of the UDP benchmark: saturation, fixed rates, latency, joins, memory and scaling. Each
-// starts and stops its own servers, or reuses a loaded set. The goals are in goals.ts.
+// starts and stops its own servers, or reuses a set that was preloaded with peers. The goals are in goals.ts.
 
 import { cpus } from 'node:os'
 import { type Measurement, measureWorkload } from '../../generator/measure.ts'
@@ -81,13 +81,13 @@ export const populationShape = (torrents: number, peers: number): PopulationShap
 
 const startServerSet = (
   settings: BenchSettings,
-  more: { workers?: number; details?: boolean; memory?: string } = {},
+  more: { workers?: number; details?: boolean; skepMaxTableSize?: string } = {},
 ) => ({
   folder: settings.folder,
   cores: settings.cores,
   workers: more.workers ?? 1,
   peerDetails: more.details ?? false,
-  memory: more.memory ?? '1GiB',
+  skepMaxTableSize: more.skepMaxTableSize ?? '1GiB',
   print: settings.print,
 })
 
@@ -119,7 +119,7 @@ export async function measureShape(
   }
 }
 
-/** Measures a fixed request rate on servers that are already loaded. */
+/** Sends `rate` requests per second to servers that were preloaded with peers, and measures each server. */
 export async function measureAtFixedRate(
   servers: ServerSet,
   rate: number,
@@ -234,8 +234,8 @@ export async function measureMemory(
 ): Promise<MemoryRow> {
   const name = `${SKEP}, ${peers / 1e6}M peers in ${torrents / 1000}k torrents, details ${details ? 'on' : 'off'}`
   settings.print(`== memory: ${name}`)
-  const memory = peers > 2_000_000 ? '4GiB' : '1GiB'
-  const options = { ...startServerSet(settings, { details, memory }), measuresMemory: true }
+  const skepMaxTableSize = peers > 2_000_000 ? '4GiB' : '1GiB'
+  const options = { ...startServerSet(settings, { details, skepMaxTableSize }), measuresMemory: true }
   const servers = await openServerSet([ours], populationShape(torrents, peers), 0, options)
   await servers.stop()
   return { name, peers, bytesPerPeer: servers.servers[0]!.bytesPerPeer }

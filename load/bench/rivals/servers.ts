@@ -38,7 +38,8 @@ export type StartOptions = {
   readonly cores: string | undefined
   readonly workers: number
   readonly peerDetails: boolean
-  readonly memory: string
+  /** Value of Skep's `--memory` option, such as `1GiB`. The other servers ignore it. */
+  readonly skepMaxTableSize: string
   /**
    * True to keep Skep's flood protection on. It is off otherwise, because load from a few addresses looks
    * like a flood.
@@ -82,7 +83,7 @@ const skepServerAt = (name: string, root: string, node: string): BenchServer => 
       ...[join(root, 'skep.ts'), 'tracker', '--host', '127.0.0.1', '--udp-port', String(port)],
       ...['--http-port', String(httpPort), '--control-port', '0', '--replica-port', '0'],
       ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workers)],
-      ...['--peer-details', options.peerDetails ? 'on' : 'off', '--memory', options.memory],
+      ...['--peer-details', options.peerDetails ? 'on' : 'off', '--memory', options.skepMaxTableSize],
       ...['--log-level', 'warn', '--allow-private-ips', 'auto'],
       ...(options.floodProtection === true || !hasFloodProtection(root) ? [] : ['--flood-threshold', '0']),
     ]),

@@ -69,7 +69,7 @@ export type MeasuredServer = {
   readonly failed: string | undefined
 }
 
-/** A set of servers loaded with the same population. They keep running until `stop`. */
+/** A set of servers preloaded with the same peers. They keep running until `stop`. */
 export type ServerSet = {
   readonly model: Model
   readonly servers: MeasuredServer[]

@@ -126,13 +126,15 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
     const now = monotonicMs()
     const microseconds = loop.received > 0 ? coalescer.nextDelayMicroseconds(now) : 0
     if (microseconds > 0) {
-      // Outcomes are delayed by the same time. In return, the replica thread need not wake this worker.
+      // This also delays the responses to committed changes. In return, the replica thread need not wake
+      // this worker.
       sleep(microseconds)
       coalescer.recordSleep(monotonicMs() - now)
       continue
     }
     outcomes.setSleeping(true)
-    // Skip the sleep if outcomes have arrived meanwhile and can be served.
+    // Sleep unless the replica thread has just reported outcomes (applied, refused or timed-out changes).
+    // A shortened `sleepMs` means that the loop is waiting for a lease or a retry, so it sleeps regardless.
     if (loop.sleepMs < MAX_SLEEP_MS || !outcomes.available()) {
       counts[SLEEPS]!++
       const from = monotonicMs()

@@ -69,7 +69,7 @@ const leaveJointConfiguration = (v: ClusterView): MembershipStep | null => {
 
 /** Updates the directory for a member that advertises a new address. */
 const updateAddress = (v: ClusterView): MembershipStep | null => {
-  for (const { id, address } of v.movedMembers ?? []) {
+  for (const { id, address } of v.changedMemberAddresses ?? []) {
     const known = v.directory.members.find((m) => m.id === id)
     if (known !== undefined && known.address !== address) return addressChangeStep(v, known, address)
   }

@@ -34,7 +34,7 @@ export type ClusterView = {
   /** If false, members are promoted only on request, for example by the operator. */
   readonly autoPromote: boolean
   /** Members that advertise an address other than the one in the directory. */
-  readonly movedMembers?: readonly { readonly id: number; readonly address: string }[]
+  readonly changedMemberAddresses?: readonly { readonly id: number; readonly address: string }[]
   /** Requested member numbers (`--id`) by ID. Absent if the cluster version does not support numbers. */
   readonly desiredNumbers?: ReadonlyMap<number, number>
   /** Returns the host:port of a member's control API, or '' if it is unknown. */

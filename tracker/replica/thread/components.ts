@@ -240,7 +240,7 @@ const newMemberReports = (
       control: options.controlAddress ?? '',
       agrees: agreedClusterVersion(options),
       number: options.id ?? 0,
-      met: (network?.movedMembers() ?? []).slice(0, MAX_OBSERVED_ADDRESSES),
+      met: (network?.changedMemberAddresses() ?? []).slice(0, MAX_OBSERVED_ADDRESSES),
       lives: incarnations.incarnationsToReport(log.syncedBatch),
     }),
   })

@@ -38,7 +38,7 @@ export const statusOf = (parts: ReplicaComponents, loopState: LoopState): Replic
     draining: reports.draining,
     removed: removalReason,
     transfers: parts.transfers?.status(nowMs) ?? [],
-    moved: (parts.network?.movedMembers() ?? []).map(({ id, address }) => ({
+    moved: (parts.network?.changedMemberAddresses() ?? []).map(({ id, address }) => ({
       name: parts.roster.nameOf(id),
       address,
     })),

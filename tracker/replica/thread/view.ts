@@ -17,7 +17,9 @@ export function viewOf(parts: ReplicaComponents): ClusterView {
     maxVoters: options.cluster?.maxVoters ?? 1,
     autoPromote: options.cluster?.autoPromote ?? false,
     // Without a lease the directory may be stale, and the move may already be in the log.
-    movedMembers: parts.member.canServeReads(nowMs) ? (parts.network?.movedMembers() ?? []) : [],
+    changedMemberAddresses: parts.member.canServeReads(nowMs)
+      ? (parts.network?.changedMemberAddresses() ?? [])
+      : [],
     ...desiredNumbersOf(parts.store.clusterVersion, parts.members.directory, reports),
     controlAddressOf: (id) => reports.reportOf(id)?.control ?? '',
   }

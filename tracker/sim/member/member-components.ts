@@ -55,7 +55,7 @@ export const createMemberReports = (
       control: '',
       agrees: 0,
       number: DESIRED_NUMBERS[identity.name] ?? 0,
-      met: network.movedMembers().slice(0, MAX_OBSERVED_ADDRESSES),
+      met: network.changedMemberAddresses().slice(0, MAX_OBSERVED_ADDRESSES),
       lives: incarnations.incarnationsToReport(log.syncedBatch),
     }),
   })
@@ -75,7 +75,7 @@ export const viewOf = (
     deadAfterMs: KEEPALIVE_MS * MAX_MISSED_KEEPALIVES,
     maxVoters: environment.maxVoters,
     autoPromote: true,
-    movedMembers: member.canServeReads(nowMs) ? network.movedMembers() : [],
+    changedMemberAddresses: member.canServeReads(nowMs) ? network.changedMemberAddresses() : [],
     ...desiredNumbersOf(environment.store.clusterVersion, directory, reports),
   }
 }

@@ -71,8 +71,8 @@ type FrameContent =
       readonly nonce: string | undefined
     }
   | { readonly kind: 'ping' | 'pong'; readonly nonce: string }
-  | { readonly kind: 'query'; readonly number: number; readonly bytes: Uint8Array }
-  | { readonly kind: 'answer'; readonly number: number; readonly bytes: Uint8Array }
+  | { readonly kind: 'query'; readonly queryId: number; readonly bytes: Uint8Array }
+  | { readonly kind: 'answer'; readonly queryId: number; readonly bytes: Uint8Array }
 
 /** Message types for the trace, in the order of tracker/sim/env/trace.ts. */
 const BATCH_TYPE = FIRST_NON_RAFT_TYPE
@@ -168,7 +168,7 @@ export class SimulatedNetwork {
    * Returns the members whose advertised address differs from the directory, as in
    * replica/thread/common/network.ts.
    */
-  movedMembers(): readonly AdvertisedAddress[] {
+  changedMemberAddresses(): readonly AdvertisedAddress[] {
     const { directory, handler: behind } = this
     return directory === null
       ? []
@@ -216,19 +216,19 @@ export class SimulatedNetwork {
 
   query(address: string, query: Uint8Array): Promise<Uint8Array> {
     const { clock, signalPendingWork } = this.environment
-    const number = ++this.queryCount
+    const queryId = ++this.queryCount
     const bytes = Uint8Array.from(query)
     return new Promise((resolve, reject) => {
       const timeout = clock.after(QUERY_TIMEOUT_MS, () => {
-        this.pendingQueries.delete(number)
+        this.pendingQueries.delete(queryId)
         signalPendingWork()
         reject(new Error('no response'))
       })
-      this.pendingQueries.set(number, (answer) => {
+      this.pendingQueries.set(queryId, (answer) => {
         clock.cancel(timeout)
         resolve(answer)
       })
-      this.sendDatagram(numberOfAddress(address), QUERY_TYPE, { kind: 'query', number, bytes })
+      this.sendDatagram(numberOfAddress(address), QUERY_TYPE, { kind: 'query', queryId, bytes })
     })
   }
 
@@ -247,11 +247,11 @@ export class SimulatedNetwork {
           this.handler.refused(sent.sender.id, sent.rejection)
         break
       case 'query':
-        void this.respond(from, sent.number, sent.bytes)
+        void this.respond(from, sent.queryId, sent.bytes)
         break
       case 'answer':
-        this.pendingQueries.get(sent.number)?.(sent.bytes)
-        this.pendingQueries.delete(sent.number)
+        this.pendingQueries.get(sent.queryId)?.(sent.bytes)
+        this.pendingQueries.delete(sent.queryId)
         break
       case 'ping':
         this.sendDatagram(from, PING_TYPE, { kind: 'pong', nonce: sent.nonce })
@@ -265,9 +265,9 @@ export class SimulatedNetwork {
   }
 
   /** Responds to a query. There is no response if the handler fails or the process has ended. */
-  private async respond(to: number, number: number, query: Uint8Array): Promise<void> {
+  private async respond(to: number, queryId: number, query: Uint8Array): Promise<void> {
     const bytes = await this.handler.onQuery(query).catch(() => null)
-    if (bytes !== null) this.sendDatagram(to, RESPONSE_TYPE, { kind: 'answer', number, bytes })
+    if (bytes !== null) this.sendDatagram(to, RESPONSE_TYPE, { kind: 'answer', queryId, bytes })
   }
 
   /** Runs the admission check. Returns true if the sender is admitted, and notifies it of some rejections. */

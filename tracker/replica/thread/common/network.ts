@@ -199,7 +199,7 @@ export class Network {
   }
 
   /** Returns the members whose advertised or observed address differs from the directory. */
-  movedMembers(): readonly AdvertisedAddress[] {
+  changedMemberAddresses(): readonly AdvertisedAddress[] {
     const { membership, handler } = this
     return membership === null
       ? []
@@ -226,7 +226,7 @@ export class Network {
    * confirmed or the leader lost.
    */
   checkForChanges(): void {
-    const now = [this.movedMembers(), this.addressesToDial()]
+    const now = [this.changedMemberAddresses(), this.addressesToDial()]
       .map((some) => some.map((m) => `${m.id} ${m.address}`).join())
       .join(';')
     if (now === this.lastMovedMembersKey) return
@@ -282,7 +282,7 @@ export class Network {
     const { membership } = this
     if (!this.hasUnreportedMoves || membership === null || this.handler.isReplayDone?.() !== true) return
     this.hasUnreportedMoves = false
-    for (const { id, address } of this.movedMembers()) {
+    for (const { id, address } of this.changedMemberAddresses()) {
       const was = membership.directory.members.find((m) => m.id === id)!.address
       const message = `${nameOf(membership.directory, id)} moved to ${address}; its recorded address is still ${was || 'unknown'}`
       if (this.lastMoveMessages.get(id) !== message) this.handler.moved?.(message)
