@@ -194,8 +194,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
     return this.torrent.complete ? this.store.checkProgress : null
   }
 
-  /** Called after a read-back check and after the last piece. Reports completion once both are done. */
-  onReadBackDone(): void {
+  /** Reports completion if all wanted pieces are downloaded and their files have been verified on disk. */
+  reportIfComplete(): void {
     if (this.isComplete) this.events.onComplete()
   }
 
@@ -391,7 +391,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     for (const connection of this.connections.values())
       sendExtendedHandshake(connection, this.resources.self, this.contents, true)
     if (this.torrent.seeding) this.events.onAllDownloaded?.()
-    this.onReadBackDone()
+    this.reportIfComplete()
   }
 }
 
@@ -426,7 +426,7 @@ export async function openTorrentRun(options: RunOptions, resources: SwarmResour
       handleEvent({ kind: 'disk-ready' })
     },
     onFileChanged: () => options.events.onFileChanged?.(),
-    onReadBackDone: () => run?.onReadBackDone(),
+    onCompleteFilesChecked: () => run?.reportIfComplete(),
     setMaxPartialPieces: (pieces) => handleEvent({ kind: 'buffers', pieces }),
   }
   const { contents, pieceLayers = new Map(), folder } = options

@@ -123,9 +123,12 @@ export class TorrentFiles {
     return []
   }
 
-  /** See `deleteFiles`. */
-  async delete(adopted: boolean): Promise<Deletion> {
-    return await deleteFiles(await this.data({}), this.owner.record.folder, { adopted, names: this.names })
+  /** Deletes the files that the agent created and, optionally, those it adopted. See `deleteFiles`. */
+  async delete(includeAdopted: boolean): Promise<Deletion> {
+    return await deleteFiles(await this.data({}), this.owner.record.folder, {
+      includeAdopted,
+      names: this.names,
+    })
   }
 
   /** Gives up all files for good. Only the parts file is deleted, since no other program can use it. */

@@ -562,15 +562,15 @@ export class TorrentHandle {
   }
 
   /**
-   * Forgets a torrent that has ended. With `data`, it deletes the files first and returns the outcome; see
-   * `deleteFiles`.
+   * Forgets a torrent that has ended. With `deleteData`, it deletes the files first and returns the outcome;
+   * see `deleteFiles`.
    */
-  async remove(data: boolean, adopted: boolean): Promise<Deletion | null> {
+  async remove(deleteData: boolean, includeAdopted: boolean): Promise<Deletion | null> {
     // A full disk must not prevent the deletion that frees it, so a failed save is only logged.
-    if (data) await this.saveInBackground({ removing: true })
+    if (deleteData) await this.saveInBackground({ removing: true })
     this.removed = true
     const failed = (error: Error): Deletion => ({ deleted: 0, kept: [], error })
-    const deletion = data ? await this.files?.delete(adopted).catch(failed) : null
+    const deletion = deleteData ? await this.files?.delete(includeAdopted).catch(failed) : null
     await this.files?.release()
     await this.context.recordStore.forget(this.record.infoHash)
     return deletion ?? null

@@ -148,7 +148,7 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
 test('deleting the data leaves other files, and files behind a link that leads outside', async () => {
   const paths = newStoragePaths()
   await downloadAll(paths)
-  const remove = () => withData(paths, (data) => deleteFiles(data, paths.folder, { adopted: true }))
+  const remove = () => withData(paths, (data) => deleteFiles(data, paths.folder, { includeAdopted: true }))
   writeFileSync(join(paths.folder, 'torrent/mine'), 'mine')
   const outside = `${paths.folder}-outside`
   renameSync(join(paths.folder, 'torrent/in'), outside)

@@ -44,7 +44,7 @@ export type StoreEvents = {
   /** Another program has changed or removed `path`. Access to it waits until the store is opened again. */
   onFileChanged(path: string): void
   /** All complete files have been read back and checked. */
-  onReadBackDone(): void
+  onCompleteFilesChecked(): void
   /** Sets the maximum number of pieces that may be downloaded at once. */
   setMaxPartialPieces(pieces: number): void
 }
@@ -133,7 +133,7 @@ export class Store implements MemoryConsumer {
       onFileChanged: events.onFileChanged,
       onDone: () => {
         this.scheduleSave(SAVE_COMPLETE_MS)
-        events.onReadBackDone()
+        events.onCompleteFilesChecked()
       },
     }
     this.readBackCheck = new ReadBackCheck(readBackOptions, found.unverified)

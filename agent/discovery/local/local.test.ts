@@ -86,7 +86,7 @@ test('announces a few torrents individually right away, then every five minutes'
   }
   assert.deepEqual(at(0), ['a', 'b', 'c'])
   assert.deepEqual(at(1000), [])
-  assert.deepEqual(at(5000), ['a', 'b', 'c'], 'a datagram may be lost')
+  assert.deepEqual(at(5000), ['a', 'b', 'c'], 'announces are repeated after 5 s in case a datagram was lost')
   rounds.remove('c')
   assert.deepEqual(at(10_000), ['a', 'b'])
   rounds.add('c')

@@ -41,7 +41,7 @@ test('unverified blocks of one torrent do not replace a piece that the other has
   for (const begin of [0, BLOCK])
     await send(disk, first.store, 0, begin, bytes.subarray(begin, begin + BLOCK))
   first.store.verify(0)
-  await first.events.next('onReadBackDone')
+  await first.events.next('onCompleteFilesChecked')
   await send(disk, second.store, 0, 0, Buffer.alloc(BLOCK, 1))
   await second.store.save()
   assert.equal(second.ledger.pathOf(0), first.ledger.pathOf(0))

@@ -43,7 +43,7 @@ test('returns correct hashes for batches of one to nine pieces and for mixed len
     )
 })
 
-test('flushes a batch as soon as it reaches its memory limit', async (t) => {
+test('flushes a batch as soon as another piece would exceed its memory limit', async (t) => {
   const batcher = await activeBatcher(t)
   t.mock.timers.enable({ apis: ['setTimeout'] })
   batcher.maxBytes = 2500

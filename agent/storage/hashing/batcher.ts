@@ -1,5 +1,5 @@
 // Batches pieces for multi-buffer SHA-1 (see multi-buffer.ts). A complete piece waits briefly for others of
-// the same length. A batch is flushed when it is full, reaches its memory limit, or stops growing.
+// the same length. A batch is flushed when it is full, has no memory for another piece, or stops growing.
 
 import { hashMany, hashManyAsync, optimalLaneCount, type Parts, totalBytesOf } from './multi-buffer.ts'
 

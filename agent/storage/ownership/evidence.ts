@@ -35,8 +35,11 @@ export class EvidenceReader {
   private readonly pieces: Pieces
   /** Hashes of pieces that are all zeros. With them, the holes of a sparse file are not read again. */
   private readonly zeroHashes = new Set<string>()
-  /** The result for the last piece, which the next file may share. */
-  private last: { readonly piece: number; readonly fills: Map<number, Fill> } | null = null
+  /**
+   * Caches, for the piece that was read last, whether each file's part of it is zeros, partly written or
+   * fully written. A piece can span files, so the next file may need the same piece.
+   */
+  private lastReadPiece: { readonly piece: number; readonly fills: Map<number, Fill> } | null = null
 
   constructor(pieces: Pieces) {
     this.pieces = pieces
@@ -117,14 +120,14 @@ export class EvidenceReader {
   }
 
   private async fillsOf(piece: number): Promise<Map<number, Fill>> {
-    if (this.last?.piece === piece) return this.last.fills
+    if (this.lastReadPiece?.piece === piece) return this.lastReadPiece.fills
     const hash = this.pieces.failed.get(piece)
     const isHole = hash !== undefined && this.zeroHashes.has(hash)
     const fills = new Map<number, Fill>()
     for (const range of this.fileRangesOf(piece))
       fills.set(range.file, isHole ? 'zeros' : await this.fillOf(range))
     if (hash !== undefined && fills.values().every((fill) => fill === 'zeros')) this.zeroHashes.add(hash)
-    this.last = { piece, fills }
+    this.lastReadPiece = { piece, fills }
     return fills
   }
 

@@ -59,7 +59,7 @@ export async function placeFiles(
   // If the disk went away during the check, the result says nothing about the files.
   if ((await directoryId(root)) !== rootId) throw missingRoot(root)
   await recordVerdicts(data, inspection)
-  requireData(data, inspection, options)
+  throwIfFilesMissingOrChanged(data, inspection, options)
   await forgetLostPieces(data, inspection)
   const states = [...inspection.states]
   const paths = new Paths(ledger, data.disk.registry)
@@ -165,7 +165,7 @@ const missingRoot = (root: string): DataUnavailableError =>
   )
 
 /** Throws `DataUnavailableError` if files are missing or published files have changed. */
-function requireData(
+function throwIfFilesMissingOrChanged(
   { ledger, saved }: TorrentData,
   { verdicts, states }: Inspection,
   options: PlaceOptions,

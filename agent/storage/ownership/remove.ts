@@ -19,7 +19,7 @@ export type Deletion = {
 
 export type DeleteOptions = Pick<PlaceOptions, 'names'> & {
   /** Also delete files that the agent did not create, if they hold the torrent's data. */
-  readonly adopted: boolean
+  readonly includeAdopted: boolean
 }
 
 /**
@@ -35,7 +35,9 @@ export async function deleteFiles(
   await recoverTransfers(ledger)
   const mayDelete = (file: number): boolean => {
     const { role } = ledger.files[file]!
-    return ledger.placed && (options.adopted || role === 'created' || role === 'legacy' || role === 'none')
+    return (
+      ledger.placed && (options.includeAdopted || role === 'created' || role === 'legacy' || role === 'none')
+    )
   }
   const inspection = await inspect(data, { needsDecision: mayDelete })
   const users = await findUsers(data, inspection)
@@ -52,7 +54,7 @@ export async function deleteFiles(
     const holdsTorrentData =
       isTorrentData(data, inspection, file) &&
       (inspection.verdicts[file] !== 'adopted' || data.layout.hasAllPieces(file, inspection.have))
-    const isDeletable = created || (options.adopted && mayDelete(file) && holdsTorrentData)
+    const isDeletable = created || (options.includeAdopted && mayDelete(file) && holdsTorrentData)
     // Deleting a symbolic link takes nothing from the torrents that use its target directly.
     const others = users.get(file)?.filter((user) => !state.symlink || user.symlink) ?? []
     if (others.length > 0) {
@@ -61,7 +63,7 @@ export async function deleteFiles(
     } else if (!isDeletable) kept.push({ path, reason: record.role === 'created' ? 'modified' : 'adopted' })
     else if (!(await paths.isInAllowedDirectory(record))) kept.push({ path, reason: 'outside' })
     else if (
-      !(created && options.adopted) &&
+      !(created && options.includeAdopted) &&
       (await paths.crossesLink({ ...record, path: dirname(record.path) }))
     )
       kept.push({ path, reason: 'symlink' })

@@ -90,7 +90,7 @@ export function recordStoreEvents(): RecordedEvents {
     'onDiskError',
     'onDiskReady',
     'onFileChanged',
-    'onReadBackDone',
+    'onCompleteFilesChecked',
     'setMaxPartialPieces',
   ]
   return { ...Object.fromEntries(kinds.map((k) => [k, listenerFor(k)])), next } as unknown as RecordedEvents

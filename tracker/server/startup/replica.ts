@@ -177,7 +177,7 @@ function startReporting(options: RunOptions, base: BaseServices, core: Core, sto
     floodWarnings: udp.floodWarnings,
     controlApi: () => controlListener.counts(),
     log,
-    warnings,
+    startupWarnings: warnings,
     certificates: () => controlListener.certificates(),
     isDraining: () => controlListener.draining,
     listErrors: lists.errors,

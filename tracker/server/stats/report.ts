@@ -47,7 +47,8 @@ export type ReportOptions = {
   /** Returns the active certificates by use. */
   readonly certificates: () => Readonly<Record<string, CertificateState>>
   readonly log: Logger
-  readonly warnings: readonly string[]
+  /** Warnings about the configuration and the host, collected once at startup. */
+  readonly startupWarnings: readonly string[]
   /** True if the replica is draining. */
   readonly isDraining: () => boolean
   /** Returns each list file's load error by list, or '' if it loaded. */

@@ -42,7 +42,8 @@ export type StatsSources = {
   readonly ready: () => { readonly ok: boolean; readonly reason: string }
   /** Returns smoothed responses per second. */
   readonly rate: () => number
-  readonly warnings: readonly string[]
+  /** Warnings about the configuration and the host, collected once at startup. */
+  readonly startupWarnings: readonly string[]
   /** Returns each list file's load error by list, or '' if it loaded. */
   readonly listErrors: () => Readonly<Record<string, string>>
   /** State of the periodic backups (`--backup-dir`). */
@@ -286,7 +287,7 @@ const replicaStatsOf = (status: ReplicaStatus): ReplicaStats => ({
 
 function warningsOf(sources: StatsSources, status: ReplicaStatus): string[] {
   const warnings = [
-    ...sources.warnings,
+    ...sources.startupWarnings,
     ...[...Object.values(sources.listErrors()), sources.backups.error()].filter((error) => error !== ''),
   ]
   const table = tableStatsOf(sources)

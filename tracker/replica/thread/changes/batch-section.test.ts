@@ -1,4 +1,5 @@
-// Tests the leader's validation of forwarded sections: it must accept exactly what a BatchWriter writes.
+// Tests the leader's validation of sections (batches of changes that members forward): it must accept exactly
+// what a BatchWriter writes.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -18,7 +19,7 @@ const buildSection = (changes: number, refreshes: number): Uint8Array => {
   return Uint8Array.from(writer.bytes())
 }
 
-test('a section is valid only for its own member, incarnation and batch number', () => {
+test('a forwarded batch of changes must have the expected member ID, incarnation and batch number', () => {
   for (const [changes, refreshes] of [
     [1, 0],
     [0, 5],
