@@ -78,7 +78,7 @@ async function runOperator(config: OperatorConfig): Promise<number> {
   let wake = (): void => {}
   const api = liveApi(kube, REAL_CLOCK, {
     namespaces: config.namespaces,
-    instance: hostname(),
+    reportingInstance: hostname(),
     onChange(kind, change) {
       for (const key of keysToReconcile(kind, change, fingerprints)) queue.add(key, REAL_CLOCK.nowMs())
       wake()
@@ -110,7 +110,7 @@ async function runOperator(config: OperatorConfig): Promise<number> {
     )
     wake = working.notify
     resync(api, queue, config, stop.signal, working.notify)
-    return working.ended
+    return working.whenStopped
   }
   const code = config.leaderElect
     ? await runWhileLeader(kube, config, stop, log, startReconciling)
@@ -141,14 +141,14 @@ const runWhileLeader = async (
   startReconciling: () => Promise<void>,
 ): Promise<number> => {
   const namespace = config.leaseNamespace === '' ? kube.namespace : config.leaseNamespace
-  const identity = `${hostname()}_${randomBytes(4).toString('hex')}`
+  const holderIdentity = `${hostname()}_${randomBytes(4).toString('hex')}`
   const released = new AbortController()
   let working: Promise<void> | null = null
   // Hold the Lease until the last reconcile has finished.
   stop.signal.addEventListener('abort', () => {
     Promise.race([working ?? Promise.resolve(), sleep(SHUTDOWN_TIMEOUT_MS)]).then(() => released.abort())
   })
-  const election = { namespace, lease: config.lease, identity }
+  const election = { namespace, leaseName: config.lease, holderIdentity }
   const end = await runLeaderElection(kube, election, REAL_CLOCK, released.signal, (isLeader, holder) => {
     log.info(
       { holder, lease: config.lease },
@@ -161,19 +161,22 @@ const runWhileLeader = async (
   return FAILURE
 }
 
-const newContext = (api: LiveApi, repository: string): { context: ReconcileContext; lists: AccessLists } => {
+const newContext = (
+  api: LiveApi,
+  defaultImageRepository: string,
+): { context: ReconcileContext; lists: AccessLists } => {
   const clusterStates: ReconcileContext['clusterStates'] = new Map()
-  const noCredentials = { keys: [], certificates: [] }
+  const noCredentials = { networkKeys: [], pinnedCertificates: [] }
   const clients = controlClients(
-    (at) => clusterStates.get(clusterKey(at.namespace, at.cluster)) ?? noCredentials,
+    (at) => clusterStates.get(clusterKey(at.namespace, at.clusterName)) ?? noCredentials,
   )
   const context: ReconcileContext = {
     api,
-    members: liveMembers(clients),
+    replicaControl: liveMembers(clients),
     nowMs: () => Date.now(),
-    generateKey: () => randomBytes(32).toString('hex'),
+    generateNetworkKey: () => randomBytes(32).toString('hex'),
     issueCertificate,
-    repository,
+    defaultImageRepository,
     version: ownVersion(),
     clusterStates,
   }
@@ -248,13 +251,13 @@ const listen = async (
     return await startProbeServer(config.metricsHost, config.metricsPort, {
       live: () => {
         // An unreachable API server does not fail liveness, since a restart would not help.
-        const stuck = api.caches.find((c) => c.idleMs() > WATCH_STUCK_AFTER_MS)
+        const stuck = api.caches.find((c) => c.msSinceLastActivity() > WATCH_STUCK_AFTER_MS)
         return stuck === undefined
           ? ''
-          : `the watch of ${stuck.target.kind} has been stalled for ${Math.round(stuck.idleMs() / 1000)} s`
+          : `the watch of ${stuck.target.kind} has been stalled for ${Math.round(stuck.msSinceLastActivity() / 1000)} s`
       },
       ready: () => (api.hasSynced() ? '' : `waiting for caches to sync: ${api.unsyncedKinds().join(', ')}`),
-      metrics: metrics.text,
+      metrics: metrics.renderPrometheusText,
       metricsType: metrics.contentType,
     })
   } catch (error) {

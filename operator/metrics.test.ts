@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import type { Plan } from './api/steps.ts'
 import { newMetrics } from './metrics.ts'
 
-test('CertificatesReady has a gauge, which is removed with the cluster', async () => {
+test('the CertificatesReady condition is exported as a gauge, which is removed when the cluster is deleted', async () => {
   const metrics = newMetrics(
     () => [],
     () => 0,
@@ -13,7 +13,10 @@ test('CertificatesReady has a gauge, which is removed with the cluster', async (
   const conditions = [{ type: 'CertificatesReady', status: 'False' }]
   const plan = { step: { kind: 'none' }, status: {}, conditions } as unknown as Plan
   metrics.recordReconcile('TrackerCluster', 'n/t', 0, 'done', plan, false)
-  assert.match(await metrics.text(), /^skep_cluster_condition\{cluster="n\/t",type="CertificatesReady"\} 0$/m)
+  assert.match(
+    await metrics.renderPrometheusText(),
+    /^skep_cluster_condition\{cluster="n\/t",type="CertificatesReady"\} 0$/m,
+  )
   metrics.removeCluster('n/t')
-  assert.doesNotMatch(await metrics.text(), /CertificatesReady/)
+  assert.doesNotMatch(await metrics.renderPrometheusText(), /CertificatesReady/)
 })

@@ -21,7 +21,7 @@ export type Metrics = {
   ): void
   setLeader(isLeader: boolean): void
   removeCluster(cluster: string): void
-  text(): Promise<string>
+  renderPrometheusText(): Promise<string>
   readonly contentType: string
 }
 
@@ -91,7 +91,7 @@ export const newMetrics = (caches: () => readonly Cache[], queued: () => number)
       for (const type of CONDITION_TYPES) condition.remove({ cluster, type })
       for (const state of ['desired', 'current', 'ready', 'voters']) size.remove({ cluster, state })
     },
-    text: () => registry.metrics(),
+    renderPrometheusText: () => registry.metrics(),
   }
 }
 
@@ -133,7 +133,7 @@ const registerGauges = (
       this.reset()
       const oldest = new Map<string, number>()
       for (const c of caches())
-        oldest.set(c.target.kind, Math.max(oldest.get(c.target.kind) ?? 0, c.sinceContactMs() / 1000))
+        oldest.set(c.target.kind, Math.max(oldest.get(c.target.kind) ?? 0, c.msSinceLastContact() / 1000))
       for (const [kind, seconds] of oldest) this.set({ kind }, seconds)
     },
   })
@@ -144,7 +144,7 @@ const registerGauges = (
     registers,
     collect() {
       this.reset()
-      for (const c of caches()) this.inc({ kind: c.target.kind }, c.counts.errors)
+      for (const c of caches()) this.inc({ kind: c.target.kind }, c.requestCounts.errors)
     },
   })
 }

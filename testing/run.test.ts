@@ -38,6 +38,25 @@ for (const [what, source, counts] of [
     assert.equal(status, 1)
   })
 
+const PASSING_TEST = "import { test } from 'node:test'\ntest('a', () => {})"
+
+for (const [what, source, message] of [
+  [
+    'exits early',
+    `${PASSING_TEST}; test('b', () => new Promise(() => setTimeout(process.exit, 100, 0)))`,
+    /^✖ /m,
+  ],
+  ['has a file without tests', '', /b\.test\.ts has no tests/],
+] as const)
+  test(`fails if the shared process ${what}`, () => {
+    const shared = mkdtempSync(join(folder, 'shared-'))
+    writeFileSync(join(shared, 'a.test.ts'), PASSING_TEST)
+    writeFileSync(join(shared, 'b.test.ts'), source)
+    const { status, stdout } = runPath(shared)
+    assert.match(stdout, message)
+    assert.equal(status, 1)
+  })
+
 test('fails if an argument selects nothing', () => {
   const { status, stdout } = runPath('no/such.test.ts')
   assert.match(stdout, /no test files match no\/such.test.ts/)

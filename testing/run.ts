@@ -65,11 +65,13 @@ async function runFiles(files: string[], options: RunOptions): Promise<void> {
   const abort = new AbortController()
   const idle = setTimeout(() => abort.abort(new Error('the tests stopped making progress')), IDLE_TIMEOUT_MS)
   const events = run({ ...options, files, cwd: ROOT, timeout: TEST_TIMEOUT_MS, signal: abort.signal })
+  let summaries = 0
   async function* record(source: AsyncIterable<TestEvent>): AsyncIterable<TestEvent> {
     for await (const event of source) {
       idle.refresh()
       const { type, data } = event
-      if (type === 'test:fail') {
+      if (type === 'test:summary') summaries++
+      else if (type === 'test:fail') {
         const { failureType } = data.details.error as { failureType?: string }
         if (failureType !== 'subtestsFailed') totals.failed++
       } else if (type === 'test:pass') {
@@ -78,7 +80,7 @@ async function runFiles(files: string[], options: RunOptions): Promise<void> {
           const message = typeof skip === 'string' ? skip : `no reason given by "${data.name}"`
           skipCountsByReason.set(message, (skipCountsByReason.get(message) ?? 0) + 1)
           // node:test reports a file without tests as one passed test with the name of the file.
-        } else if (files.includes(data.name)) reportFailure(`${data.name} has no tests`)
+        } else if (testFiles.includes(data.name)) reportFailure(`${data.name} has no tests`)
         else if (data.details.type !== 'suite') totals.passed++
       }
       // Diagnostics without a file are the totals of this run.
@@ -87,6 +89,10 @@ async function runFiles(files: string[], options: RunOptions): Promise<void> {
   }
   for await (const text of events.compose(record).compose(new spec())) process.stdout.write(text)
   clearTimeout(idle)
+  // Each process sends a summary after its last test, and the run adds its own. node:test does not report a
+  // process that calls `process.exit(0)` before that.
+  if (summaries <= files.length && totals.failed === 0)
+    reportFailure('a test process exited before all its tests had run; look for a call of process.exit')
 }
 
 const { values, positionals } = parseArgs({

@@ -85,7 +85,7 @@ test('skipping a file that cannot be preallocated unblocks the download', async 
   const opened = await openTestStore(paths, {}, new Disk({ preallocate: createPreallocator() }))
   t.after(() => closeTestStore(opened))
   const first = downloadPieces(opened, [3])
-  assert.match(String(await opened.events.next('onDiskError')), /needs 655360 bytes more/)
+  assert.match(String(await opened.events.next('onDiskError')), /needs 655360 more bytes/)
   await opened.store.skip(new Set([0]))
   await first
 })

@@ -58,7 +58,7 @@ const formatTrialRow = ({
   formatFixed(100 * (wasted ?? Number.NaN)),
   formatFixed(banned ?? Number.NaN, 0),
   formatFixed(stillConnected ?? Number.NaN, 0),
-  formatFixed((transfer?.anonymousBytes ?? Number.NaN) / 1e6, 0),
+  formatFixed((transfer?.peakAnonymousMemoryBytes ?? Number.NaN) / 1e6, 0),
   failed === undefined ? 'ok' : 'FAILED',
   failed ?? does,
 ]
@@ -75,9 +75,9 @@ const TABLE_HEADER = [
 
 async function run(suite: Suite, { only, quick, size }: Options): Promise<void> {
   makeNetwork()
-  const { clients, missing } = await findClients([SKEP])
+  const { clients, skipReasons } = await findClients([SKEP])
   const ours = clients[0]
-  if (ours === undefined) throw new Error(missing.join(', '))
+  if (ours === undefined) throw new Error(skipReasons.join(', '))
   const folder = suite.folder
   const trials: Trial[] = []
   const tracker = await openTracker(BENCH_ADDRESS)

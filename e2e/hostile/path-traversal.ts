@@ -37,11 +37,11 @@ const ESCAPING_PATHS = [
 
 /** Creates a multi-file torrent with these paths and one piece per file. */
 function createContentWithPaths(
-  folder: string,
+  contentDir: string,
   paths: readonly (readonly string[])[],
   announce: string,
 ): Content {
-  mkdirSync(folder)
+  mkdirSync(contentDir)
   const bytes = randomBytes(paths.length * FILE_BYTES)
   const pieceHashes = Buffer.concat(
     paths.map((_, i) => {
@@ -51,12 +51,12 @@ function createContentWithPaths(
   )
   const files = paths.map((path) => ({ length: FILE_BYTES, path }))
   const info = { files, name: PATH_TRAVERSAL_TRIAL_NAME, 'piece length': FILE_BYTES, pieces: pieceHashes }
-  const torrent = join(folder, 'torrent')
-  writeFileSync(torrent, encode({ announce, info }))
-  writeFileSync(join(folder, 'content'), bytes)
+  const torrentFilePath = join(contentDir, 'torrent')
+  writeFileSync(torrentFilePath, encode({ announce, info }))
+  writeFileSync(join(contentDir, 'content'), bytes)
   const infoHash = new Uint8Array(createHash('sha1').update(encode(info)).digest())
-  const fields = { name: 'content', bytes: bytes.length, pieceBytes: FILE_BYTES }
-  return { ...fields, pieceHashes, infoHash, torrent, folder }
+  const fields = { fileName: 'content', fileBytes: bytes.length, pieceBytes: FILE_BYTES }
+  return { ...fields, pieceHashes, infoHash, torrentFilePath, contentDir }
 }
 
 export async function pathTraversalTrial(context: TransferContext, ours: BenchClient): Promise<Trial> {
@@ -71,16 +71,23 @@ export async function pathTraversalTrial(context: TransferContext, ours: BenchCl
     behavior: 'honest',
     count: 1,
     dial: '',
-    number: 1,
+    addressOctet: 1,
     port: at,
   })
-  const { server, setup } = await startClient(context, ours, [content], { number: LEECHER_NUMBER, port })
+  const { clientProcess, setup } = await startClient(context, ours, [content], {
+    addressOctet: LEECHER_NUMBER,
+    port,
+  })
   try {
-    const remote = await AgentClient.open(setup.address, port + CONTROL_PORT_OFFSET, join(setup.home, 'data'))
+    const remote = await AgentClient.open(
+      setup.address,
+      port + CONTROL_PORT_OFFSET,
+      join(setup.stateDir, 'data'),
+    )
     const accepted: string[] = []
     for (const [i, path] of ESCAPING_PATHS.entries()) {
-      const { torrent } = createContentWithPaths(join(context.folder, `outside-${i}`), [path], url)
-      await remote.addSource(torrent).then(
+      const { torrentFilePath } = createContentWithPaths(join(context.folder, `outside-${i}`), [path], url)
+      await remote.addSource(torrentFilePath).then(
         () => accepted.push(path.join('/')),
         () => {},
       )
@@ -90,14 +97,18 @@ export async function pathTraversalTrial(context: TransferContext, ours: BenchCl
       setTimeout(done, TIMEOUT_MS, 'the download did not finish').unref(),
     )
     const hash = Buffer.from(content.infoHash).toString('hex')
-    const ended = await Promise.race([context.tracker.complete(port, hash), server.exited, timeout])
+    const ended = await Promise.race([
+      context.tracker.waitForCompletion(port, hash),
+      clientProcess.exited,
+      timeout,
+    ])
     if (typeof ended === 'string') return { ...result, failed: ended }
     const written = readdirSync(context.folder, { recursive: true, encoding: 'utf8' })
       .filter((path) => path.includes(FILE_NAME_MARKER))
       .map((path) => join(context.folder, path))
-    const outside = written.filter((path) => relative(setup.folder, path).startsWith('..'))
+    const outside = written.filter((path) => relative(setup.contentDir, path).startsWith('..'))
     if (existsSync(join('/tmp', FILE_NAME_MARKER))) outside.push(join('/tmp', FILE_NAME_MARKER))
-    const bytes = readFileSync(join(content.folder, content.name))
+    const bytes = readFileSync(join(content.contentDir, content.fileName))
     const right = written.filter((path) => bytes.includes(readFileSync(path))).length
     const faults = [
       outside.length > 0 && `written outside the download directory: ${outside.join(', ')}`,
@@ -108,6 +119,6 @@ export async function pathTraversalTrial(context: TransferContext, ours: BenchCl
   } catch (error) {
     return { ...result, failed: (error as Error).message }
   } finally {
-    await Promise.all([server.stop(), seeder.server.stop()])
+    await Promise.all([clientProcess.stop(), seeder.clientProcess.stop()])
   }
 }

@@ -48,8 +48,8 @@ export const HOSTILE_BEHAVIORS = Object.keys(BEHAVIORS).filter((way) => way !== 
 
 type AgentStats = { wasted: number; banned: number; stillConnected: number }
 
-const openAgentClient = ({ address, port, home }: ClientSetup): Promise<AgentClient> =>
-  AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
+const openAgentClient = ({ address, port, stateDir }: ClientSetup): Promise<AgentClient> =>
+  AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
 
 async function readAgentStats(place: ClientSetup, content: Content): Promise<AgentStats> {
   const response = await fetch(`http://${place.address}:${place.port + CONTROL_PORT_OFFSET}/metrics`)
@@ -61,7 +61,7 @@ async function readAgentStats(place: ClientSetup, content: Content): Promise<Age
   const { peers = [] } = await remote.request({ command: 'show', torrent, parts: ['peers'] })
   remote.close()
   return {
-    wasted: value('wasted_bytes_total') / content.bytes,
+    wasted: value('wasted_bytes_total') / content.fileBytes,
     banned: value('banned_peers_total'),
     // The hostile peers are the second simulated group, in 10.99.2.0/24.
     stillConnected: peers.filter(({ peer }) => peer.startsWith('10.99.2.')).length,
@@ -84,9 +84,11 @@ export async function trialWithHonestPeer(
       ? { description: 'no hostile peers' }
       : BEHAVIORS[behavior]!(HONEST_BYTES_PER_SECOND)
   const client =
-    dht === true ? { ...ours, command: (p: ClientSetup) => [...ours.command(p), '--dht', 'on'] } : ours
+    dht === true
+      ? { ...ours, buildCommandLine: (p: ClientSetup) => [...ours.buildCommandLine(p), '--dht', 'on'] }
+      : ours
   const link = magnetLink({ infoHashV1: whole.infoHash, infoHashV2: null, trackers: [context.tracker.url] })
-  const content = magnet === true ? { ...whole, magnet: link } : whole
+  const content = magnet === true ? { ...whole, magnetLink: link } : whole
   const simulatedPeers = [
     { behavior: HONEST_BEHAVIOR, count: 1, rate: HONEST_BYTES_PER_SECOND },
     ...(behavior === undefined ? [] : [{ behavior, count: PEERS_PER_BEHAVIOR }]),
@@ -99,7 +101,7 @@ export async function trialWithHonestPeer(
       seen = await readAgentStats(place, content)
     })
     const { wasted, stillConnected } = seen!
-    const extraMemory = moved.anonymousBytes - (undisturbed ?? moved).anonymousBytes
+    const extraMemory = moved.peakAnonymousMemoryBytes - (undisturbed ?? moved).peakAnonymousMemoryBytes
     const faults = [
       wasted > MAX_WASTED_FRACTION && `${(100 * wasted).toFixed(1)} % wasted`,
       mustDisconnect === true && stillConnected > 0 && `${stillConnected} hostile peers are still connected`,
@@ -130,42 +132,45 @@ export async function trialWithoutHonestPeer(
     behavior: `only ${behavior}`,
     does: BEHAVIORS[behavior]!(HONEST_BYTES_PER_SECOND).description,
   }
-  context.tracker.forget()
+  context.tracker.clearSwarms()
   const [at, port] = [context.nextPort(), context.nextPort()]
   const dial = `10.99.0.${LEECHER_NUMBER}:${port}`
   const bad = await startSimulatedPeers(context, content, {
     behavior,
     count: PEERS_PER_BEHAVIOR,
     dial,
-    number: 1,
+    addressOctet: 1,
     port: at,
   })
-  const { server, setup } = await startClient(context, ours, [content], { number: LEECHER_NUMBER, port })
+  const { clientProcess, setup } = await startClient(context, ours, [content], {
+    addressOctet: LEECHER_NUMBER,
+    port,
+  })
   try {
     await sleep(WITHOUT_HONEST_PEER_MS)
-    if (!server.alive()) return { ...result, failed: await server.exited }
+    if (!clientProcess.alive()) return { ...result, failed: await clientProcess.exited }
     const remote = await openAgentClient(setup)
     const torrent = Buffer.from(content.infoHash).toString('hex')
     const { pieces } = await remote.request({ command: 'show', torrent, parts: ['pieces'] })
-    const wrong = countCorruptPieces(content, setup.folder, Buffer.from(pieces?.have ?? '', 'base64'))
+    const wrong = countCorruptPieces(content, setup.contentDir, Buffer.from(pieces?.have ?? '', 'base64'))
     const seen = await readAgentStats(setup, content)
     remote.close()
     return { ...result, ...seen, failed: wrong === 0 ? undefined : `${wrong} corrupt pieces were accepted` }
   } catch (error) {
     return { ...result, failed: (error as Error).message }
   } finally {
-    await Promise.all([server.stop(), bad.server.stop()])
+    await Promise.all([clientProcess.stop(), bad.clientProcess.stop()])
   }
 }
 
 /** Returns the number of pieces in the bitfield `have` (high bit first) that fail their hash check. */
 function countCorruptPieces(content: Content, folder: string, have: Uint8Array): number {
-  const path = join(folder, content.name)
+  const path = join(folder, content.fileName)
   let wrong = 0
   if (!existsSync(path)) return have.some((byte) => byte !== 0) ? 1 : 0
   const file = openSync(path, 'r')
   const piece = Buffer.alloc(content.pieceBytes)
-  for (let i = 0; i * content.pieceBytes < content.bytes; i++) {
+  for (let i = 0; i * content.pieceBytes < content.fileBytes; i++) {
     if (((have[i >> 3] ?? 0) & (0x80 >> (i & 7))) === 0) continue
     const length = readSync(file, piece, 0, content.pieceBytes, i * content.pieceBytes)
     const digest = hash('sha1', piece.subarray(0, length), 'buffer')

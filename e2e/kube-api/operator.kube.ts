@@ -68,18 +68,18 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     process.env.KUBECONFIG = await operatorKubeconfig(server)
     api = liveApi(openKube(), REAL_CLOCK, {
       namespaces: [],
-      instance: 'test',
+      reportingInstance: 'test',
       onChange: () => notifyChange(),
       onError: (message) => errors.push(message),
     })
     api.run(stop.signal)
     context = {
       api,
-      members: {} as ReconcileContext['members'],
+      replicaControl: {} as ReconcileContext['replicaControl'],
       nowMs: () => Date.now(),
-      generateKey: () => 'k'.repeat(64),
+      generateNetworkKey: () => 'k'.repeat(64),
       issueCertificate,
-      repository: 'localhost/skep',
+      defaultImageRepository: 'localhost/skep',
       version: '0.4.0',
       clusterStates: new Map(),
     }
@@ -120,7 +120,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
           context,
           api.cached('TrackerCluster', 'default', name) as unknown as TrackerCluster,
         )
-        return now.stale === null ? now : null
+        return now.staleCacheReason === null ? now : null
       })
       const wrong = seen.drift.map((d) => `${d.kind} ${d.name} absent=${d.absent}`)
       assert.deepEqual(wrong, [])
@@ -187,7 +187,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   test('a repeated event is recorded once, with a truncated message', async () => {
     const regarding = (await create('events', {})) as unknown as KubeObject
     const note = { regarding, type: 'Warning', reason: 'Test', message: 'ä'.repeat(900) } as const
-    for (let i = 0; i < 3; i++) await api.event(note)
+    for (let i = 0; i < 3; i++) await api.recordEvent(note)
     const { out } = await server.kubectl([
       'get',
       'events',
@@ -206,11 +206,11 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
 
   test('one of two candidates holds the Lease, and the other acquires it on release', async () => {
     const holders: string[] = []
-    const run = (identity: string) => {
+    const run = (holderIdentity: string) => {
       const end = new AbortController()
-      const election = { namespace: 'default', lease: 'skep-operator', identity }
+      const election = { namespace: 'default', leaseName: 'skep-operator', holderIdentity }
       const done = runLeaderElection(openKube(), election, REAL_CLOCK, end.signal, (ours) => {
-        if (ours) holders.push(identity)
+        if (ours) holders.push(holderIdentity)
         notifyChange()
       })
       return { end, done }

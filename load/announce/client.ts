@@ -32,13 +32,13 @@ export type AnnounceResult =
       seeders: number
       leechers: number
       /** Ports of the returned peers. */
-      ports: readonly number[]
+      peerPorts: readonly number[]
     }
   | { kind: 'timeout' | 'refused'; reason: string }
 
 export type UdpAnnouncer = {
   /** Address family of the tracker, 4 or 6. */
-  readonly family: number
+  readonly addressFamily: number
   request(announce: Announce, timeoutMs: number): Promise<AnnounceResult>
   close(): void
 }
@@ -59,14 +59,14 @@ MULTICAST_RANGES.addSubnet('ff00::', 8, 'ipv6')
  * if the host name does not resolve.
  */
 export async function openUdpAnnouncer(host: string, port: number, target = ''): Promise<UdpAnnouncer> {
-  const { address, family } = await lookup(host)
-  const socket = createSocket(family === 6 ? 'udp6' : 'udp4')
+  const { address, family: addressFamily } = await lookup(host)
+  const socket = createSocket(addressFamily === 6 ? 'udp6' : 'udp4')
   let onResponse: (response: UdpResponse) => void = () => {}
   socket.on('message', (bytes) => {
-    const response = decodeUdpResponse(bytes, family === 6 ? 6 : 4)
+    const response = decodeUdpResponse(bytes, addressFamily === 6 ? 6 : 4)
     if (response.kind !== 'refused') onResponse(response)
   })
-  const group = MULTICAST_RANGES.check(address, family === 6 ? 'ipv6' : 'ipv4')
+  const group = MULTICAST_RANGES.check(address, addressFamily === 6 ? 'ipv6' : 'ipv4')
   if (group) {
     // Responses to a multicast request come from a unicast address, so the socket must stay unconnected.
     socket.bind()
@@ -82,7 +82,7 @@ export async function openUdpAnnouncer(host: string, port: number, target = ''):
     closed = code === 'ECONNREFUSED' ? PORT_CLOSED_MESSAGE : message
     failed()
   })
-  let connection: { id: bigint; at: number } | undefined
+  let connection: { id: bigint; receivedAtMs: number } | undefined
 
   const exchange = (request: Request, end: number): Promise<UdpResponse | undefined> =>
     new Promise((resolve) => {
@@ -109,10 +109,10 @@ export async function openUdpAnnouncer(host: string, port: number, target = ''):
         ? { kind: 'refused', reason: closed }
         : { kind: 'timeout', reason: `no response in ${Math.round(timeoutMs / 100) / 10} s` }
     closed = ''
-    if (connection === undefined || performance.now() - connection.at > CONNECTION_ID_RENEW_MS) {
+    if (connection === undefined || performance.now() - connection.receivedAtMs > CONNECTION_ID_RENEW_MS) {
       const response = await exchange({ kind: 'connect', transactionId: randomInt(2 ** 32) }, end)
       if (response?.kind !== 'connect') return silent()
-      connection = { id: response.connectionId, at: performance.now() }
+      connection = { id: response.connectionId, receivedAtMs: performance.now() }
     }
     const response = await exchange(buildAnnounceRequest(announce, connection.id, target), end)
     if (response === undefined) return silent()
@@ -123,9 +123,9 @@ export async function openUdpAnnouncer(host: string, port: number, target = ''):
         reason: `the tracker sent a response of type ${response.kind} to an announce`,
       }
     const { intervalSeconds, seeders, leechers, peers } = response
-    return { kind: 'response', intervalSeconds, seeders, leechers, ports: peers.map((p) => p.port) }
+    return { kind: 'response', intervalSeconds, seeders, leechers, peerPorts: peers.map((p) => p.port) }
   }
-  return { family, request: ask, close: () => socket.close() }
+  return { addressFamily, request: ask, close: () => socket.close() }
 }
 
 function buildAnnounceRequest(announce: Announce, connectionId: bigint, target: string): Request {
@@ -200,7 +200,7 @@ async function tryHttpAnnounce(url: string, timeoutMs: number): Promise<Announce
       intervalSeconds: reply.intervalSeconds,
       seeders: reply.complete ?? 0,
       leechers: reply.incomplete ?? 0,
-      ports: reply.peers.map((p) => p.port),
+      peerPorts: reply.peers.map((p) => p.port),
     }
   } catch (error) {
     const cause = (error as Error).cause

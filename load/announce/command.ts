@@ -144,7 +144,7 @@ async function announceUntilPeerSeen(
     const response = await ask({ ...who, event: 'started' }, Math.max(1, end - from))
     if (response.kind === 'timeout' && attempt > 0) return { kind: 'failed', reason: PEER_MISSING_MESSAGE }
     if (response.kind !== 'response') return { kind: 'failed', reason: response.reason }
-    if (response.ports.includes(port)) {
+    if (response.peerPorts.includes(port)) {
       const { intervalSeconds, seeders, leechers } = response
       return { kind: 'seen', result: { ms: performance.now() - from, intervalSeconds, seeders, leechers } }
     }
@@ -164,7 +164,7 @@ async function openEndpoint(url: string, opened: UdpAnnouncer[]): Promise<Endpoi
   }
   const client = await openUdpAnnouncer(host, Number(port), pathname + search)
   opened.push(client)
-  return { url, family: client.family, request: client.request }
+  return { url, family: client.addressFamily, request: client.request }
 }
 
 const newPeerAnnounce = (infoHash: Uint8Array): Announce => ({

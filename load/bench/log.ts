@@ -41,7 +41,10 @@ const openPlainFileAppender = (path: string): Appender => {
   }
 }
 
-const measureRound = async (c: Appender, data: Uint8Array): Promise<{ rate: number; cpuUs: number }> => {
+const measureRound = async (
+  c: Appender,
+  data: Uint8Array,
+): Promise<{ appendsPerSecond: number; cpuUsPerAppend: number }> => {
   const cpu = process.cpuUsage()
   const startedAt = performance.now()
   let n = 0
@@ -50,7 +53,10 @@ const measureRound = async (c: Appender, data: Uint8Array): Promise<{ rate: numb
     n++
   }
   const used = process.cpuUsage(cpu)
-  return { rate: (n * 1000) / (performance.now() - startedAt), cpuUs: (used.user + used.system) / n }
+  return {
+    appendsPerSecond: (n * 1000) / (performance.now() - startedAt),
+    cpuUsPerAppend: (used.user + used.system) / n,
+  }
 }
 
 const roundCount = Number(process.argv[2] ?? 7)
@@ -66,9 +72,9 @@ try {
     for (const c of clients) await measureRound(c, data)
     for (let i = 0; i < roundCount; i++)
       for (const c of clients) {
-        const { rate, cpuUs } = await measureRound(c, data)
-        seen.get(c.name)!.rates.push(rate)
-        seen.get(c.name)!.cpu.push(cpuUs)
+        const { appendsPerSecond, cpuUsPerAppend } = await measureRound(c, data)
+        seen.get(c.name)!.rates.push(appendsPerSecond)
+        seen.get(c.name)!.cpu.push(cpuUsPerAppend)
       }
     const bare = median(seen.get('bare file')!.rates)
     for (const [name, { rates, cpu }] of seen) {

@@ -1,4 +1,4 @@
-// Benchmarks the core's throughput and memory use, with throughput also given relative to the first row.
+// Benchmarks the Raft core's throughput and memory use, with throughput also given relative to the first row.
 // Three members run in one instance without I/O, so this measures only Raft and the WebAssembly boundary.
 //
 // Usage: node load/bench/raft.ts [seconds per row]
@@ -11,27 +11,37 @@ const confState = { voters: [1, 2, 3], learners: [], votersOutgoing: [], learner
 
 type BenchCase = {
   readonly name: string
-  readonly bytes: number
-  readonly batch: number
-  readonly slots?: boolean
+  readonly entryBytes: number
+  readonly entriesPerBatch: number
+  readonly passMessagesByReference?: boolean
   readonly keepBytes?: number
-  readonly deaf?: boolean
-  readonly core?: CoreOptions
+  readonly hasIsolatedFollower?: boolean
+  readonly coreOptions?: CoreOptions
 }
 
 const MIB = 1024 * 1024
 const BENCH_CASES: readonly BenchCase[] = [
-  { name: '16 KiB x 4', bytes: 16384, batch: 4 },
-  { name: 'the same, kept objects', bytes: 16384, batch: 4, slots: true },
-  { name: 'the same, nothing reserved', bytes: 16384, batch: 4, core: { reserveBytes: 0 } },
-  { name: 'the same, limit 256 MiB', bytes: 16384, batch: 4, core: { memoryLimitBytes: 256 * MIB } },
-  { name: 'the same, log kept 1 MiB', bytes: 16384, batch: 4, keepBytes: MIB },
-  { name: 'the same, log kept 16 MiB', bytes: 16384, batch: 4, keepBytes: 16 * MIB },
-  { name: 'the same, one follower down', bytes: 16384, batch: 4, deaf: true },
-  { name: '256 KiB x 1', bytes: 262144, batch: 1 },
-  { name: '4 KiB x 1', bytes: 4096, batch: 1 },
-  { name: '256 B x 1', bytes: 256, batch: 1 },
-  { name: '256 B x 1, kept objects', bytes: 256, batch: 1, slots: true },
+  { name: '16 KiB x 4', entryBytes: 16384, entriesPerBatch: 4 },
+  { name: 'the same, by reference', entryBytes: 16384, entriesPerBatch: 4, passMessagesByReference: true },
+  {
+    name: 'the same, no heap reserve',
+    entryBytes: 16384,
+    entriesPerBatch: 4,
+    coreOptions: { reserveBytes: 0 },
+  },
+  {
+    name: 'the same, limit 256 MiB',
+    entryBytes: 16384,
+    entriesPerBatch: 4,
+    coreOptions: { memoryLimitBytes: 256 * MIB },
+  },
+  { name: 'the same, log kept 1 MiB', entryBytes: 16384, entriesPerBatch: 4, keepBytes: MIB },
+  { name: 'the same, log kept 16 MiB', entryBytes: 16384, entriesPerBatch: 4, keepBytes: 16 * MIB },
+  { name: 'the same, one follower down', entryBytes: 16384, entriesPerBatch: 4, hasIsolatedFollower: true },
+  { name: '256 KiB x 1', entryBytes: 262144, entriesPerBatch: 1 },
+  { name: '4 KiB x 1', entryBytes: 4096, entriesPerBatch: 1 },
+  { name: '256 B x 1', entryBytes: 256, entriesPerBatch: 1 },
+  { name: '256 B x 1, by reference', entryBytes: 256, entriesPerBatch: 1, passMessagesByReference: true },
 ]
 
 const memberOptions = (id: number, keepBytes: number): GroupOptions => ({
@@ -79,34 +89,39 @@ const deliverMessages = (core: Core, handles: readonly number[], slots: boolean,
 
 const measureCase = async (
   row: BenchCase,
-): Promise<{ rate: number; linear: number; collections: number; longest: number }> => {
-  const core = await loadCore(row.core)
+): Promise<{ entriesPerSecond: number; linear: number; collections: number; longestRoundMs: number }> => {
+  const core = await loadCore(row.coreOptions)
   const handles = [1, 2, 3].map((id) => core.create(memberOptions(id, row.keepBytes ?? 4 * MIB)))
-  const slots = row.slots === true
+  const slots = row.passMessagesByReference === true
   core.campaign(handles[0]!)
   deliverMessages(core, handles, slots, 0)
-  const data = new Uint8Array(row.bytes).fill(7)
-  const isolated = row.deaf === true ? 3 : 0
+  const data = new Uint8Array(row.entryBytes).fill(7)
+  const isolated = row.hasIsolatedFollower === true ? 3 : 0
   const round = (): void => {
-    for (let k = 0; k < row.batch; k++) core.propose(handles[0]!, data)
+    for (let k = 0; k < row.entriesPerBatch; k++) core.propose(handles[0]!, data)
     deliverMessages(core, handles, slots, isolated)
   }
   for (let k = 0; k < 500; k++) round()
   const first = core.memory()
   let entries = 0
-  let longest = 0
+  let longestRoundMs = 0
   const start = performance.now()
   let last = start
   while (last - start < MEASURE_SECONDS * 1000) {
     round()
-    entries += row.batch
+    entries += row.entriesPerBatch
     const now = performance.now()
-    longest = Math.max(longest, now - last)
+    longestRoundMs = Math.max(longestRoundMs, now - last)
     last = now
   }
   const memory = core.memory()
-  const rate = (entries * 1000) / (last - start)
-  return { rate, linear: memory.linear, collections: memory.collections - first.collections, longest }
+  const entriesPerSecond = (entries * 1000) / (last - start)
+  return {
+    entriesPerSecond,
+    linear: memory.linear,
+    collections: memory.collections - first.collections,
+    longestRoundMs,
+  }
 }
 
 const SIMULATION_TICKS = 2000
@@ -117,12 +132,12 @@ const SIMULATION_TICKS = 2000
  */
 const simulateCluster = (core: Core, random: () => number, slots: boolean): number => {
   const handles = [1, 2, 3].map((id) => core.create(memberOptions(id, MIB)))
-  let waiting: (Envelope & { readonly due: number })[] = []
+  let waiting: (Envelope & { readonly dueTick: number })[] = []
   let applied = 0
   for (let t = 0; t < SIMULATION_TICKS; t++) {
     for (const h of handles) core.tick(h)
-    const due = waiting.filter((p) => p.due <= t)
-    waiting = waiting.filter((p) => p.due > t)
+    const due = waiting.filter((p) => p.dueTick <= t)
+    waiting = waiting.filter((p) => p.dueTick > t)
     for (const p of due) {
       const h = handles[p.to - 1]!
       if (slots) {
@@ -141,7 +156,7 @@ const simulateCluster = (core: Core, random: () => number, slots: boolean): numb
         }))
         core.advance(h)
         for (const p of sent) {
-          if (random() >= 0.05) waiting.push({ ...p, due: t + 1 + Math.floor(random() * 3) })
+          if (random() >= 0.05) waiting.push({ ...p, dueTick: t + 1 + Math.floor(random() * 3) })
           else if (slots) core.releaseSlot(p.slot)
         }
       }
@@ -167,7 +182,7 @@ const simulateAll = async (slots: boolean): Promise<void> => {
   for (; performance.now() - start < MEASURE_SECONDS * 1000; runs++)
     applied += simulateCluster(core, random, slots)
   const rate = (runs * 1000) / (performance.now() - start)
-  const how = slots ? 'kept objects' : 'bytes'
+  const how = slots ? 'by reference' : 'bytes'
   console.log(`${how}: ${rate.toFixed(1)} runs/s, ${(applied / runs).toFixed(0)} entries applied in each`)
 }
 
@@ -178,16 +193,16 @@ const main = async (): Promise<void> => {
   )
   let base = 0
   for (const row of BENCH_CASES) {
-    const { rate, linear, collections, longest } = await measureCase(row)
-    base ||= rate
+    const { entriesPerSecond, linear, collections, longestRoundMs } = await measureCase(row)
+    base ||= entriesPerSecond
     const columns = [
       row.name.padEnd(30),
-      rate.toFixed(0).padStart(9),
-      (rate / base).toFixed(2).padStart(6),
-      ((rate * row.bytes) / 1e6).toFixed(0).padStart(6),
+      entriesPerSecond.toFixed(0).padStart(9),
+      (entriesPerSecond / base).toFixed(2).padStart(6),
+      ((entriesPerSecond * row.entryBytes) / 1e6).toFixed(0).padStart(6),
       (linear / 1e6).toFixed(0).padStart(10),
       String(collections).padStart(12),
-      longest.toFixed(1).padStart(17),
+      longestRoundMs.toFixed(1).padStart(17),
     ]
     console.log(columns.join(' '))
   }

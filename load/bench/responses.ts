@@ -1,6 +1,6 @@
-// `npm run bench -- responses PEERS RESPONSES` measures the CPU time of a join and of a response without
-// sockets, log or threads: only the packet handler and `apply`. It is deterministic, so that callgrind can
-// count its instructions and cache misses (docs/performance/benchmarks.md).
+// `npm run bench -- responses PEERS RESPONSES` measures the CPU time of adding a new peer and of building a
+// response without sockets, log or threads: only the packet handler and `apply`. It is deterministic, so that
+// callgrind can count its instructions and cache misses (docs/performance/benchmarks.md).
 
 import { ANNOUNCE, EVENT_STARTED, swapBytes32 } from '@skep/tracker/frontend/udp/protocol/constants.ts'
 import { PacketHandler } from '@skep/tracker/frontend/udp/protocol/packet.ts'
@@ -103,7 +103,7 @@ const responseMicroseconds = measureMicrosecondsPerOperation(responses, (first) 
   return handleBatch
 })
 if (pendingCommits.count > 0 || outbox.count < BATCH_SIZE)
-  throw new Error('peers that had joined were not found in the table')
+  throw new Error('peers that had been added were not found in the table')
 process.stdout.write(
-  `${store.peerCount} peers (digest ${digest(store)}): ${joinMicroseconds} us to apply a join, ${responseMicroseconds} us to build a response\n`,
+  `${store.peerCount} peers (digest ${digest(store)}): ${joinMicroseconds} us to add a new peer, ${responseMicroseconds} us to build a response\n`,
 )

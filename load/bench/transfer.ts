@@ -69,10 +69,13 @@ const createReceiver = (more: Partial<Receiver>): Receiver => ({
   ...more,
 })
 
-const openTransport = async (id: number, receiver: Receiver): Promise<{ t: TcpTransport; port: number }> => {
+const openTransport = async (
+  id: number,
+  receiver: Receiver,
+): Promise<{ transport: TcpTransport; port: number }> => {
   const self = { clusterId: CLUSTER_ID, id, name: `r${id}`, maxClusterVersion: 1, incarnation: 1 }
   const listen = { host: '127.0.0.1', port: 0 }
-  const t = new TcpTransport({
+  const transport = new TcpTransport({
     self,
     listen,
     receiver,
@@ -82,7 +85,7 @@ const openTransport = async (id: number, receiver: Receiver): Promise<{ t: TcpTr
     keepaliveMs: 1000,
     maxMissedKeepalives: 5,
   })
-  return { t, port: (await t.listen()).port }
+  return { transport, port: (await transport.listen()).port }
 }
 
 /** Runs the new member, which writes the stream to disk and then restores it into a table. */
@@ -97,11 +100,11 @@ const runReceiver = async (): Promise<void> => {
     commit: () => 0,
     install: (_message, record) => void installSnapshot(log, machine, record!),
   })
-  const { t, port } = await openTransport(
+  const { transport, port } = await openTransport(
     RECEIVER_ID,
     createReceiver({ stream: (begin) => receiver.stream(begin) }),
   )
-  t.setPeers([{ id: SENDER_ID, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
+  transport.setPeers([{ id: SENDER_ID, name: 'r1', address: { host: '127.0.0.1', port: senderPort } }])
   const sealed = tls.createServer(
     { ...BASELINE_TLS_OPTIONS, pskCallback: () => BASELINE_TLS_KEY },
     discardIncoming,
@@ -143,26 +146,26 @@ const installSnapshot = async (
 }
 
 /**
- * Applies joins at a steady rate. The longest gap between timer ticks is the delay that a response would have
- * had.
+ * Adds new peers to the table at a steady rate. The longest gap between timer ticks is the delay that a
+ * response would have had.
  */
-class JoinLoad {
-  longestMs = 0
+class NewPeerLoad {
+  longestPauseMs = 0
   private readonly machine: SwarmMachine
   private readonly writer = new BatchWriter(1 << 20)
   private readonly words = new Int32Array(24 * 4096)
   private lastSequenceNumber = 0
-  private joinCount = 0
+  private addedPeerCount = 0
   private timer: NodeJS.Timeout | null = null
 
   constructor(machine: SwarmMachine) {
     this.machine = machine
   }
 
-  applyJoins(count: number): void {
+  addPeers(count: number): void {
     const { words, writer } = this
     for (let i = 0; i < count; i++) {
-      const n = ++this.joinCount
+      const n = ++this.addedPeerCount
       const at = i * 24
       words.fill(0, at, at + 24)
       words[at] = 1 | (((n % 60_000) + 1) << 16)
@@ -175,19 +178,19 @@ class JoinLoad {
   }
 
   start(): void {
-    this.longestMs = 0
+    this.longestPauseMs = 0
     let last = now()
     this.timer = setInterval(() => {
       const at = now()
-      this.longestMs = Math.max(this.longestMs, at - last)
+      this.longestPauseMs = Math.max(this.longestPauseMs, at - last)
       last = at
-      this.applyJoins(50)
+      this.addPeers(50)
     }, 1)
   }
 
   stop(): number {
     clearInterval(this.timer!)
-    return this.longestMs
+    return this.longestPauseMs
   }
 }
 
@@ -242,8 +245,8 @@ const runSender = async (millions: number): Promise<void> => {
     limits,
   }
   machine.apply(2, 1, bootstrapEntry({ ...bootstrap, settings: DEFAULT_SETTINGS, level: 1 }))
-  const work = new JoinLoad(machine)
-  for (let i = 0; i < millions * 1e6; i += 4000) work.applyJoins(4000)
+  const work = new NewPeerLoad(machine)
+  for (let i = 0; i < millions * 1e6; i += 4000) work.addPeers(4000)
   const log = await openLog(levelDisk(join(dir, 'a')), { group: 0, allowUnsyncedWrites: false })
 
   work.start()
@@ -257,13 +260,13 @@ const runSender = async (millions: number): Promise<void> => {
   const record = await writer.commit()
   const { bytes } = record
   console.log(
-    `${millions}M peers: ${(bytes / 1e6).toFixed(0)} MB, under 50,000 joins/s; longest pause without a transfer: ${alone.toFixed(1)} ms`,
+    `${millions}M peers: ${(bytes / 1e6).toFixed(0)} MB, while adding 50,000 peers/s; longest pause without a transfer: ${alone.toFixed(1)} ms`,
   )
   steps.end('snapshot taken, synced', bytes, { pauseMs: work.stop() })
 
   let opened: () => void
   const up = new Promise<void>((resolve) => (opened = resolve))
-  const { t, port: senderPort } = await openTransport(
+  const { transport, port: senderPort } = await openTransport(
     SENDER_ID,
     createReceiver({ up: (_member, channel) => void (channel === BULK && opened()) }),
   )
@@ -273,7 +276,7 @@ const runSender = async (millions: number): Promise<void> => {
   const nextMessage = (): Promise<Record<string, number>> =>
     new Promise((resolve) => worker.once('message', resolve))
   const ports = await nextMessage()
-  t.setPeers([{ id: RECEIVER_ID, name: 'r2', address: { host: '127.0.0.1', port: ports.port! } }])
+  transport.setPeers([{ id: RECEIVER_ID, name: 'r2', address: { host: '127.0.0.1', port: ports.port! } }])
   await up
 
   steps.begin()
@@ -281,7 +284,7 @@ const runSender = async (millions: number): Promise<void> => {
   steps.end(PLAIN_COPY_LABEL, bytes)
   const restored = nextMessage()
   work.start()
-  const out = t.openStream(0, RECEIVER_ID, encodeHead(record, encodeMsgSnap(record)), record.bytes)
+  const out = transport.openStream(0, RECEIVER_ID, encodeHead(record, encodeMsgSnap(record)), record.bytes)
   await out.first
   for await (const part of partsOf(log.readSnapshot(record))) {
     await out.write(part)
@@ -292,7 +295,7 @@ const runSender = async (millions: number): Promise<void> => {
   steps.end('restored into its table', bytes, { ms: (await restored).restoredMs! })
   await printBaselines(ports, join(dir, 'bare'), bytes)
   await worker.terminate()
-  await t.close()
+  await transport.close()
   await log.close()
   rmSync(dir, { recursive: true, force: true })
   process.exit(0)

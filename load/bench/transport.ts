@@ -25,23 +25,28 @@ const REPLICATION_CYCLES = 200
 
 type TransportEndpoint = {
   transport: TcpTransport
-  arrived: (() => void) | null
-  ups: number
-  ready: () => void
+  onFrameArrived: (() => void) | null
+  connectedChannelCount: number
+  onAllChannelsConnected: () => void
 }
 
 const openEndpoint = async (
   id: number,
   security: Security,
 ): Promise<TransportEndpoint & { address: Address }> => {
-  const end: TransportEndpoint = { transport: null as never, arrived: null, ups: 0, ready: () => {} }
+  const end: TransportEndpoint = {
+    transport: null as never,
+    onFrameArrived: null,
+    connectedChannelCount: 0,
+    onAllChannelsConnected: () => {},
+  }
   const receiver: Receiver = {
-    frame: () => end.arrived?.(),
+    frame: () => end.onFrameArrived?.(),
     received: () => {},
     stamp: () => {},
     admit: () => null,
     up: () => {
-      if (++end.ups === 3) end.ready()
+      if (++end.connectedChannelCount === 3) end.onAllChannelsConnected()
     },
     down: () => {},
     started: () => {},
@@ -71,7 +76,7 @@ const connectPair = async (
   through: (a: Address) => Promise<Address>,
 ): Promise<[TransportEndpoint, TransportEndpoint, () => Promise<void>]> => {
   const [a, b] = [await openEndpoint(1, security), await openEndpoint(2, security)]
-  const up = [a, b].map((e) => new Promise<void>((resolve) => (e.ready = resolve)))
+  const up = [a, b].map((e) => new Promise<void>((resolve) => (e.onAllChannelsConnected = resolve)))
   a.transport.setPeers([{ id: 2, name: 'r2', address: await through(b.address) }])
   b.transport.setPeers([{ id: 1, name: 'r1', address: await through(a.address) }])
   await Promise.all(up)
@@ -88,7 +93,7 @@ const fakeRaftMessage = (type: number, bytes: number): Uint8Array => {
 const measureMessagePairCpu = async (security: Security, there: number, back: number): Promise<number> => {
   const [a, b, close] = await connectPair(security, async (x) => x)
   const [question, response] = [fakeRaftMessage(MSG_APP, there), fakeRaftMessage(MSG_APP_RESP, back)]
-  b.arrived = () => {
+  b.onFrameArrived = () => {
     b.transport.send(0, 1, response)
     b.transport.flush()
   }
@@ -103,7 +108,7 @@ const measureMessagePairCpu = async (security: Security, there: number, back: nu
         a.transport.send(0, 2, question)
         a.transport.flush()
       }
-      a.arrived = next
+      a.onFrameArrived = next
       next()
     })
   await run(MESSAGE_PAIRS / 5)
@@ -116,8 +121,8 @@ const measureMessagePairCpu = async (security: Security, there: number, back: nu
 
 /** Returns a TCP proxy that counts the payload bytes that pass through it. */
 const createCountingProxy = (): {
-  through: (to: Address) => Promise<Address>
-  bytes: () => number
+  startProxyTo: (to: Address) => Promise<Address>
+  forwardedBytes: () => number
   close: () => void
 } => {
   let bytes = 0
@@ -130,7 +135,7 @@ const createCountingProxy = (): {
     from.on('close', () => to.destroy())
     from.on('error', () => to.destroy())
   }
-  const through = async (to: Address): Promise<Address> => {
+  const startProxyTo = async (to: Address): Promise<Address> => {
     const server = createServer({ noDelay: true }, (client) => {
       const inner = connect({ ...to, noDelay: true })
       pass(client, inner)
@@ -140,7 +145,7 @@ const createCountingProxy = (): {
     await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
     return { host: '127.0.0.1', port: (server.address() as { port: number }).port }
   }
-  return { through, bytes: () => bytes, close: () => servers.forEach((s) => void s.close()) }
+  return { startProxyTo, forwardedBytes: () => bytes, close: () => servers.forEach((s) => void s.close()) }
 }
 
 /**
@@ -205,11 +210,12 @@ const measureWireBytes = async (
   forwarded: boolean,
 ): Promise<number> => {
   const line = createCountingProxy()
-  const [a, b, close] = await connectPair(security, line.through)
+  const [a, b, close] = await connectPair(security, line.startProxyTo)
   const sectionBytes = BATCH_BYTES - 16 + count * itemBytes
   const cycle = await replicationCycleMessages(BATCH_BYTES + count * itemBytes)
-  const arrival = (e: TransportEndpoint): Promise<void> => new Promise((resolve) => (e.arrived = resolve))
-  const before = line.bytes()
+  const arrival = (e: TransportEndpoint): Promise<void> =>
+    new Promise((resolve) => (e.onFrameArrived = resolve))
+  const before = line.forwardedBytes()
   for (let i = 0; i < REPLICATION_CYCLES; i++) {
     if (forwarded) {
       const there = arrival(a)
@@ -222,7 +228,7 @@ const measureWireBytes = async (
       await there
     }
   }
-  const bytes = line.bytes() - before
+  const bytes = line.forwardedBytes() - before
   await close()
   line.close()
   return bytes / REPLICATION_CYCLES / count
@@ -232,7 +238,7 @@ const main = async (): Promise<void> => {
   const keys = parseKeyFile('only for measuring, thirty-two characters')
   const secured: Security = { keys: () => keys }
   console.log(`CPU time of one round trip, both ends, median of ${ROUNDS} x ${MESSAGE_PAIRS}`)
-  console.log('bytes there / back      plain us   with key us   ratio')
+  console.log('request / reply bytes    plain us   with key us   ratio')
   for (const [there, back] of [
     [60, 60],
     [3300, 60],
@@ -261,7 +267,7 @@ const main = async (): Promise<void> => {
   ] as const) {
     const leader = await measureWireBytes(secured, count, size, false)
     const follower = await measureWireBytes(secured, count, size, true)
-    const line = `${count} ${what} a batch`.padEnd(28)
+    const line = `${count} ${what} per batch`.padEnd(28)
     console.log(
       `${line} ${leader.toFixed(2)} for the leader's clients, ${follower.toFixed(2)} including forwarding from a follower`,
     )

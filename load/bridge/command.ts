@@ -99,10 +99,10 @@ function command(): Command {
 const bridgeSettings = (options: Options, seed: number): LoadSettings => ({
   seed,
   timeoutMs: options.timeout * 1000,
-  retransmitMs: options.retransmit * 1000,
-  window: options.window,
-  maxRate: options.maxRate,
-  sources: options.sources,
+  firstRetransmitDelayMs: options.retransmit * 1000,
+  maxUnpacedRequestsInFlight: options.window,
+  maxRequestsPerSecond: options.maxRate,
+  sourceAddressCount: options.sources,
   engine: options.engine,
   allowRemoteTrackers: options.iOwnThisTracker === true,
 })

@@ -20,16 +20,16 @@ export type ExchangeSettings = {
   /** A request without a response for this long counts as lost. */
   readonly timeoutMs: number
   /** Delay before the first retransmission. It doubles with each one. */
-  readonly retransmitMs: number
+  readonly firstRetransmitDelayMs: number
   /**
    * Maximum number of in-flight requests from unpaced batches. A receiver with a default socket buffer drops
    * datagrams beyond about 270.
    */
-  readonly window: number
+  readonly maxUnpacedRequestsInFlight: number
   /** Maximum requests per second. */
-  readonly maxRate: number
+  readonly maxRequestsPerSecond: number
   /** BEP 41 options appended to each announce. */
-  readonly options: Uint8Array
+  readonly bep41OptionBytes: Uint8Array
 }
 
 /**
@@ -56,22 +56,22 @@ const PLACEHOLDER_JOB = new Job(
     event: 0,
     numwant: 0,
     id: 0,
-    torrent: 0,
-    peer: 0,
-    left: 0,
-    torrents: 1,
-    n: 1,
-    spreadMs: 0,
+    firstTorrentNumber: 0,
+    firstPeerNumber: 0,
+    bytesLeft: 0,
+    torrentCount: 1,
+    requestCount: 1,
+    sendDurationMs: 0,
     seeders: 0,
-    want: 0,
-    hashes: 1,
+    latencyReportMode: 0,
+    infoHashesPerScrape: 1,
   },
   0,
   () => {},
 )
 
 export class Exchange {
-  private readonly io: LoadSockets
+  private readonly sockets: LoadSockets
   private readonly sourceLayout: SourceLayout
   private readonly announcedPeers: AnnouncedPeers
   private readonly stats: LoadStats
@@ -96,7 +96,7 @@ export class Exchange {
   private readonly unsentSlotsBySource: number[][]
   private readonly datagramLengths: Int32Array
   private readonly announceFields: AnnounceFields
-  private lastSweepAt = 0
+  private lastTimeoutScanAtMs = 0
   private lastReceivedAt = Number.NEGATIVE_INFINITY
   private allowanceUpdatedAt = 0
   private sendAllowance = 0
@@ -108,24 +108,32 @@ export class Exchange {
     stats: LoadStats,
     settings: ExchangeSettings,
   ) {
-    this.io = io
+    this.sockets = io
     this.sourceLayout = places
     this.announcedPeers = announced
     this.stats = stats
     this.settings = settings
-    this.inFlight = new InFlight(MAX_IN_FLIGHT, io.count, hashWordPair(settings.seed, MAX_IN_FLIGHT))
-    const size = this.inFlight.freeSlots
+    this.inFlight = new InFlight(MAX_IN_FLIGHT, io.socketCount, hashWordPair(settings.seed, MAX_IN_FLIGHT))
+    const size = this.inFlight.freeSlotCount
     this.jobBySlot = new Array(size).fill(PLACEHOLDER_JOB)
     this.deadlineAt = new Float64Array(size)
     this.retransmitAt = new Float64Array(size)
     this.retransmitCounts = new Uint8Array(size)
-    this.connectionIdHigh = new Int32Array(io.count)
-    this.connectionIdLow = new Int32Array(io.count)
-    this.connectionIdReceivedAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
-    this.connectSentAt = new Float64Array(io.count).fill(Number.NEGATIVE_INFINITY)
-    this.unsentSlotsBySource = Array.from({ length: io.count }, () => [])
+    this.connectionIdHigh = new Int32Array(io.socketCount)
+    this.connectionIdLow = new Int32Array(io.socketCount)
+    this.connectionIdReceivedAt = new Float64Array(io.socketCount).fill(Number.NEGATIVE_INFINITY)
+    this.connectSentAt = new Float64Array(io.socketCount).fill(Number.NEGATIVE_INFINITY)
+    this.unsentSlotsBySource = Array.from({ length: io.socketCount }, () => [])
     this.datagramLengths = new Int32Array(io.maxSlots)
-    const none = { idHigh: 0, idLow: 0, transaction: 0, torrent: 0, peer: 0, left: 0, event: 0 }
+    const none = {
+      connectionIdHigh: 0,
+      connectionIdLow: 0,
+      transactionId: 0,
+      torrentIndex: 0,
+      peerIndex: 0,
+      bytesLeft: 0,
+      event: 0,
+    }
     this.announceFields = { ...none, seed: settings.seed, numwant: 0, port: 0 }
   }
 
@@ -134,7 +142,7 @@ export class Exchange {
   }
 
   /** True while any job is unfinished. */
-  get busy(): boolean {
+  get hasUnfinishedJobs(): boolean {
     return this.jobs.length > 0
   }
 
@@ -144,19 +152,19 @@ export class Exchange {
    */
   iterate(now: number): boolean {
     const received = this.receive()
-    if (now - this.lastSweepAt >= TIMEOUT_SCAN_INTERVAL_MS) this.handleTimeouts(now)
+    if (now - this.lastTimeoutScanAtMs >= TIMEOUT_SCAN_INTERVAL_MS) this.handleTimeouts(now)
     this.queueRequests(now)
-    for (let k = 0; k < this.io.count; k++) this.sendQueued(k, now)
+    for (let k = 0; k < this.sockets.socketCount; k++) this.sendQueued(k, now)
     return received
   }
 
   close(): void {
     for (const job of this.jobs.splice(0)) {
-      job.lost += job.waiting
-      job.held += job.request.n - job.next
+      job.lostRequestCount += job.inFlightRequestCount
+      job.unsentRequestCount += job.request.requestCount - job.startedRequestCount
       job.onDone(job)
     }
-    this.io.close()
+    this.sockets.close()
   }
 
   /** Queues the jobs' requests in arrival order, as far as the window and the rate limit allow. */
@@ -164,39 +172,44 @@ export class Exchange {
     const { inFlight, settings, jobs, sourceLayout } = this
     const owed = Math.min(now - this.allowanceUpdatedAt, BURST_ALLOWANCE_MS)
     this.sendAllowance = Math.min(
-      this.sendAllowance + (owed * settings.maxRate) / 1000,
-      Math.max(1, (BURST_ALLOWANCE_MS * settings.maxRate) / 1000),
+      this.sendAllowance + (owed * settings.maxRequestsPerSecond) / 1000,
+      Math.max(1, (BURST_ALLOWANCE_MS * settings.maxRequestsPerSecond) / 1000),
     )
     this.allowanceUpdatedAt = now
     let budget = Math.min(
       MAX_SENDS_PER_ITERATION,
       Math.floor(this.sendAllowance),
-      inFlight.freeSlots - 3 * this.io.count,
+      inFlight.freeSlotCount - 3 * this.sockets.socketCount,
     )
     // Refill only when half the window is free, because a datagram sent alone costs several times as much.
-    const room = inFlight.freeSlots - (MAX_IN_FLIGHT - settings.window)
-    const reserve = room >= settings.window >> 1 ? MAX_IN_FLIGHT - settings.window : MAX_IN_FLIGHT
+    const room = inFlight.freeSlotCount - (MAX_IN_FLIGHT - settings.maxUnpacedRequestsInFlight)
+    const reserve =
+      room >= settings.maxUnpacedRequestsInFlight >> 1
+        ? MAX_IN_FLIGHT - settings.maxUnpacedRequestsInFlight
+        : MAX_IN_FLIGHT
     for (let j = 0; j < jobs.length && budget > 0; j++) {
       const job = jobs[j]!
       const { request } = job
-      const reserved = request.n > 1 && request.spreadMs === 0 ? reserve : 0
+      const reserved = request.requestCount > 1 && request.sendDurationMs === 0 ? reserve : 0
       while (
         budget > 0 &&
-        job.next < request.n &&
-        inFlight.freeSlots > reserved &&
+        job.startedRequestCount < request.requestCount &&
+        inFlight.freeSlotCount > reserved &&
         job.nextDueAtMs() <= now
       ) {
-        const peer = request.peer + job.next++
+        const peer = request.firstPeerNumber + job.startedRequestCount++
         const torrent =
-          request.torrents === 1 ? request.torrent : request.torrent + torrentOf(peer, request.torrents)
+          request.torrentCount === 1
+            ? request.firstTorrentNumber
+            : request.firstTorrentNumber + torrentOf(peer, request.torrentCount)
         const k = socketOf(sourceLayout, peer)
         const slot = inFlight.allocate(KIND_JOB, k, torrent, peer, now)
         this.jobBySlot[slot] = job
         this.deadlineAt[slot] = now + settings.timeoutMs
-        this.retransmitAt[slot] = now + settings.retransmitMs
+        this.retransmitAt[slot] = now + settings.firstRetransmitDelayMs
         this.retransmitCounts[slot] = 0
         this.unsentSlotsBySource[k]!.push(slot)
-        job.waiting++
+        job.inFlightRequestCount++
         budget--
         this.sendAllowance--
       }
@@ -212,8 +225,8 @@ export class Exchange {
       if (now - this.connectSentAt[k]! > CONNECT_RETRY_MS) this.sendConnect(k, now)
       if (now - this.connectionIdReceivedAt[k]! > CONNECTION_ID_LIFETIME_MS) return
     }
-    const { io, inFlight } = this
-    const noOptions = this.settings.options.length === 0
+    const { sockets, inFlight } = this
+    const noOptions = this.settings.bep41OptionBytes.length === 0
     const refused: number[] = []
     for (let from = 0; from < slots.length; ) {
       let count = 0
@@ -221,38 +234,38 @@ export class Exchange {
       // Announces of equal size are sent as one buffer, which the kernel segments (UDP GSO).
       if (noOptions && this.isAnnounce(slots[from]!)) {
         while (
-          count < io.maxSegments &&
+          count < sockets.maxSegments &&
           from + count < slots.length &&
           this.isAnnounce(slots[from + count]!)
         ) {
-          this.writeAnnounce(io.segments, count * 98, k, slots[from + count]!)
+          this.writeAnnounce(sockets.segmentSendBuffer, count * 98, k, slots[from + count]!)
           count++
         }
-        left = io.sendSegments(k, count, 98)
+        left = sockets.sendSegments(k, count, 98)
       } else {
-        while (count < io.maxSlots && from + count < slots.length) {
+        while (count < sockets.maxSlots && from + count < slots.length) {
           this.datagramLengths[count] = this.writeRequest(
-            io.slots,
-            count * io.slotBytes,
+            sockets.slotSendBuffer,
+            count * sockets.slotBytes,
             k,
             slots[from + count]!,
           )
           count++
         }
-        left = io.sendSlots(k, count, this.datagramLengths)
+        left = sockets.sendSlots(k, count, this.datagramLengths)
       }
       this.stats.counts.sent += left
       // Datagrams that the kernel did not accept are retried in the next iteration.
       for (let i = from + left; i < from + count; i++) refused.push(slots[i]!)
       from += count
     }
-    for (const slot of slots) if (this.retransmitCounts[slot] === 0) inFlight.sentAt[slot] = now
+    for (const slot of slots) if (this.retransmitCounts[slot] === 0) inFlight.sentAtMsBySlot[slot] = now
     this.unsentSlotsBySource[k] = refused
   }
 
   private isAnnounce(slot: number): boolean {
     const { action } = this.jobBySlot[slot]!.request
-    return this.inFlight.kind[slot] === KIND_JOB && (action === ANNOUNCE || action === 3)
+    return this.inFlight.requestKindBySlot[slot] === KIND_JOB && (action === ANNOUNCE || action === 3)
   }
 
   private writeRequest(out: Uint8Array, at: number, k: number, slot: number): number {
@@ -260,42 +273,44 @@ export class Exchange {
     const job = this.jobBySlot[slot]!
     if (this.isAnnounce(slot)) {
       this.writeAnnounce(out, at, k, slot)
-      out.set(settings.options, at + 98)
-      return 98 + settings.options.length
+      out.set(settings.bep41OptionBytes, at + 98)
+      return 98 + settings.bep41OptionBytes.length
     }
-    const transaction = inFlight.transaction[slot]!
+    const transaction = inFlight.transactionIdBySlot[slot]!
     if (!job.isScrape) {
       writeConnect(out, at, transaction)
       return 16
     }
     writeScrape(out, at, transaction, this.connectionIdHigh[k]!, this.connectionIdLow[k]!)
-    const { torrent, torrents, hashes } = job.request
-    const first = inFlight.torrent[slot]! - torrent
-    for (let i = 0; i < hashes; i++)
-      writeInfoHash(out, at + 16 + 20 * i, settings.seed, torrent + ((first + i) % torrents))
-    return 16 + 20 * hashes
+    const { firstTorrentNumber, torrentCount, infoHashesPerScrape } = job.request
+    const first = inFlight.torrentBySlot[slot]! - firstTorrentNumber
+    for (let i = 0; i < infoHashesPerScrape; i++)
+      writeInfoHash(out, at + 16 + 20 * i, settings.seed, firstTorrentNumber + ((first + i) % torrentCount))
+    return 16 + 20 * infoHashesPerScrape
   }
 
   private writeAnnounce(out: Uint8Array, at: number, k: number, slot: number): void {
     const { announceFields, inFlight } = this
     const { request } = this.jobBySlot[slot]!
-    const peer = inFlight.rank[slot]!
-    announceFields.idHigh = this.connectionIdHigh[k]!
-    announceFields.idLow = this.connectionIdLow[k]!
-    announceFields.transaction = inFlight.transaction[slot]!
-    announceFields.torrent = inFlight.torrent[slot]!
-    announceFields.peer = peer
-    announceFields.left =
-      request.n > 1 && (hashWordPair(peer, 0x5eed) & 0xff) < request.seeders ? 0 : request.left
+    const peer = inFlight.peerIndexOrHashCountBySlot[slot]!
+    announceFields.connectionIdHigh = this.connectionIdHigh[k]!
+    announceFields.connectionIdLow = this.connectionIdLow[k]!
+    announceFields.transactionId = inFlight.transactionIdBySlot[slot]!
+    announceFields.torrentIndex = inFlight.torrentBySlot[slot]!
+    announceFields.peerIndex = peer
+    announceFields.bytesLeft =
+      request.requestCount > 1 && (hashWordPair(peer, 0x5eed) & 0xff) < request.seeders
+        ? 0
+        : request.bytesLeft
     announceFields.event = request.event
     announceFields.numwant = request.numwant
     announceFields.port = portOf(this.sourceLayout, peer)
-    this.announcedPeers.add(announceFields.torrent, peer)
+    this.announcedPeers.add(announceFields.torrentIndex, peer)
     writeAnnounce(out, at, announceFields)
   }
 
   private sendConnect(k: number, now: number): void {
-    if (this.inFlight.freeSlots === 0) return
+    if (this.inFlight.freeSlotCount === 0) return
     const slot = this.inFlight.allocate(KIND_CONNECT, k, 0, 0, now)
     this.jobBySlot[slot] = PLACEHOLDER_JOB
     this.deadlineAt[slot] = now + CONNECT_RETRY_MS
@@ -303,21 +318,22 @@ export class Exchange {
     this.retransmitCounts[slot] = 0
     this.connectSentAt[k] = now
     this.datagramLengths[0] = 16
-    writeConnect(this.io.slots, 0, this.inFlight.transaction[slot]!)
-    this.stats.counts.sent += this.io.sendSlots(k, 1, this.datagramLengths)
+    writeConnect(this.sockets.slotSendBuffer, 0, this.inFlight.transactionIdBySlot[slot]!)
+    this.stats.counts.sent += this.sockets.sendSlots(k, 1, this.datagramLengths)
   }
 
   private receive(): boolean {
-    const { io } = this
+    const { sockets } = this
     let received = false
-    for (let k = 0; k < io.count; k++) {
-      if (!io.isReadable(k)) continue
-      const n = io.receive(k)
+    for (let k = 0; k < sockets.socketCount; k++) {
+      if (!sockets.isReadable(k)) continue
+      const n = sockets.receive(k)
       if (n <= 0) continue
       received = true
       const now = performance.now()
       this.lastReceivedAt = now
-      for (let i = 0; i < n; i++) this.onResponse(k, i * io.inStride, io.inLengths[i]!, now)
+      for (let i = 0; i < n; i++)
+        this.onResponse(k, i * sockets.receiveSlotBytes, sockets.receivedLengths[i]!, now)
     }
     return received
   }
@@ -325,7 +341,7 @@ export class Exchange {
   private onResponse(k: number, at: number, length: number, now: number): void {
     const { inFlight, stats } = this
     const { tally } = stats
-    const bytes = this.io.inBytes
+    const bytes = this.sockets.receiveBuffer
     if (length < 8) {
       tally.wrongLength++
       return
@@ -343,7 +359,7 @@ export class Exchange {
       this.onErrorResponse(k, slot, at, length)
       return
     }
-    const waited = now - inFlight.sentAt[slot]!
+    const waited = now - inFlight.sentAtMsBySlot[slot]!
     const before = countFaults(tally)
     const wanted = job.isScrape ? SCRAPE : this.isAnnounce(slot) ? ANNOUNCE : CONNECT
     stats.recordResponse(wanted, waited)
@@ -361,35 +377,40 @@ export class Exchange {
         bytes,
         at,
         length,
-        inFlight.torrent[slot]!,
-        inFlight.rank[slot]!,
+        inFlight.torrentBySlot[slot]!,
+        inFlight.peerIndexOrHashCountBySlot[slot]!,
         tally,
       )
       stats.counts.peers += peers
-      job.peers += peers
-      job.interval = read32(bytes, at + 8) >>> 0
+      job.returnedPeerCount += peers
+      job.announceIntervalSeconds = read32(bytes, at + 8) >>> 0
       job.leechers = read32(bytes, at + 12) >>> 0
       job.seeders = read32(bytes, at + 16) >>> 0
     }
-    job.violations += countFaults(tally) - before
+    job.protocolViolationCount += countFaults(tally) - before
     job.recordLatency(waited)
     this.releaseSlot(slot)
   }
 
   private onScrapeResponse(job: Job, slot: number, at: number, length: number): void {
     const { tally } = this.stats
-    const bytes = this.io.inBytes
-    const { hashes, torrent, torrents } = job.request
-    if (length !== 8 + 12 * hashes) {
+    const bytes = this.sockets.receiveBuffer
+    const { infoHashesPerScrape, firstTorrentNumber, torrentCount } = job.request
+    if (length !== 8 + 12 * infoHashesPerScrape) {
       tally.wrongLength++
       return
     }
-    const first = this.inFlight.torrent[slot]! - torrent
-    for (let i = 0, q = at + 8; i < hashes; i++, q += 12) {
+    const first = this.inFlight.torrentBySlot[slot]! - firstTorrentNumber
+    for (let i = 0, q = at + 8; i < infoHashesPerScrape; i++, q += 12) {
       job.seeders = read32(bytes, q) >>> 0
-      job.completed = read32(bytes, q + 4) >>> 0
+      job.completedDownloads = read32(bytes, q + 4) >>> 0
       job.leechers = read32(bytes, q + 8) >>> 0
-      this.announcedPeers.checkCounts(job.leechers, job.seeders, torrent + ((first + i) % torrents), tally)
+      this.announcedPeers.checkCounts(
+        job.leechers,
+        job.seeders,
+        firstTorrentNumber + ((first + i) % torrentCount),
+        tally,
+      )
     }
   }
 
@@ -398,7 +419,9 @@ export class Exchange {
    * request.
    */
   private onErrorResponse(k: number, slot: number, at: number, length: number): void {
-    const text = Buffer.from(this.io.inBytes.subarray(at + 8, at + Math.min(length, 120))).toString('latin1')
+    const text = Buffer.from(
+      this.sockets.receiveBuffer.subarray(at + 8, at + Math.min(length, 120)),
+    ).toString('latin1')
     const job = this.jobBySlot[slot]!
     if (/connection/i.test(text) && this.retransmitCounts[slot]! < ID_RENEWED_FLAG) {
       this.stats.tally.staleConnectionId++
@@ -408,50 +431,50 @@ export class Exchange {
       return
     }
     this.stats.recordError(text)
-    job.errors++
+    job.errorResponseCount++
     this.releaseSlot(slot)
   }
 
   /** Retransmits or times out overdue requests, and gives up on requests that could not be sent in time. */
   private handleTimeouts(now: number): void {
     const { inFlight, settings, stats } = this
-    this.lastSweepAt = now
+    this.lastTimeoutScanAtMs = now
     stats.tick(now)
     for (let slot = 0; slot < this.deadlineAt.length; slot++) {
-      if (inFlight.kind[slot] === 0) continue
+      if (inFlight.requestKindBySlot[slot] === 0) continue
       if (now >= this.deadlineAt[slot]!) this.markLost(slot)
       else if (
         now >= this.retransmitAt[slot]! &&
-        now - this.connectionIdReceivedAt[inFlight.socket[slot]!]! <= CONNECTION_ID_LIFETIME_MS
+        now - this.connectionIdReceivedAt[inFlight.socketIndexBySlot[slot]!]! <= CONNECTION_ID_LIFETIME_MS
       ) {
         this.retransmitCounts[slot]!++
         this.retransmitAt[slot] =
-          now + settings.retransmitMs * 2 ** (this.retransmitCounts[slot]! & (ID_RENEWED_FLAG - 1))
-        this.jobBySlot[slot]!.retransmitted++
+          now + settings.firstRetransmitDelayMs * 2 ** (this.retransmitCounts[slot]! & (ID_RENEWED_FLAG - 1))
+        this.jobBySlot[slot]!.retransmissionCount++
         stats.counts.retransmitted++
-        this.unsentSlotsBySource[inFlight.socket[slot]!]!.push(slot)
+        this.unsentSlotsBySource[inFlight.socketIndexBySlot[slot]!]!.push(slot)
       }
     }
     const silent = now - this.lastReceivedAt > settings.timeoutMs
     for (let j = this.jobs.length - 1; j >= 0; j--) {
       const job = this.jobs[j]!
-      const left = job.request.n - job.next
+      const left = job.request.requestCount - job.startedRequestCount
       if (left === 0 || now - job.nextDueAtMs() < settings.timeoutMs) continue
       // If the tracker is silent, that is why the window is full, so count the requests as lost.
-      if (silent) job.lost += left
-      else job.held += left
+      if (silent) job.lostRequestCount += left
+      else job.unsentRequestCount += left
       stats.counts[silent ? 'lost' : 'held'] += left
-      job.next = job.request.n
+      job.startedRequestCount = job.request.requestCount
       this.finishIfComplete(job)
     }
   }
 
   private markLost(slot: number): void {
-    const waiting = this.unsentSlotsBySource[this.inFlight.socket[slot]!]!
+    const waiting = this.unsentSlotsBySource[this.inFlight.socketIndexBySlot[slot]!]!
     const at = waiting.indexOf(slot)
     if (at >= 0) waiting.splice(at, 1)
-    if (this.inFlight.kind[slot] === KIND_JOB) {
-      this.jobBySlot[slot]!.lost++
+    if (this.inFlight.requestKindBySlot[slot] === KIND_JOB) {
+      this.jobBySlot[slot]!.lostRequestCount++
       this.stats.counts.lost++
     }
     this.releaseSlot(slot)
@@ -459,16 +482,16 @@ export class Exchange {
 
   private releaseSlot(slot: number): void {
     const job = this.jobBySlot[slot]!
-    const belongsToJob = this.inFlight.kind[slot] === KIND_JOB
+    const belongsToJob = this.inFlight.requestKindBySlot[slot] === KIND_JOB
     this.inFlight.release(slot)
     this.jobBySlot[slot] = PLACEHOLDER_JOB
     if (!belongsToJob) return
-    job.waiting--
+    job.inFlightRequestCount--
     this.finishIfComplete(job)
   }
 
   private finishIfComplete(job: Job): void {
-    if (job.waiting > 0 || job.next < job.request.n) return
+    if (job.inFlightRequestCount > 0 || job.startedRequestCount < job.request.requestCount) return
     const at = this.jobs.indexOf(job)
     if (at < 0) return
     this.jobs.splice(at, 1)

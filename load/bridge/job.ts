@@ -10,46 +10,47 @@ export type JobRequest = {
   /** Number of peers wanted, or -1 for the tracker's default. */
   readonly numwant: number
   readonly id: number
-  readonly torrent: number
-  readonly peer: number
+  readonly firstTorrentNumber: number
+  readonly firstPeerNumber: number
   /** Bytes left to download. In a batch, about `seeders` of every 256 peers report 0 instead. */
-  readonly left: number
-  readonly torrents: number
-  readonly n: number
-  readonly spreadMs: number
+  readonly bytesLeft: number
+  readonly torrentCount: number
+  readonly requestCount: number
+  readonly sendDurationMs: number
   readonly seeders: number
-  readonly want: number
-  readonly hashes: number
+  readonly latencyReportMode: number
+  readonly infoHashesPerScrape: number
 }
 
 export class Job {
   readonly request: JobRequest
   /** Time at which the job's first request is due, in milliseconds. */
   readonly startMs: number
-  /** Number of requests started so far. `waiting` counts those that are still in flight. */
-  next = 0
-  waiting = 0
-  answered = 0
-  lost = 0
-  errors = 0
-  held = 0
-  violations = 0
-  retransmitted = 0
-  peers = 0
-  longest = 0
+  /** Number of requests started so far. `inFlightRequestCount` counts those that are still in flight. */
+  startedRequestCount = 0
+  inFlightRequestCount = 0
+  answeredRequestCount = 0
+  lostRequestCount = 0
+  errorResponseCount = 0
+  unsentRequestCount = 0
+  protocolViolationCount = 0
+  retransmissionCount = 0
+  returnedPeerCount = 0
+  maxLatencyMs = 0
   /** This field and the three counts below hold the values of the last response. */
-  interval = 0
+  announceIntervalSeconds = 0
   leechers = 0
   seeders = 0
-  completed = 0
-  readonly latencies: Float32Array
+  completedDownloads = 0
+  readonly latenciesMs: Float32Array
   readonly onDone: (job: Job) => void
 
   constructor(request: JobRequest, startMs: number, done: (job: Job) => void) {
     this.request = request
     this.startMs = startMs
     this.onDone = done
-    this.latencies = request.want === record.WANT_NONE ? NO_LATENCIES : new Float32Array(request.n)
+    this.latenciesMs =
+      request.latencyReportMode === record.WANT_NONE ? NO_LATENCIES : new Float32Array(request.requestCount)
   }
 
   get isScrape(): boolean {
@@ -62,14 +63,16 @@ export class Job {
 
   /** Returns the time at which the next request is due. */
   nextDueAtMs(): number {
-    const { spreadMs, n } = this.request
-    return spreadMs === 0 ? this.startMs : this.startMs + (this.next * spreadMs) / n
+    const { sendDurationMs, requestCount } = this.request
+    return sendDurationMs === 0
+      ? this.startMs
+      : this.startMs + (this.startedRequestCount * sendDurationMs) / requestCount
   }
 
   recordLatency(milliseconds: number): void {
-    if (this.latencies.length > 0) this.latencies[this.answered] = milliseconds
-    if (milliseconds > this.longest) this.longest = milliseconds
-    this.answered++
+    if (this.latenciesMs.length > 0) this.latenciesMs[this.answeredRequestCount] = milliseconds
+    if (milliseconds > this.maxLatencyMs) this.maxLatencyMs = milliseconds
+    this.answeredRequestCount++
   }
 }
 
@@ -90,25 +93,26 @@ export function readJobRequest(words: Uint32Array, at: number): JobRequest | str
     event,
     numwant: numwant === 0xffff ? -1 : numwant,
     id: words[at + 1]!,
-    torrent: words[at + 2]!,
-    peer: words[at + 3]!,
-    left: many ? LEECHER_LEFT_BYTES : words[at + 4]!,
-    torrents: many ? words[at + 4]! : 1,
-    n: many ? words[at + 5]! : 1,
-    spreadMs: many ? words[at + 6]! : 0,
+    firstTorrentNumber: words[at + 2]!,
+    firstPeerNumber: words[at + 3]!,
+    bytesLeft: many ? LEECHER_LEFT_BYTES : words[at + 4]!,
+    torrentCount: many ? words[at + 4]! : 1,
+    requestCount: many ? words[at + 5]! : 1,
+    sendDurationMs: many ? words[at + 6]! : 0,
     seeders: last & 0xff,
-    want: many ? (last >>> 8) & 0xff : record.WANT_NONE,
-    hashes: many ? Math.max(1, (last >>> 16) & 0xff) : 1,
+    latencyReportMode: many ? (last >>> 8) & 0xff : record.WANT_NONE,
+    infoHashesPerScrape: many ? Math.max(1, (last >>> 16) & 0xff) : 1,
   }
-  if (ask.n < 1 || ask.n > record.MAX_BATCH_REQUESTS)
+  if (ask.requestCount < 1 || ask.requestCount > record.MAX_BATCH_REQUESTS)
     return `a batch must have from 1 to ${record.MAX_BATCH_REQUESTS} requests`
-  if (ask.torrents < 1) return 'a batch needs at least one torrent'
-  if (ask.torrent + ask.torrents > record.MAX_TORRENTS)
+  if (ask.torrentCount < 1) return 'a batch needs at least one torrent'
+  if (ask.firstTorrentNumber + ask.torrentCount > record.MAX_TORRENTS)
     return `torrent numbers must be below ${record.MAX_TORRENTS}`
-  if (ask.peer + ask.n > record.MAX_PEERS) return `peer numbers must be below ${record.MAX_PEERS}`
-  if (ask.hashes > record.MAX_SCRAPE_HASHES)
+  if (ask.firstPeerNumber + ask.requestCount > record.MAX_PEERS)
+    return `peer numbers must be below ${record.MAX_PEERS}`
+  if (ask.infoHashesPerScrape > record.MAX_SCRAPE_HASHES)
     return `a scrape may have at most ${record.MAX_SCRAPE_HASHES} info_hashes`
-  if (ask.spreadMs > record.MAX_SPREAD_MS)
+  if (ask.sendDurationMs > record.MAX_SPREAD_MS)
     return `a batch may be spread over at most ${record.MAX_SPREAD_MS} ms`
   return ask
 }
@@ -120,23 +124,23 @@ const LEECHER_LEFT_BYTES = 0x3200_0000
 export function encodeJobResult(job: Job): Uint8Array {
   const { request } = job
   const status =
-    job.held > 0
+    job.unsentRequestCount > 0
       ? record.HELD
-      : job.errors > 0
+      : job.errorResponseCount > 0
         ? record.ERROR_RESPONSE
-        : job.lost > 0
+        : job.lostRequestCount > 0
           ? record.LOST
           : record.ANSWERED
   if (!job.isBatch) {
     const words = new Uint32Array(record.RECORD_WORDS)
-    words[0] = request.action | (status << 8) | (Math.min(job.peers, 0xffff) << 16)
+    words[0] = request.action | (status << 8) | (Math.min(job.returnedPeerCount, 0xffff) << 16)
     words[1] = request.id
-    new Float32Array(words.buffer)[2] = job.longest
-    words[3] = job.interval
+    new Float32Array(words.buffer)[2] = job.maxLatencyMs
+    words[3] = job.announceIntervalSeconds
     words[4] = job.leechers
     words[5] = job.seeders
-    words[6] = job.retransmitted | (job.violations << 16)
-    words[7] = job.completed
+    words[6] = job.retransmissionCount | (job.protocolViolationCount << 16)
+    words[7] = job.completedDownloads
     return new Uint8Array(words.buffer)
   }
   const latencies = latencySamplesOrQuantiles(job)
@@ -146,10 +150,19 @@ export function encodeJobResult(job: Job): Uint8Array {
   const floats = new Float32Array(words.buffer)
   words[0] = request.action | (status << 8)
   words.set(
-    [request.id, job.answered, job.lost, job.errors, job.held, job.violations, job.retransmitted, job.peers],
+    [
+      request.id,
+      job.answeredRequestCount,
+      job.lostRequestCount,
+      job.errorResponseCount,
+      job.unsentRequestCount,
+      job.protocolViolationCount,
+      job.retransmissionCount,
+      job.returnedPeerCount,
+    ],
     1,
   )
-  floats[9] = job.longest
+  floats[9] = job.maxLatencyMs
   words[10] = latencies.length
   floats.set(latencies, 2 * record.RECORD_WORDS)
   return new Uint8Array(words.buffer)
@@ -158,12 +171,13 @@ export function encodeJobResult(job: Job): Uint8Array {
 /**
  * Returns a job's latencies. If the request wants quantiles, more than `QUANTILES` are reduced to that many.
  */
-function latencySamplesOrQuantiles({ request, latencies, answered }: Job): Float32Array {
-  const all = latencies.subarray(0, answered)
-  if (request.want !== record.WANT_QUANTILES || answered <= record.QUANTILES) return all
+function latencySamplesOrQuantiles({ request, latenciesMs, answeredRequestCount }: Job): Float32Array {
+  const all = latenciesMs.subarray(0, answeredRequestCount)
+  if (request.latencyReportMode !== record.WANT_QUANTILES || answeredRequestCount <= record.QUANTILES)
+    return all
   all.sort()
   return Float32Array.from(
     { length: record.QUANTILES },
-    (_, i) => all[Math.floor(((i + 0.5) * answered) / record.QUANTILES)]!,
+    (_, i) => all[Math.floor(((i + 0.5) * answeredRequestCount) / record.QUANTILES)]!,
   )
 }

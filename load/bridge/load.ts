@@ -10,8 +10,8 @@ import { Job, type JobRequest } from './job.ts'
 import { AnnouncedPeers } from './peers.ts'
 import { LoadStats, type Report } from './statistics.ts'
 
-export type LoadSettings = Omit<ExchangeSettings, 'options'> & {
-  readonly sources: number
+export type LoadSettings = Omit<ExchangeSettings, 'bep41OptionBytes'> & {
+  readonly sourceAddressCount: number
   readonly engine: 'auto' | 'mmsg' | 'dgram'
   /** True if scripts may name trackers on other machines (`--i-own-this-tracker`). */
   readonly allowRemoteTrackers: boolean
@@ -29,26 +29,26 @@ const PLAIN_PATHS = ['', '/', '/announce']
 export class Load {
   readonly url: string
   readonly engine: string
-  private readonly io: LoadSockets
+  private readonly sockets: LoadSockets
   private readonly exchange: Exchange
   private readonly stats: LoadStats
-  private asleep = false
-  private scheduled = false
+  private isWaitingForSockets = false
+  private isIterationScheduled = false
   private closed = false
 
   private constructor(url: string, io: LoadSockets, exchange: Exchange, stats: LoadStats) {
     this.url = url
     this.engine = io.engine
-    this.io = io
+    this.sockets = io
     this.exchange = exchange
     this.stats = stats
   }
 
   /**
-   * Opens the sockets for a tracker URL. Each `crowd` number has its own source addresses. Throws TargetError
-   * if the URL is invalid or not allowed.
+   * Opens the sockets for a tracker URL. Each `peerGroup` number has its own source addresses. Throws
+   * TargetError if the URL is invalid or not allowed.
    */
-  static async open(url: string, crowd: number, settings: LoadSettings): Promise<Load> {
+  static async open(url: string, peerGroup: number, settings: LoadSettings): Promise<Load> {
     const target = await readTarget(url)
     if (!isLocal(target) && !settings.allowRemoteTrackers)
       throw new TargetError(
@@ -57,21 +57,21 @@ export class Load {
     const path = /^\w+:\/\/[^/?]*(.*)$/.exec(url)?.[1] ?? ''
     if (path.length > MAX_PATH_LENGTH)
       throw new TargetError(`the path has more than ${MAX_PATH_LENGTH} characters`)
-    const options = encodeUrlData(
+    const bep41OptionBytes = encodeUrlData(
       PLAIN_PATHS.includes(path) ? new Uint8Array(0) : new TextEncoder().encode(path),
     )
-    const crowds = await defaultSources(target, settings.sources * (crowd + 1))
-    const sources = crowds.slice(-settings.sources)
-    const { io, sourceLayout, raw } = await openSources(target, sources, {
+    const crowds = await defaultSources(target, settings.sourceAddressCount * (peerGroup + 1))
+    const sources = crowds.slice(-settings.sourceAddressCount)
+    const { sockets, sourceLayout, sourceAddressBytes } = await openSources(target, sources, {
       engine: settings.engine,
       maxResponseBytes: MAX_RESPONSE_BYTES,
     })
     const stats = new LoadStats()
-    const announced = new AnnouncedPeers(sourceLayout, target.family, raw)
+    const announced = new AnnouncedPeers(sourceLayout, target.family, sourceAddressBytes)
     return new Load(
       url,
-      io,
-      new Exchange(io, sourceLayout, announced, stats, { ...settings, options }),
+      sockets,
+      new Exchange(sockets, sourceLayout, announced, stats, { ...settings, bep41OptionBytes }),
       stats,
     )
   }
@@ -80,15 +80,15 @@ export class Load {
   submitRequests(requests: readonly JobRequest[], done: (job: Job) => void): void {
     const now = performance.now()
     for (const request of requests) this.exchange.add(new Job(request, now, done))
-    if (this.scheduled) return
+    if (this.isIterationScheduled) return
     // Requests from one event loop iteration are sent together.
-    this.scheduled = true
+    this.isIterationScheduled = true
     setImmediate(this.runScheduled)
   }
 
   /** Resets the statistics. */
-  begin(): void {
-    this.stats.begin()
+  resetStatistics(): void {
+    this.stats.reset()
   }
 
   report(): Report {
@@ -98,24 +98,24 @@ export class Load {
   close(): void {
     this.closed = true
     // If a poll is pending on the sockets, its callback closes them.
-    if (!this.asleep) this.exchange.close()
+    if (!this.isWaitingForSockets) this.exchange.close()
   }
 
   private readonly runScheduled = (): void => {
     // A wake-up since then may already have run the iteration.
-    if (this.scheduled && !this.closed) this.iterate()
+    if (this.isIterationScheduled && !this.closed) this.iterate()
   }
 
   private iterate(): void {
-    this.scheduled = false
+    this.isIterationScheduled = false
     const received = this.exchange.iterate(performance.now())
-    if (this.asleep || !this.exchange.busy) return
-    this.asleep = true
-    this.io.ready(received ? 0 : MAX_SLEEP_MS, this.wake)
+    if (this.isWaitingForSockets || !this.exchange.hasUnfinishedJobs) return
+    this.isWaitingForSockets = true
+    this.sockets.onceReadable(received ? 0 : MAX_SLEEP_MS, this.wake)
   }
 
   private readonly wake = (): void => {
-    this.asleep = false
+    this.isWaitingForSockets = false
     if (this.closed) this.exchange.close()
     else this.iterate()
   }

@@ -6,14 +6,14 @@ import { hashWordPair } from '../generator/random.ts'
 import { writeInfoHash, writePeerId } from './peers.ts'
 
 export type AnnounceFields = {
-  idHigh: number
-  idLow: number
-  transaction: number
+  connectionIdHigh: number
+  connectionIdLow: number
+  transactionId: number
   seed: number
-  torrent: number
-  peer: number
+  torrentIndex: number
+  peerIndex: number
   /** Bytes left to download. */
-  left: number
+  bytesLeft: number
   event: number
   /** Number of peers wanted, or -1 for the tracker's default. */
   numwant: number
@@ -23,18 +23,18 @@ export type AnnounceFields = {
 /** Writes a 98-byte announce request at offset `at`. */
 export function writeAnnounce(out: Uint8Array, at: number, fields: AnnounceFields): void {
   const view = viewOf(out)
-  view.setInt32(at, fields.idHigh)
-  view.setInt32(at + 4, fields.idLow)
+  view.setInt32(at, fields.connectionIdHigh)
+  view.setInt32(at + 4, fields.connectionIdLow)
   view.setInt32(at + 8, ANNOUNCE)
-  view.setInt32(at + 12, fields.transaction)
-  writeInfoHash(out, at + 16, fields.seed, fields.torrent)
-  writePeerId(out, at + 36, fields.seed, fields.peer)
+  view.setInt32(at + 12, fields.transactionId)
+  writeInfoHash(out, at + 16, fields.seed, fields.torrentIndex)
+  writePeerId(out, at + 36, fields.seed, fields.peerIndex)
   // downloaded, left, uploaded: eight bytes each.
   for (let i = 56; i < 80; i += 4) view.setInt32(at + i, 0)
-  view.setUint32(at + 68, fields.left)
+  view.setUint32(at + 68, fields.bytesLeft)
   view.setInt32(at + 80, fields.event)
   view.setInt32(at + 84, 0)
-  view.setInt32(at + 88, hashWordPair(fields.peer, fields.seed ^ 0x2545f491))
+  view.setInt32(at + 88, hashWordPair(fields.peerIndex, fields.seed ^ 0x2545f491))
   view.setInt32(at + 92, fields.numwant)
   view.setUint16(at + 96, fields.port)
 }

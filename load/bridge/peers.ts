@@ -23,15 +23,15 @@ const DUPLICATE_TABLE_SIZE = 1024
 /**
  * The number of source addresses and the total number of sockets, which are spread evenly over the addresses.
  */
-export type SourceLayout = { readonly addresses: number; readonly sockets: number }
+export type SourceLayout = { readonly addressCount: number; readonly socketCount: number }
 
-export const socketOf = ({ addresses, sockets }: SourceLayout, peer: number): number => {
-  const each = sockets / addresses
-  return (peer % addresses) * each + (Math.floor(peer / addresses) % each)
+export const socketOf = ({ addressCount, socketCount }: SourceLayout, peer: number): number => {
+  const each = socketCount / addressCount
+  return (peer % addressCount) * each + (Math.floor(peer / addressCount) % each)
 }
 
-export const portOf = ({ addresses }: SourceLayout, peer: number): number =>
-  FIRST_PORT + (Math.floor(peer / addresses) % PORT_RANGE_SIZE)
+export const portOf = ({ addressCount }: SourceLayout, peer: number): number =>
+  FIRST_PORT + (Math.floor(peer / addressCount) % PORT_RANGE_SIZE)
 
 const writeUint32 = (out: Uint8Array, at: number, value: number): void => {
   out[at] = value >>> 24
@@ -80,17 +80,17 @@ export class AnnouncedPeers {
   private readonly seenStamps = new Uint32Array(DUPLICATE_TABLE_SIZE)
   private responseStamp = 0
 
-  /** `raw` holds the source addresses, 4 or 16 bytes each. */
-  constructor(places: SourceLayout, family: 4 | 6, raw: readonly Uint8Array[]) {
+  /** `sourceAddressBytes` holds the source addresses, 4 or 16 bytes each. */
+  constructor(places: SourceLayout, family: 4 | 6, sourceAddressBytes: readonly Uint8Array[]) {
     this.sourceLayout = places
     this.peerBytes = family === 4 ? 6 : 18
-    this.indexByAddress = new Map(raw.map((bytes, i) => [read32(bytes, bytes.length - 4), i]))
+    this.indexByAddress = new Map(sourceAddressBytes.map((bytes, i) => [read32(bytes, bytes.length - 4), i]))
   }
 
   /** Records that a peer is being announced. From now on, responses may list it. */
   add(torrent: number, peer: number): void {
     if (this.peerCount >= MAX_KNOWN_PEERS) return
-    const key = packPeerKey(torrent, peer % this.sourceLayout.addresses, portOf(this.sourceLayout, peer))
+    const key = packPeerKey(torrent, peer % this.sourceLayout.addressCount, portOf(this.sourceLayout, peer))
     const at = this.findSlot(key)
     if (this.peerKeys[at] === key) return
     this.peerKeys[at] = key
@@ -121,11 +121,11 @@ export class AnnouncedPeers {
     }
     this.checkCounts(read32(bytes, at + 12) >>> 0, read32(bytes, at + 16) >>> 0, torrent, tally)
     if (this.peerCount >= MAX_KNOWN_PEERS) return peers
-    const own = packPeerKey(torrent, peer % this.sourceLayout.addresses, portOf(this.sourceLayout, peer))
+    const own = packPeerKey(torrent, peer % this.sourceLayout.addressCount, portOf(this.sourceLayout, peer))
     this.responseStamp = (this.responseStamp + 1) >>> 0
     for (let i = 0, q = at + 20 + step - 6; i < peers; i++, q += step) {
       const address =
-        this.sourceLayout.addresses === 1 ? 0 : (this.indexByAddress.get(read32(bytes, q)) ?? -1)
+        this.sourceLayout.addressCount === 1 ? 0 : (this.indexByAddress.get(read32(bytes, q)) ?? -1)
       const key = packPeerKey(torrent, address, (bytes[q + 4]! << 8) | bytes[q + 5]!)
       if (address < 0 || this.peerKeys[this.findSlot(key)] !== key) tally.foreignPeer++
       else if (key === own) tally.selfReturned++

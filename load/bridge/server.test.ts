@@ -20,10 +20,10 @@ async function openTestBridge(t: TestContext, timeoutMs = 30_000): Promise<Bridg
   const bridge = await openBridge(0, TOKEN, {
     seed: 7,
     timeoutMs,
-    retransmitMs: 15_000,
-    window: 64,
-    maxRate: 100_000,
-    sources: 4,
+    firstRetransmitDelayMs: 15_000,
+    maxUnpacedRequestsInFlight: 64,
+    maxRequestsPerSecond: 100_000,
+    sourceAddressCount: 4,
     engine: 'auto',
     allowRemoteTrackers: false,
   })

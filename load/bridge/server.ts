@@ -30,14 +30,15 @@ export type Bridge = { readonly port: number; readonly loads: () => readonly Loa
 export async function openBridge(port: number, token: string, settings: LoadSettings): Promise<Bridge> {
   const loads = new Map<string, Promise<Load>>()
   const open: Load[] = []
-  const loadOf: LoadLookup = ({ to, crowd }) => {
-    const key = `${crowd} ${to}`
+  const loadOf: LoadLookup = ({ trackerUrl, peerGroup }) => {
+    const key = `${peerGroup} ${trackerUrl}`
     let load = loads.get(key)
     if (load !== undefined) return load
     if (loads.size >= MAX_LOADS)
       return Promise.reject(new TargetError(`one bridge can test at most ${MAX_LOADS} trackers`))
-    if (!(crowd >= 0 && crowd < MAX_LOADS)) return Promise.reject(new TargetError('unknown peer group'))
-    load = Load.open(to, crowd, settings)
+    if (!(peerGroup >= 0 && peerGroup < MAX_LOADS))
+      return Promise.reject(new TargetError('unknown peer group'))
+    load = Load.open(trackerUrl, peerGroup, settings)
     loads.set(key, load)
     load.then(
       (one) => open.push(one),
@@ -85,8 +86,8 @@ export async function openBridge(port: number, token: string, settings: LoadSett
   }
 }
 
-/** A tracker URL and the number of the peer population (`crowd`) that announces to it. */
-type LoadTarget = { readonly to: string; readonly crowd: number }
+/** A tracker URL and the number of the peer population (`peerGroup`) that announces to it. */
+type LoadTarget = { readonly trackerUrl: string; readonly peerGroup: number }
 type LoadLookup = (target: LoadTarget) => Promise<Load>
 
 /** A rejected request, with its HTTP status. */
@@ -116,7 +117,10 @@ function authorize(
   if (presented.length !== expected.length || !timingSafeEqual(presented, expected))
     throw new RequestError(401, 'the token is missing or invalid: use the address that the bridge printed')
   const { pathname, searchParams } = new URL(url, 'http://bridge')
-  const target = { to: searchParams.get('to') ?? '', crowd: Number(searchParams.get('crowd') ?? 0) }
+  const target = {
+    trackerUrl: searchParams.get('to') ?? '',
+    peerGroup: Number(searchParams.get('crowd') ?? 0),
+  }
   return { route: `${method} ${pathname}`, target }
 }
 
@@ -140,7 +144,7 @@ async function serveRequest(
     })
   } else if (route === 'POST /begin' || route === 'GET /report') {
     const load = await loadOf(target)
-    if (route === 'POST /begin') load.begin()
+    if (route === 'POST /begin') load.resetStatistics()
     send('application/json', Buffer.from(JSON.stringify(load.report())))
   } else throw notFound()
 }

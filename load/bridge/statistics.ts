@@ -84,7 +84,7 @@ export class LoadStats {
   }
 
   /** Resets the statistics. The counts of invalid responses are kept. */
-  begin(): void {
+  reset(): void {
     this.counts = newCounts()
     for (const waits of [...this.latencyByAction, this.intervalLatency]) waits.clear()
     this.timeSeries = []

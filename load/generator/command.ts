@@ -25,7 +25,10 @@ const MAX_SECONDS = 3600
 const MAX_PEERS = 20_000_000
 /** Upper limit of `--sources`. Each source is a socket of this process. */
 const MAX_SOURCES = 512
-/** Joins per second during the preload. A tracker may treat a higher rate from few addresses as a flood. */
+/**
+ * New peers per second while the tracker is filled with the initial peers. A tracker may treat a higher rate
+ * from few addresses as a flood.
+ */
 const PRELOAD_RATE = 30_000
 
 export type Options = {
@@ -73,7 +76,7 @@ const parseCommaList = (text: string): string[] => text.split(',').filter((part)
 function addWorkloadOptions(base: Command): Command {
   return base
     .option('--mix <a:s:c>', 'Ratio of announces, scrapes and connects.', parseRequestMix, [1000, 10, 1])
-    .option('--torrents <n>', 'swarms', integerArgumentParser(1, 10_000_000), 10_000)
+    .option('--torrents <n>', 'Number of torrents.', integerArgumentParser(1, 10_000_000), 10_000)
     .option('--peers <n>', 'Total number of peers.', integerArgumentParser(1, MAX_PEERS), 100_000)
     .option(
       '--skew <x>',
@@ -148,7 +151,7 @@ function command(): Command {
     .addHelpText(
       'after',
       '\nSkep treats a heavy load as a flood, so start the tracker with --flood-threshold 0.' +
-        '\nExit codes: 0 all responses correct, 1 wrong or missing responses, 64 usage error, 69 no response at all.',
+        '\nExit codes: 0 success, 1 wrong or missing responses, 64 usage error, 69 no response at all.',
     )
     .exitOverride()
 }
@@ -203,23 +206,31 @@ async function runLoad(text: string, options: Options): Promise<Report> {
   const model = buildModel(shape)
   const family = target.family
   const sources = options.source ?? (await defaultSources(target, options.sources))
-  const { io, sourceLayout, raw } = await openSources(target, sources, {
+  const { sockets, sourceLayout, sourceAddressBytes } = await openSources(target, sources, {
     engine: options.engine,
     maxResponseBytes: 2048,
   })
-  const largest = model.start[model.largest + 1]! - model.start[model.largest]!
+  const largest =
+    model.firstPeerIndexByTorrent[model.largestTorrentIndex + 1]! -
+    model.firstPeerIndexByTorrent[model.largestTorrentIndex]!
   if (largest > maxSwarmSize(sourceLayout))
     throw new TargetError(
       `the largest swarm has ${largest} peers, but these source addresses allow only ${maxSwarmSize(sourceLayout)}; raise --sources or lower --skew`,
     )
-  const generator = new Generator(io, model, { sourceLayout, family, raw, loaded: !options.preload, seed })
+  const generator = new Generator(sockets, model, {
+    sourceLayout,
+    family,
+    sourceAddressBytes,
+    isTrackerPreloaded: !options.preload,
+    seed,
+  })
   const work = workloadFromOptions(options)
   const showProgress = process.stderr.isTTY
     ? (line: string) => process.stderr.write(`\r\x1b[K${line}`)
     : () => true
   try {
     const missing = await generator.connect(5000)
-    if (missing === io.count)
+    if (missing === sockets.socketCount)
       throw new NoResponseError(
         `no response to connect requests at ${target.address} port ${target.port}; check that the tracker is running and listens on this UDP port`,
       )
@@ -237,22 +248,22 @@ async function runLoad(text: string, options: Options): Promise<Report> {
       if (options.pid.length > 0) bytesPerPeer = (residentBytes(options.pid) - before) / peers
     }
     const measured = await measureWorkload(generator, work, {
-      warmMs: options.warm * 1000,
-      ms: options.seconds * 1000,
+      warmUpMs: options.warm * 1000,
+      durationMs: options.seconds * 1000,
       pids: options.pid,
-      progress: (live) => showProgress(progressLine(live, options.seconds)),
+      onProgress: (live) => showProgress(progressLine(live, options.seconds)),
     })
     await generator.drain(work, 1000)
     showProgress('')
     return {
       target: `${family === 6 ? `[${target.address}]` : target.address}:${target.port}`,
-      engine: io.engine,
+      engine: sockets.engine,
       shape,
       work,
       ...(preload === undefined ? {} : { preload }),
       ...(bytesPerPeer === undefined ? {} : { bytesPerPeer }),
       measured,
-      errorTexts: Object.fromEntries(generator.errorTexts),
+      errorTexts: Object.fromEntries(generator.countByErrorMessage),
     }
   } finally {
     generator.close()
@@ -290,7 +301,7 @@ function formatReport(report: Report): string {
   rows.push(
     ['responses/s', formatWithSuffix(m.responsesPerSecond)],
     ['announces, scrapes, connects', `${m.counts.announces}, ${m.counts.scrapes}, ${m.counts.connects}`],
-    ['first joins/s', formatWithSuffix(m.joinsPerSecond)],
+    ['new peers/s', formatWithSuffix(m.joinsPerSecond)],
     ['peers per announce', formatFixed(m.peersPerAnnounce)],
     ['lost', `${m.counts.lost} of ${m.counts.sent} (${formatFixed(m.loss * 100, 3)} %)`],
     [
@@ -298,11 +309,11 @@ function formatReport(report: Report): string {
       `${[m.p50Ms, m.p99Ms, m.p999Ms, m.longestMs].map((v) => formatFixed(v, 3)).join(', ')} ms`,
     ],
   )
-  if (report.work.rate > 0) rows.push(['held back (window full)', String(m.counts.throttled)])
+  if (report.work.rate > 0) rows.push(['not sent (too many in flight)', String(m.counts.throttled)])
   if (m.cpuUs > 0) {
     rows.push(['server CPU', `${formatFixed(m.cpuUs)} us per response, ${formatFixed(m.serverCores)} cores`])
     rows.push([
-      'us per response by thread',
+      'CPU us per response by thread',
       Object.entries(m.threads)
         .map(([name, us]) => `${name} ${formatFixed(us)}`)
         .join(', '),
@@ -316,7 +327,7 @@ function formatReport(report: Report): string {
   ])
   for (const kind of FAULT_KINDS) if (m.tally[kind] > 0) rows.push([`FAULT ${kind}`, String(m.tally[kind])])
   for (const kind of WARNING_KINDS)
-    if (m.tally[kind] > 0) rows.push([`remark ${kind}`, String(m.tally[kind])])
+    if (m.tally[kind] > 0) rows.push([`warning ${kind}`, String(m.tally[kind])])
   for (const [text, count] of Object.entries(report.errorTexts)) rows.push([`error "${text}"`, String(count)])
   rows.push([
     'verdict',

@@ -35,16 +35,16 @@ async function openSocket(
 }
 
 export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
-  const waiting: Buffer[][] = options.sources.map(() => [])
+  const waiting: Buffer[][] = options.sourceAddresses.map(() => [])
   let wake = (): void => {}
   const onMessage = (): void => wake()
   const sockets = await Promise.all(
-    options.sources.map((source, k) => openSocket(options, source, waiting[k]!, onMessage)),
+    options.sourceAddresses.map((source, k) => openSocket(options, source, waiting[k]!, onMessage)),
   )
-  const segments = new Uint8Array(MAX_SEGMENTS * SEGMENT_BYTES)
-  const slots = new Uint8Array(MAX_SLOTS * SLOT_BYTES)
-  const inBytes = new Uint8Array(MAX_RECEIVE_BATCH * options.maxResponseBytes)
-  const inLengths = new Int32Array(MAX_RECEIVE_BATCH)
+  const segmentSendBuffer = new Uint8Array(MAX_SEGMENTS * SEGMENT_BYTES)
+  const slotSendBuffer = new Uint8Array(MAX_SLOTS * SLOT_BYTES)
+  const receiveBuffer = new Uint8Array(MAX_RECEIVE_BATCH * options.maxResponseBytes)
+  const receivedLengths = new Int32Array(MAX_RECEIVE_BATCH)
   let refused = 0
   const send = (k: number, bytes: Uint8Array): void =>
     sockets[k]!.send(bytes, (error) => {
@@ -52,35 +52,36 @@ export async function openDgram(options: SocketOptions): Promise<LoadSockets> {
     })
   return {
     engine: 'dgram',
-    count: sockets.length,
-    segments,
+    socketCount: sockets.length,
+    segmentSendBuffer,
     maxSegments: MAX_SEGMENTS,
     sendSegments(k, count, size) {
-      for (let i = 0; i < count; i++) send(k, segments.slice(i * size, (i + 1) * size))
+      for (let i = 0; i < count; i++) send(k, segmentSendBuffer.slice(i * size, (i + 1) * size))
       return count
     },
-    slots,
+    slotSendBuffer,
     slotBytes: SLOT_BYTES,
     maxSlots: MAX_SLOTS,
     sendSlots(k, count, lengths) {
-      for (let i = 0; i < count; i++) send(k, slots.slice(i * SLOT_BYTES, i * SLOT_BYTES + lengths[i]!))
+      for (let i = 0; i < count; i++)
+        send(k, slotSendBuffer.slice(i * SLOT_BYTES, i * SLOT_BYTES + lengths[i]!))
       return count
     },
     receive(k) {
       const taken = waiting[k]!.splice(0, MAX_RECEIVE_BATCH)
       for (const [i, message] of taken.entries()) {
-        inBytes.set(message.subarray(0, options.maxResponseBytes), i * options.maxResponseBytes)
-        inLengths[i] = message.length
+        receiveBuffer.set(message.subarray(0, options.maxResponseBytes), i * options.maxResponseBytes)
+        receivedLengths[i] = message.length
       }
       return taken.length
     },
-    inBytes,
-    inStride: options.maxResponseBytes,
-    inLengths,
+    receiveBuffer,
+    receiveSlotBytes: options.maxResponseBytes,
+    receivedLengths,
     sendFailures: () => refused,
-    wait: () => {},
+    waitUntilReadable: () => {},
     isReadable: (k) => waiting[k]!.length > 0,
-    ready(milliseconds, done) {
+    onceReadable(milliseconds, done) {
       const timer = setTimeout(() => wake(), milliseconds)
       wake = () => {
         wake = () => {}

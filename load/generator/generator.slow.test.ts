@@ -41,16 +41,20 @@ async function runAgainst(
 ): Promise<RunResult> {
   const tracker = await openTracker(lie, host)
   const target: Target = { address: host, port: tracker.port, family: host.includes(':') ? 6 : 4 }
-  const { io, sourceLayout, raw } = await openSources(target, await defaultSources(target, 4), {
-    engine,
-    maxResponseBytes: 2048,
-  })
+  const { sockets, sourceLayout, sourceAddressBytes } = await openSources(
+    target,
+    await defaultSources(target, 4),
+    {
+      engine,
+      maxResponseBytes: 2048,
+    },
+  )
   const model = buildModel(SHAPE)
-  const generator = new Generator(io, model, {
+  const generator = new Generator(sockets, model, {
     sourceLayout,
     family: target.family,
-    raw,
-    loaded: false,
+    sourceAddressBytes,
+    isTrackerPreloaded: false,
     seed: 1,
   })
   try {
@@ -59,7 +63,7 @@ async function runAgainst(
     const missing =
       lie === 'silence' ? SHAPE.peers : await generator.preload(work, () => {}, lie === 'none' ? 20_000 : 500)
     const early = { ...generator.verifier.tally }
-    const measured = await measureWorkload(generator, work, { warmMs: 0, ms: 300, pids: [] })
+    const measured = await measureWorkload(generator, work, { warmUpMs: 0, durationMs: 300, pids: [] })
     const tally = { ...measured.tally }
     for (const kind of Object.keys(early) as ViolationKind[]) tally[kind] += early[kind]
     const { responses, counts } = measured

@@ -11,11 +11,11 @@ import {
   HASHES_PER_SCRAPE,
   type InFlight,
   KIND_CONNECT,
-  KIND_JOIN,
+  KIND_NEW_PEER,
   KIND_PRELOAD,
   KIND_SCRAPE,
 } from './in-flight.ts'
-import type { Model, SourceLayout } from './model.ts'
+import type { PeerPopulation, SourceLayout } from './model.ts'
 import { RequestSender, type Workload } from './sender.ts'
 import type { LoadSockets } from './sockets.ts'
 import { ExpectedSwarms, read32, Verifier } from './verify.ts'
@@ -23,7 +23,7 @@ import { ExpectedSwarms, read32, Verifier } from './verify.ts'
 export type Counts = {
   sent: number
   lost: number
-  /** At a fixed rate, the number of requests that were not sent because the window was full. */
+  /** At a fixed rate, the number of requests that were not sent because too many were already in flight. */
   throttled: number
   announces: number
   joins: number
@@ -56,46 +56,57 @@ const POLL_SLICE_MS = 40
 const CONNECT_RETRY_MS = 200
 
 export class Generator {
-  readonly model: Model
-  readonly swarms: ExpectedSwarms
+  readonly model: PeerPopulation
+  readonly expectedSwarms: ExpectedSwarms
   readonly verifier: Verifier
   readonly latency = new LatencyHistogram()
   counts = newCounts()
   /** Counts of the first few distinct error messages, for the report. */
-  readonly errorTexts = new Map<string, number>()
-  readonly io: LoadSockets
+  readonly countByErrorMessage = new Map<string, number>()
+  readonly sockets: LoadSockets
   private readonly sender: RequestSender
   private readonly inFlight: InFlight
-  private readonly sliceMs: number
+  private readonly busyPollSliceMs: number
   private nextSendAt = 0
   private nextSocket = 0
-  private lastSweepAt = 0
-  private acknowledged = new Uint8Array(0)
+  private lastTimeoutScanAtMs = 0
+  private isPreloadAcknowledgedByPeer = new Uint8Array(0)
 
   /**
-   * `raw` holds the distinct source addresses as bytes. `loaded` is true if the tracker already knows the
-   * population.
+   * `sourceAddressBytes` holds the distinct source addresses as bytes. `isTrackerPreloaded` is true if the
+   * tracker already knows the population.
    */
   constructor(
     io: LoadSockets,
-    model: Model,
+    model: PeerPopulation,
     options: {
       sourceLayout: SourceLayout
       family: 4 | 6
-      raw: readonly Uint8Array[]
-      loaded: boolean
+      sourceAddressBytes: readonly Uint8Array[]
+      isTrackerPreloaded: boolean
       seed: number
-      lists?: Uint32Array[]
+      peerIndexesBySocket?: Uint32Array[]
     },
   ) {
-    this.io = io
+    this.sockets = io
     this.model = model
-    this.swarms = new ExpectedSwarms(model, options.loaded)
-    this.verifier = new Verifier(this.swarms, options.sourceLayout, options.family, options.raw)
-    this.sender = new RequestSender(io, this.swarms, options.sourceLayout, options.seed, options.lists)
+    this.expectedSwarms = new ExpectedSwarms(model, options.isTrackerPreloaded)
+    this.verifier = new Verifier(
+      this.expectedSwarms,
+      options.sourceLayout,
+      options.family,
+      options.sourceAddressBytes,
+    )
+    this.sender = new RequestSender(
+      io,
+      this.expectedSwarms,
+      options.sourceLayout,
+      options.seed,
+      options.peerIndexesBySocket,
+    )
     this.inFlight = this.sender.inFlight
     // With node:dgram, responses arrive only when the event loop runs, so yield after every round.
-    this.sliceMs = io.engine === 'dgram' ? 0 : POLL_SLICE_MS
+    this.busyPollSliceMs = io.engine === 'dgram' ? 0 : POLL_SLICE_MS
   }
 
   /** Obtains a connection ID for every source. Returns the number of sources that got none in time. */
@@ -110,8 +121,8 @@ export class Generator {
         lastConnectMs = now
         this.sender.connectMissing(now)
       }
-      for (let k = 0; k < this.io.count; k++) this.receive(k, false)
-      this.io.wait(20)
+      for (let k = 0; k < this.sockets.socketCount; k++) this.receive(k, false)
+      this.sockets.waitUntilReadable(20)
       await yieldToEventLoop()
     }
   }
@@ -122,8 +133,8 @@ export class Generator {
    */
   async preload(work: Workload, progress: (done: number) => void, deadlineMs: number): Promise<number> {
     const total = this.model.shape.peers
-    this.acknowledged = new Uint8Array(total)
-    this.verifier.loading = true
+    this.isPreloadAcknowledgedByPeer = new Uint8Array(total)
+    this.verifier.isPreloading = true
     this.sender.numWant = work.numwant
     const begin = performance.now()
     const until = begin + deadlineMs
@@ -131,9 +142,9 @@ export class Generator {
     const due = (now: number): boolean =>
       work.rate === 0 || this.counts.joins <= ((now - begin) * work.rate) / 1000
     while (left() > 0 && performance.now() < until) {
-      const sliceEnd = performance.now() + this.sliceMs
+      const sliceEnd = performance.now() + this.busyPollSliceMs
       do
-        for (let k = 0; k < this.io.count; k++) {
+        for (let k = 0; k < this.sockets.socketCount; k++) {
           const now = performance.now()
           if (due(now)) this.sender.sendPreload(k, work.window, now)
           this.receive(k, work.verify)
@@ -144,10 +155,10 @@ export class Generator {
       await yieldToEventLoop()
     }
     const missing = left()
-    this.acknowledged = new Uint8Array(0)
-    this.verifier.loading = false
+    this.isPreloadAcknowledgedByPeer = new Uint8Array(0)
+    this.verifier.isPreloading = false
     this.sender.clearPreloadRetries()
-    if (missing === 0) this.swarms.assumeLoaded()
+    if (missing === 0) this.expectedSwarms.markPopulationPreloaded()
     this.counts = newCounts()
     return missing
   }
@@ -163,7 +174,7 @@ export class Generator {
     this.begin(work, begin)
     let now = begin
     while (now < end) {
-      const sliceEnd = Math.min(now + this.sliceMs, end)
+      const sliceEnd = Math.min(now + this.busyPollSliceMs, end)
       do this.sendAndReceive(work, now)
       while ((now = performance.now()) < sliceEnd)
       this.expireRequests(work.timeoutMs)
@@ -186,7 +197,7 @@ export class Generator {
   async drain(work: Workload, milliseconds: number): Promise<void> {
     const until = performance.now() + milliseconds
     while (this.inFlightCount() > 0 && performance.now() < until) {
-      for (let k = 0; k < this.io.count; k++) this.receive(k, work.verify)
+      for (let k = 0; k < this.sockets.socketCount; k++) this.receive(k, work.verify)
       await yieldToEventLoop()
     }
     this.inFlight.expire(Number.POSITIVE_INFINITY, () => {})
@@ -198,12 +209,12 @@ export class Generator {
 
   reset(): void {
     this.counts = newCounts()
-    this.sender.sent = 0
+    this.sender.sentRequestCount = 0
     this.latency.clear()
   }
 
   close(): void {
-    this.io.close()
+    this.sockets.close()
   }
 
   /**
@@ -211,31 +222,31 @@ export class Generator {
    * the largest swarm, divided by the number expected from uniform sampling.
    */
   async measurePeerDiversity(samples: number, numwant: number): Promise<number> {
-    const t = this.model.largest
+    const t = this.model.largestTorrentIndex
     const seen = new Set<number>()
     let shown = 0
-    const first = this.model.start[t]!
+    const first = this.model.firstPeerIndexByTorrent[t]!
     this.sender.numWant = numwant
     for (let i = 0; i < samples; i++) {
       const now = performance.now()
       const slot = this.sender.announceToLargestSwarm(now)
-      const k = this.inFlight.socket[slot]!
+      const k = this.inFlight.socketIndexBySlot[slot]!
       // Skip late responses to earlier requests.
       for (let found = false; !found && performance.now() - now < 300; ) {
-        const n = Math.max(0, this.io.receive(k))
+        const n = Math.max(0, this.sockets.receive(k))
         for (let j = 0; j < n; j++) {
-          const at = j * this.io.inStride
-          if (read32(this.io.inBytes, at + 4) !== this.inFlight.transaction[slot]) continue
+          const at = j * this.sockets.receiveSlotBytes
+          if (read32(this.sockets.receiveBuffer, at + 4) !== this.inFlight.transactionIdBySlot[slot]) continue
           found = true
-          const peers = Math.floor((this.io.inLengths[j]! - 20) / this.verifier.peerBytes)
-          this.verifier.collectRanks(this.io.inBytes, at, peers, t, seen)
+          const peers = Math.floor((this.sockets.receivedLengths[j]! - 20) / this.verifier.peerBytes)
+          this.verifier.collectRanks(this.sockets.receiveBuffer, at, peers, t, seen)
           shown += peers
         }
-        if (n === 0 && this.io.engine === 'dgram') await yieldToEventLoop()
+        if (n === 0 && this.sockets.engine === 'dgram') await yieldToEventLoop()
       }
       this.inFlight.release(slot)
     }
-    const size = this.model.start[t + 1]! - first
+    const size = this.model.firstPeerIndexByTorrent[t + 1]! - first
     const expected = size * (1 - Math.exp(-shown / size))
     return expected > 0 ? seen.size / expected : 0
   }
@@ -249,34 +260,35 @@ export class Generator {
       const step = (work.burst * 1000) / work.rate
       while (this.nextSendAt + step <= now) {
         this.nextSendAt += step
-        const k = this.nextSocket++ % this.io.count
+        const k = this.nextSocket++ % this.sockets.socketCount
         const room = Math.min(work.burst, work.window - this.inFlight.countBySocket[k]!)
         this.counts.throttled += work.burst - Math.max(0, room)
-        if (room > 0) this.sender.sendMix(k, work, room, this.nextSendAt)
+        if (room > 0) this.sender.sendMixedRequests(k, work, room, this.nextSendAt)
       }
-      for (let k = 0; k < this.io.count; k++)
+      for (let k = 0; k < this.sockets.socketCount; k++)
         if (this.inFlight.countBySocket[k]! > 0) this.receive(k, work.verify)
       return
     }
-    for (let k = 0; k < this.io.count; k++) {
+    for (let k = 0; k < this.sockets.socketCount; k++) {
       const room = work.window - this.inFlight.countBySocket[k]!
       if (room >= work.window >> 1 || this.inFlight.countBySocket[k] === 0)
-        this.sender.sendMix(k, work, room, now)
+        this.sender.sendMixedRequests(k, work, room, now)
       this.receive(k, work.verify)
     }
   }
 
   private receive(k: number, verify: boolean): void {
-    const { io } = this
-    const n = io.receive(k)
+    const { sockets } = this
+    const n = sockets.receive(k)
     if (n <= 0) return
     const now = performance.now()
-    for (let i = 0; i < n; i++) this.onResponse(k, i * io.inStride, io.inLengths[i]!, verify, now)
+    for (let i = 0; i < n; i++)
+      this.onResponse(k, i * sockets.receiveSlotBytes, sockets.receivedLengths[i]!, verify, now)
   }
 
   private onResponse(k: number, at: number, length: number, verify: boolean, now: number): void {
     const { inFlight, counts, verifier } = this
-    const bytes = this.io.inBytes
+    const bytes = this.sockets.receiveBuffer
     const tally = verifier.tally
     if (length < 8) {
       tally.wrongLength++
@@ -291,8 +303,8 @@ export class Generator {
       return
     }
     counts.bytes += length
-    this.latency.add(now - inFlight.sentAt[slot]!)
-    const kind = inFlight.kind[slot]!
+    this.latency.add(now - inFlight.sentAtMsBySlot[slot]!)
+    const kind = inFlight.requestKindBySlot[slot]!
     if (action === ERROR) this.onErrorResponse(k, slot, at, length, now)
     else if (kind === KIND_CONNECT) {
       counts.connects++
@@ -302,9 +314,9 @@ export class Generator {
     } else if (kind === KIND_SCRAPE) {
       counts.scrapes++
       if (action !== SCRAPE) tally.wrongAction++
-      else if (length !== 8 + 12 * inFlight.rank[slot]!) tally.wrongLength++
+      else if (length !== 8 + 12 * inFlight.peerIndexOrHashCountBySlot[slot]!) tally.wrongLength++
       else if (verify)
-        for (let i = 0; i < inFlight.rank[slot]!; i++)
+        for (let i = 0; i < inFlight.peerIndexOrHashCountBySlot[slot]!; i++)
           verifier.verifyScrape(
             bytes,
             at + 8 + 12 * i,
@@ -320,36 +332,38 @@ export class Generator {
 
   private onAnnounceResponse(kind: number, slot: number, at: number, length: number, verify: boolean): void {
     const { inFlight, counts, verifier, model } = this
-    const torrent = inFlight.torrent[slot]!
-    const rank = inFlight.rank[slot]!
-    if (kind === KIND_JOIN) {
+    const torrent = inFlight.torrentBySlot[slot]!
+    const rank = inFlight.peerIndexOrHashCountBySlot[slot]!
+    if (kind === KIND_NEW_PEER) {
       counts.joins++
-      this.swarms.markAcknowledged(torrent, rank)
+      this.expectedSwarms.markAcknowledged(torrent, rank)
     } else if (kind === KIND_PRELOAD) {
-      const p = model.start[torrent]! + rank
-      if (this.acknowledged[p] === 0) counts.joins++
-      this.acknowledged[p] = 1
+      const p = model.firstPeerIndexByTorrent[torrent]! + rank
+      if (this.isPreloadAcknowledgedByPeer[p] === 0) counts.joins++
+      this.isPreloadAcknowledgedByPeer[p] = 1
     }
     counts.peers += verify
-      ? verifier.announce(
-          this.io.inBytes,
+      ? verifier.verifyAnnounce(
+          this.sockets.receiveBuffer,
           at,
           length,
           torrent,
           rank,
           this.sender.numWant,
-          inFlight.minPeers[slot]!,
-          inFlight.minSeeders[slot]!,
+          inFlight.minExpectedPeersBySlot[slot]!,
+          inFlight.minExpectedSeedersBySlot[slot]!,
         )
       : Math.max(0, Math.floor((length - 20) / verifier.peerBytes))
   }
 
   /** Handles an error response. A stale connection ID is renewed, and any other error is a violation. */
   private onErrorResponse(k: number, slot: number, at: number, length: number, now: number): void {
-    const text = Buffer.from(this.io.inBytes.subarray(at + 8, at + Math.min(length, 120))).toString('latin1')
+    const text = Buffer.from(
+      this.sockets.receiveBuffer.subarray(at + 8, at + Math.min(length, 120)),
+    ).toString('latin1')
     this.counts.errors++
-    if (this.errorTexts.size < 8 || this.errorTexts.has(text))
-      this.errorTexts.set(text, (this.errorTexts.get(text) ?? 0) + 1)
+    if (this.countByErrorMessage.size < 8 || this.countByErrorMessage.has(text))
+      this.countByErrorMessage.set(text, (this.countByErrorMessage.get(text) ?? 0) + 1)
     if (/connection/i.test(text)) {
       this.verifier.tally.staleConnectionId++
       this.sender.discardConnectionId(k, now)
@@ -360,9 +374,9 @@ export class Generator {
   /** Counts timed-out requests as lost. Call it every few milliseconds. */
   expireRequests(timeoutMs: number): void {
     const now = performance.now()
-    this.counts.sent = this.sender.sent
-    if (now - this.lastSweepAt < POLL_SLICE_MS / 2) return
-    this.lastSweepAt = now
+    this.counts.sent = this.sender.sentRequestCount
+    if (now - this.lastTimeoutScanAtMs < POLL_SLICE_MS / 2) return
+    this.lastTimeoutScanAtMs = now
     this.counts.lost += this.inFlight.expire(now - timeoutMs, (slot) => this.sender.retryPreload(slot))
   }
 }

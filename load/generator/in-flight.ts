@@ -3,7 +3,7 @@
 
 export const KIND_CONNECT = 1
 export const KIND_REFRESH = 2
-export const KIND_JOIN = 3
+export const KIND_NEW_PEER = 3
 export const KIND_PRELOAD = 4
 export const KIND_SCRAPE = 5
 
@@ -11,19 +11,22 @@ export const KIND_SCRAPE = 5
 export const HASHES_PER_SCRAPE = 10
 
 export class InFlight {
-  readonly kind: Uint8Array
-  readonly socket: Uint16Array
-  readonly torrent: Int32Array
-  readonly rank: Int32Array
-  readonly sentAt: Float64Array
+  readonly requestKindBySlot: Uint8Array
+  readonly socketIndexBySlot: Uint16Array
+  readonly torrentBySlot: Int32Array
+  readonly peerIndexOrHashCountBySlot: Int32Array
+  readonly sentAtMsBySlot: Float64Array
   /**
    * Number of peers known to be in the swarm when the request was sent, which is a lower bound for the
-   * response. `minSeeders` is the same for seeders.
+   * response. `minExpectedSeedersBySlot` is the same for seeders.
    */
-  readonly minPeers: Uint32Array
-  readonly minSeeders: Uint32Array
-  readonly transaction: Int32Array
-  /** The torrents of a scrape, `HASHES_PER_SCRAPE` entries per slot. `rank` holds their number. */
+  readonly minExpectedPeersBySlot: Uint32Array
+  readonly minExpectedSeedersBySlot: Uint32Array
+  readonly transactionIdBySlot: Int32Array
+  /**
+   * The torrents of a scrape, `HASHES_PER_SCRAPE` entries per slot. `peerIndexOrHashCountBySlot` holds their
+   * number.
+   */
   readonly scrapedTorrents: Int32Array
   readonly countBySocket: Int32Array
   private readonly slotMask: number
@@ -36,14 +39,14 @@ export class InFlight {
     const size = 2 ** Math.ceil(Math.log2(slots))
     this.slotMask = size - 1
     this.slotBits = Math.log2(size)
-    this.kind = new Uint8Array(size)
-    this.socket = new Uint16Array(size)
-    this.torrent = new Int32Array(size)
-    this.rank = new Int32Array(size)
-    this.sentAt = new Float64Array(size)
-    this.minPeers = new Uint32Array(size)
-    this.minSeeders = new Uint32Array(size)
-    this.transaction = new Int32Array(size)
+    this.requestKindBySlot = new Uint8Array(size)
+    this.socketIndexBySlot = new Uint16Array(size)
+    this.torrentBySlot = new Int32Array(size)
+    this.peerIndexOrHashCountBySlot = new Int32Array(size)
+    this.sentAtMsBySlot = new Float64Array(size)
+    this.minExpectedPeersBySlot = new Uint32Array(size)
+    this.minExpectedSeedersBySlot = new Uint32Array(size)
+    this.transactionIdBySlot = new Int32Array(size)
     this.scrapedTorrents = new Int32Array(size * HASHES_PER_SCRAPE)
     this.countBySocket = new Int32Array(sockets)
     this.freeSlotStack = Int32Array.from({ length: size }, (_, i) => size - 1 - i)
@@ -51,22 +54,23 @@ export class InFlight {
     this.sequence = sequence >>> 0
   }
 
-  get freeSlots(): number {
+  get freeSlotCount(): number {
     return this.freeCount
   }
 
   /**
-   * Allocates a slot with a fresh transaction ID. The caller must first check that `freeSlots` is positive.
+   * Allocates a slot with a fresh transaction ID. The caller must first check that `freeSlotCount` is
+   * positive.
    */
   allocate(kind: number, socket: number, torrent: number, rank: number, now: number): number {
     const slot = this.freeSlotStack[--this.freeCount]!
     this.sequence = (this.sequence + 1) >>> 0
-    this.kind[slot] = kind
-    this.socket[slot] = socket
-    this.torrent[slot] = torrent
-    this.rank[slot] = rank
-    this.sentAt[slot] = now
-    this.transaction[slot] = (this.sequence << this.slotBits) | slot
+    this.requestKindBySlot[slot] = kind
+    this.socketIndexBySlot[slot] = socket
+    this.torrentBySlot[slot] = torrent
+    this.peerIndexOrHashCountBySlot[slot] = rank
+    this.sentAtMsBySlot[slot] = now
+    this.transactionIdBySlot[slot] = (this.sequence << this.slotBits) | slot
     this.countBySocket[socket]!++
     return slot
   }
@@ -74,7 +78,9 @@ export class InFlight {
   /** Returns the slot that waits for this transaction on this socket, or -1. */
   find(transaction: number, socket: number): number {
     const slot = transaction & this.slotMask
-    return this.kind[slot] !== 0 && this.transaction[slot] === transaction && this.socket[slot] === socket
+    return this.requestKindBySlot[slot] !== 0 &&
+      this.transactionIdBySlot[slot] === transaction &&
+      this.socketIndexBySlot[slot] === socket
       ? slot
       : -1
   }
@@ -89,8 +95,8 @@ export class InFlight {
   }
 
   release(slot: number): void {
-    this.countBySocket[this.socket[slot]!]!--
-    this.kind[slot] = 0
+    this.countBySocket[this.socketIndexBySlot[slot]!]!--
+    this.requestKindBySlot[slot] = 0
     this.freeSlotStack[this.freeCount++] = slot
   }
 
@@ -98,7 +104,7 @@ export class InFlight {
   expire(then: number, lost: (slot: number) => void): number {
     let expired = 0
     for (let slot = 0; slot <= this.slotMask; slot++)
-      if (this.kind[slot] !== 0 && this.sentAt[slot]! < then) {
+      if (this.requestKindBySlot[slot] !== 0 && this.sentAtMsBySlot[slot]! < then) {
         lost(slot)
         this.release(slot)
         expired++

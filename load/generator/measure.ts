@@ -1,4 +1,4 @@
-// Measures one window of UDP load: throughput, latency, invalid responses and the server's resource use.
+// Measures one period of UDP load: throughput, latency, invalid responses and the server's resource use.
 // rounds.ts compares the results of different servers.
 
 import { cpuByThread, cpuMicroseconds, readCpuJoules, residentBytes } from '../stats/process-cost.ts'
@@ -8,11 +8,11 @@ import { countFaults, newTally, type ViolationTally } from './verify.ts'
 
 export type MeasurementWindow = {
   /** Warm-up time, during which requests are sent but not counted. */
-  readonly warmMs: number
-  readonly ms: number
+  readonly warmUpMs: number
+  readonly durationMs: number
   /** The server's process IDs, for reading CPU time and memory. Empty if they are unknown. */
   readonly pids: readonly number[]
-  readonly progress?: (line: Progress) => void
+  readonly onProgress?: (line: Progress) => void
 }
 
 /** The values shown in a progress line. */
@@ -41,7 +41,7 @@ export type Measurement = {
   readonly longestMs: number
   /** Server CPU microseconds per response, over all threads. It is 0 if unknown. */
   readonly cpuUs: number
-  /** Server CPU microseconds per join. */
+  /** Server CPU microseconds per announce of a new peer. */
   readonly cpuUsPerJoin: number
   /** Server CPU use in cores. One saturated thread is 1. */
   readonly serverCores: number
@@ -65,7 +65,7 @@ export async function measureWorkload(
   window: MeasurementWindow,
 ): Promise<Measurement> {
   const { pids } = window
-  if (window.warmMs > 0) await generator.run(work, window.warmMs)
+  if (window.warmUpMs > 0) await generator.run(work, window.warmUpMs)
   generator.reset()
   Object.assign(generator.verifier.tally, newTally())
   const cpu = cpuMicroseconds(pids)
@@ -73,10 +73,10 @@ export async function measureWorkload(
   const own = process.cpuUsage()
   const energy = readCpuJoules()
   let last = { at: 0, responses: 0 }
-  const elapsed = await generator.run(work, window.ms, (at) => {
-    if (window.progress === undefined || at - last.at < 500) return
+  const elapsed = await generator.run(work, window.durationMs, (at) => {
+    if (window.onProgress === undefined || at - last.at < 500) return
     const responses = responseCount(generator.counts)
-    window.progress({
+    window.onProgress({
       elapsedMs: at,
       responsesPerSecond: ((responses - last.responses) / (at - last.at)) * 1000,
       lost: generator.counts.lost,

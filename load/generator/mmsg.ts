@@ -44,7 +44,7 @@ type NativeBuffer = {
 /** libc functions, and an allocator for native memory whose address can be passed to them. */
 export type SystemCalls = {
   readonly libc: Libc
-  readonly block: (size: number) => NativeBuffer
+  readonly allocateBuffer: (size: number) => NativeBuffer
   readonly errno: () => number
 }
 
@@ -54,7 +54,7 @@ export function loadSystemCalls(): SystemCalls | undefined {
   const koffi = loadKoffi()
   if (koffi === undefined) return undefined
   const libc = declareLibcFunctions(koffi)
-  const block = (size: number): NativeBuffer => {
+  const allocateBuffer = (size: number): NativeBuffer => {
     const pointer = koffi.alloc('uint8_t', size)
     const buffer = koffi.view(pointer, size)
     const bytes = new Uint8Array(buffer)
@@ -67,13 +67,15 @@ export function loadSystemCalls(): SystemCalls | undefined {
       words: new Int32Array(buffer, 0, size >> 2),
     }
   }
-  return { libc, block, errno: () => koffi.errno() }
+  return { libc, allocateBuffer, errno: () => koffi.errno() }
 }
 
 /** Opens one connected socket per source. Returns undefined if the libc bindings are unavailable. */
 export function openMmsg(options: SocketOptions): LoadSockets | undefined {
   const calls = loadSystemCalls()
-  return calls === undefined ? undefined : createLoadSockets(options, calls.libc, calls.block, calls.errno)
+  return calls === undefined
+    ? undefined
+    : createLoadSockets(options, calls.libc, calls.allocateBuffer, calls.errno)
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: koffi's own types follow its C declarations at run time
@@ -141,21 +143,22 @@ function pollFunctions(
   libc: Libc,
   block: (size: number) => NativeBuffer,
   fds: readonly number[],
-): Pick<LoadSockets, 'wait' | 'isReadable' | 'ready'> {
+): Pick<LoadSockets, 'waitUntilReadable' | 'isReadable' | 'onceReadable'> {
   const polled = block(fds.length * 8)
   for (const [i, fd] of fds.entries()) {
     polled.view.setInt32(i * 8, fd, true)
     polled.view.setInt16(i * 8 + 4, POLLIN, true)
   }
-  const wait = (milliseconds: number): void => void libc.poll(polled.pointer, fds.length, milliseconds)
+  const waitUntilReadable = (milliseconds: number): void =>
+    void libc.poll(polled.pointer, fds.length, milliseconds)
   return {
-    wait,
+    waitUntilReadable,
     // revents is the upper half of the second word of struct pollfd.
     isReadable: (k) => polled.words[2 * k + 1]! >>> 16 !== 0,
     // Block this thread. A wake-up from another thread would cost more than all the rest of handling a
     // response.
-    ready: (milliseconds, done) => {
-      wait(milliseconds)
+    onceReadable: (milliseconds, done) => {
+      waitUntilReadable(milliseconds)
       setImmediate(done)
     },
   }
@@ -171,7 +174,7 @@ function openSockets(
   const to = buildSockaddr(block, target.address, target.port)
   const size = block(4)
   size.words[0] = BUFFER_BYTES
-  return options.sources.map((source) => {
+  return options.sourceAddresses.map((source) => {
     const fd = libc.socket(target.family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM, 0)
     if (fd < 0) throw new Error(`cannot create a socket: errno ${errno()}`)
     libc.setsockopt(fd, SOL_SOCKET, SO_RCVBUFFORCE, size.pointer, 4)
@@ -207,7 +210,7 @@ function createLoadSockets(
   )
   const control = segmentControlMessage(block)
   one.messages.view.setBigUint64(32, control.address, true)
-  const inLengths = new Int32Array(MAX_RECEIVE_BATCH)
+  const receivedLengths = new Int32Array(MAX_RECEIVE_BATCH)
   let refused = 0
   let segmentation = true
   const took = (sent: number, count: number): number => {
@@ -217,8 +220,8 @@ function createLoadSockets(
   }
   return {
     engine: 'mmsg',
-    count: fds.length,
-    segments: segments.bytes,
+    socketCount: fds.length,
+    segmentSendBuffer: segments.bytes,
     maxSegments: MAX_SEGMENTS,
     sendSegments(k, count, size) {
       if (segmentation && count > 1) {
@@ -233,7 +236,7 @@ function createLoadSockets(
       }
       return took(libc.sendmmsg(fds[k], each.messages.pointer, count, MSG_DONTWAIT), count)
     },
-    slots: slots.bytes,
+    slotSendBuffer: slots.bytes,
     slotBytes: SLOT_BYTES,
     maxSlots: MAX_SLOTS,
     sendSlots(k, count, lengths) {
@@ -248,12 +251,12 @@ function createLoadSockets(
         MSG_DONTWAIT | MSG_TRUNC,
         null,
       )
-      for (let i = 0; i < n; i++) inLengths[i] = into.messages.words[i * 16 + 14]!
+      for (let i = 0; i < n; i++) receivedLengths[i] = into.messages.words[i * 16 + 14]!
       return n
     },
-    inBytes: incoming.bytes,
-    inStride: options.maxResponseBytes,
-    inLengths,
+    receiveBuffer: incoming.bytes,
+    receiveSlotBytes: options.maxResponseBytes,
+    receivedLengths,
     sendFailures: () => refused,
     ...pollFunctions(libc, block, fds),
     close: () => {

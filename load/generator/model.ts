@@ -25,42 +25,44 @@ export type PopulationShape = {
   readonly seed: number
 }
 
-export type Model = {
+export type PeerPopulation = {
   readonly shape: PopulationShape
   /** The info hashes, 20 bytes per torrent. */
-  readonly hashes: Uint8Array
-  /** Torrent t holds the peers with indexes start[t] to start[t + 1] - 1. */
-  readonly start: Uint32Array
-  readonly torrentOf: Uint32Array
+  readonly infoHashes: Uint8Array
+  /** Torrent t holds the peers with indexes from element t up to, but excluding, element t + 1. */
+  readonly firstPeerIndexByTorrent: Uint32Array
+  readonly torrentByPeer: Uint32Array
   /** Number of seeders per torrent in the initial population. */
   readonly seeders: Uint32Array
-  readonly largest: number
+  readonly largestTorrentIndex: number
 }
 
 /** Builds the population. The same shape always gives the same model. */
-export function buildModel(shape: PopulationShape): Model {
+export function buildModel(shape: PopulationShape): PeerPopulation {
   const { torrents, peers, skew } = shape
   const random = seededRandom(shape.seed)
-  const hashes = new Uint8Array(torrents * 20)
-  const words = new DataView(hashes.buffer)
-  for (let at = 0; at < hashes.length; at += 4) words.setUint32(at, random.next() >>> 0)
-  const start = new Uint32Array(torrents + 1)
+  const infoHashes = new Uint8Array(torrents * 20)
+  const words = new DataView(infoHashes.buffer)
+  for (let at = 0; at < infoHashes.length; at += 4) words.setUint32(at, random.next() >>> 0)
+  const firstPeerIndexByTorrent = new Uint32Array(torrents + 1)
   const chosen = new Uint32Array(peers)
   for (let p = 0; p < peers; p++) {
-    chosen[p] = pickTorrent(random.unit(), torrents, skew)
-    start[chosen[p]! + 1]!++
+    chosen[p] = pickTorrent(random.nextFraction(), torrents, skew)
+    firstPeerIndexByTorrent[chosen[p]! + 1]!++
   }
-  let largest = 0
-  for (let t = 1; t < torrents; t++) if (start[t + 1]! > start[largest + 1]!) largest = t
-  for (let t = 0; t < torrents; t++) start[t + 1]! += start[t]!
-  const torrentOf = new Uint32Array(peers)
+  let largestTorrentIndex = 0
+  for (let t = 1; t < torrents; t++)
+    if (firstPeerIndexByTorrent[t + 1]! > firstPeerIndexByTorrent[largestTorrentIndex + 1]!)
+      largestTorrentIndex = t
+  for (let t = 0; t < torrents; t++) firstPeerIndexByTorrent[t + 1]! += firstPeerIndexByTorrent[t]!
+  const torrentByPeer = new Uint32Array(peers)
   const seeders = new Uint32Array(torrents)
   for (let t = 0; t < torrents; t++)
-    for (let p = start[t]!; p < start[t + 1]!; p++) {
-      torrentOf[p] = t
-      if (isSeeder(shape, t, p - start[t]!)) seeders[t]!++
+    for (let p = firstPeerIndexByTorrent[t]!; p < firstPeerIndexByTorrent[t + 1]!; p++) {
+      torrentByPeer[p] = t
+      if (isSeeder(shape, t, p - firstPeerIndexByTorrent[t]!)) seeders[t]!++
     }
-  return { shape, hashes, start, torrentOf, seeders, largest }
+  return { shape, infoHashes, firstPeerIndexByTorrent, torrentByPeer, seeders, largestTorrentIndex }
 }
 
 export const pickTorrent = (unit: number, torrents: number, skew: number): number =>
@@ -72,30 +74,31 @@ export const peerWord = (torrent: number, rank: number): number => hashWordPair(
 export const isSeeder = (shape: PopulationShape, torrent: number, rank: number): boolean =>
   (hashWordPair(rank, torrent ^ 0x5bd1e995) >>> 0) / 4294967296 < shape.seeders
 
-export const swarmSizeOf = (model: Model, torrent: number): number =>
-  model.start[torrent + 1]! - model.start[torrent]!
+export const swarmSizeOf = (model: PeerPopulation, torrent: number): number =>
+  model.firstPeerIndexByTorrent[torrent + 1]! - model.firstPeerIndexByTorrent[torrent]!
 
 /**
  * The layout of the sources: the number of distinct addresses, and the number of sockets, which is a multiple
  * of it. Sockets that share an address (IPv6 loopback has only one) take its peers in turn.
  */
-export type SourceLayout = { readonly addresses: number; readonly sockets: number }
+export type SourceLayout = { readonly addressCount: number; readonly socketCount: number }
 
 /** Returns the maximum swarm size before addresses and ports repeat. */
-export const maxSwarmSize = (sourceLayout: SourceLayout): number => sourceLayout.addresses * PORT_RANGE_SIZE
+export const maxSwarmSize = (sourceLayout: SourceLayout): number =>
+  sourceLayout.addressCount * PORT_RANGE_SIZE
 
 export const addressIndexOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
-  (rank + (torrent % sourceLayout.addresses)) % sourceLayout.addresses
+  (rank + (torrent % sourceLayout.addressCount)) % sourceLayout.addressCount
 
 export function socketOf(sourceLayout: SourceLayout, torrent: number, rank: number): number {
-  const perAddress = sourceLayout.sockets / sourceLayout.addresses
+  const perAddress = sourceLayout.socketCount / sourceLayout.addressCount
   const address = addressIndexOf(sourceLayout, torrent, rank)
-  return address * perAddress + (Math.floor(rank / sourceLayout.addresses) % perAddress)
+  return address * perAddress + (Math.floor(rank / sourceLayout.addressCount) % perAddress)
 }
 
 export const portOf = (sourceLayout: SourceLayout, torrent: number, rank: number): number =>
   FIRST_PORT +
-  (((hashWordPair(torrent, 77) >>> 8) + Math.floor(rank / sourceLayout.addresses)) % PORT_RANGE_SIZE)
+  (((hashWordPair(torrent, 77) >>> 8) + Math.floor(rank / sourceLayout.addressCount)) % PORT_RANGE_SIZE)
 
 /**
  * Returns the rank of the peer at this address index and port. A rank beyond the swarm's size means that no
@@ -105,23 +108,23 @@ export function rankOf(sourceLayout: SourceLayout, torrent: number, address: num
   const portOffset =
     (port - FIRST_PORT - ((hashWordPair(torrent, 77) >>> 8) % PORT_RANGE_SIZE) + PORT_RANGE_SIZE) %
     PORT_RANGE_SIZE
-  const a = sourceLayout.addresses
+  const a = sourceLayout.addressCount
   return portOffset * a + ((address - (torrent % a) + a) % a)
 }
 
 /** Groups the population by socket. Element k holds the indexes of the peers that socket k announces. */
-export function peersBySocket(model: Model, sourceLayout: SourceLayout): Uint32Array[] {
-  const { start, torrentOf } = model
-  const counts = new Uint32Array(sourceLayout.sockets)
-  const home = new Uint16Array(torrentOf.length)
-  for (let p = 0; p < torrentOf.length; p++) {
-    const t = torrentOf[p]!
-    home[p] = socketOf(sourceLayout, t, p - start[t]!)
+export function peersBySocket(model: PeerPopulation, sourceLayout: SourceLayout): Uint32Array[] {
+  const { firstPeerIndexByTorrent, torrentByPeer } = model
+  const counts = new Uint32Array(sourceLayout.socketCount)
+  const home = new Uint16Array(torrentByPeer.length)
+  for (let p = 0; p < torrentByPeer.length; p++) {
+    const t = torrentByPeer[p]!
+    home[p] = socketOf(sourceLayout, t, p - firstPeerIndexByTorrent[t]!)
     counts[home[p]!]!++
   }
   const lists = Array.from(counts, (n) => new Uint32Array(n))
   counts.fill(0)
-  for (let p = 0; p < torrentOf.length; p++) {
+  for (let p = 0; p < torrentByPeer.length; p++) {
     const k = home[p]!
     lists[k]![counts[k]!++] = p
   }

@@ -16,7 +16,7 @@ import { defaultSources, isLocal, readTarget } from './target.ts'
 test('the linear fit recovers the fixed and per-peer cost, and finds the outlier', () => {
   const sizes = [1e4, 1e5, 1e6, 1e7].map((peers) => ({ peers, bytes: 5e6 + 25 * peers }))
   const straight = fitBytesPerPeer(sizes)
-  assert.deepEqual([straight.fixed, straight.each].map(Math.round), [5e6, 25])
+  assert.deepEqual([straight.fixedBytes, straight.bytesPerPeer].map(Math.round), [5e6, 25])
   assert.ok(Math.abs(straight.largestDeviation.relativeError) < 1e-9)
   sizes[3]!.bytes *= 1.5
   assert.equal(fitBytesPerPeer(sizes).largestDeviation.peers, 1e7)
@@ -28,13 +28,13 @@ test('an in-flight request matches only its own transaction ID and socket, and o
       const flights = new InFlight(64, 2, seed)
       const waiting = new Map<number, number>()
       for (const take of turns)
-        if (take && flights.freeSlots > 0) {
+        if (take && flights.freeSlotCount > 0) {
           const slot = flights.allocate(KIND_REFRESH, waiting.size % 2, 1, 2, 0)
-          assert.ok(!waiting.has(flights.transaction[slot]!), 'transaction IDs differ')
-          waiting.set(flights.transaction[slot]!, slot)
+          assert.ok(!waiting.has(flights.transactionIdBySlot[slot]!), 'transaction IDs differ')
+          waiting.set(flights.transactionIdBySlot[slot]!, slot)
         } else if (waiting.size > 0) {
           const [transaction, slot] = [...waiting][0]!
-          const socket = flights.socket[slot]!
+          const socket = flights.socketIndexBySlot[slot]!
           assert.equal(flights.find(transaction, 1 - socket), -1)
           assert.equal(flights.find(transaction, socket), slot)
           flights.release(slot)

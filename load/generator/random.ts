@@ -4,7 +4,7 @@
  * An xorshift32 generator. `next` returns a 32-bit integer. `below(n)` is nearly uniform for n much smaller
  * than 2^32.
  */
-export type Random = { next(): number; below(n: number): number; unit(): number }
+export type Random = { next(): number; below(n: number): number; nextFraction(): number }
 
 export function seededRandom(seed: number): Random {
   let state = hashWordPair(seed | 0, 0x9e3779b9) || 1
@@ -17,7 +17,7 @@ export function seededRandom(seed: number): Random {
   return {
     next,
     below: (n) => Math.floor(((next() >>> 0) / 4294967296) * n),
-    unit: () => (next() >>> 0) / 4294967296,
+    nextFraction: () => (next() >>> 0) / 4294967296,
   }
 }
 

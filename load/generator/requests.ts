@@ -1,7 +1,7 @@
 // Encodes the load generator's BEP 15 requests into existing buffers, without allocating.
 
 import { ANNOUNCE, CONNECT, PROTOCOL_ID, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
-import { isSeeder, type Model, peerWord, portOf, type SourceLayout } from './model.ts'
+import { isSeeder, type PeerPopulation, peerWord, portOf, type SourceLayout } from './model.ts'
 
 const PEER_ID_PREFIX = new TextEncoder().encode('-SK0100-')
 /** The `left` value of a leecher, in bytes. */
@@ -9,14 +9,14 @@ const LEECHER_LEFT_BYTES = 0x3200_0000
 
 /** The variable fields of an announce request. */
 export type Announce = {
-  transaction: number
-  torrent: number
-  rank: number
+  transactionId: number
+  torrentIndex: number
+  peerIndexInTorrent: number
   event: number
   numWant: number
   /** High word of the connection ID, big-endian as in the packet. */
-  idHigh: number
-  idLow: number
+  connectionIdHigh: number
+  connectionIdLow: number
 }
 
 const writeUint32 = (out: Uint8Array, at: number, value: number): void => {
@@ -30,23 +30,23 @@ const writeUint32 = (out: Uint8Array, at: number, value: number): void => {
 export function writeAnnounce(
   out: Uint8Array,
   at: number,
-  model: Model,
+  model: PeerPopulation,
   sourceLayout: SourceLayout,
   announce: Announce,
 ): void {
-  const { torrent, rank } = announce
-  writeUint32(out, at, announce.idHigh)
-  writeUint32(out, at + 4, announce.idLow)
+  const { torrentIndex, peerIndexInTorrent } = announce
+  writeUint32(out, at, announce.connectionIdHigh)
+  writeUint32(out, at + 4, announce.connectionIdLow)
   writeUint32(out, at + 8, ANNOUNCE)
-  writeUint32(out, at + 12, announce.transaction)
-  const { hashes } = model
-  for (let i = 0, from = torrent * 20; i < 20; i++) out[at + 16 + i] = hashes[from + i]!
-  const word = peerWord(torrent, rank)
+  writeUint32(out, at + 12, announce.transactionId)
+  const { infoHashes } = model
+  for (let i = 0, from = torrentIndex * 20; i < 20; i++) out[at + 16 + i] = infoHashes[from + i]!
+  const word = peerWord(torrentIndex, peerIndexInTorrent)
   for (let i = 0; i < 8; i++) out[at + 36 + i] = PEER_ID_PREFIX[i]!
-  writeUint32(out, at + 44, rank)
-  writeUint32(out, at + 48, torrent)
+  writeUint32(out, at + 44, peerIndexInTorrent)
+  writeUint32(out, at + 48, torrentIndex)
   writeUint32(out, at + 52, word)
-  const left = isSeeder(model.shape, torrent, rank) ? 0 : LEECHER_LEFT_BYTES
+  const left = isSeeder(model.shape, torrentIndex, peerIndexInTorrent) ? 0 : LEECHER_LEFT_BYTES
   writeUint32(out, at + 56, 0)
   writeUint32(out, at + 60, 0)
   writeUint32(out, at + 64, 0)
@@ -57,7 +57,7 @@ export function writeAnnounce(
   writeUint32(out, at + 84, 0)
   writeUint32(out, at + 88, word ^ 0x2545f491)
   writeUint32(out, at + 92, announce.numWant)
-  const port = portOf(sourceLayout, torrent, rank)
+  const port = portOf(sourceLayout, torrentIndex, peerIndexInTorrent)
   out[at + 96] = port >>> 8
   out[at + 97] = port
 }
@@ -88,9 +88,9 @@ export function writeScrapeHash(
   out: Uint8Array,
   at: number,
   index: number,
-  model: Model,
+  model: PeerPopulation,
   torrent: number,
 ): void {
   const from = torrent * 20
-  for (let i = 0; i < 20; i++) out[at + 16 + 20 * index + i] = model.hashes[from + i]!
+  for (let i = 0; i < 20; i++) out[at + 16 + 20 * index + i] = model.infoHashes[from + i]!
 }

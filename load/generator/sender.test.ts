@@ -16,17 +16,17 @@ test('a preload that lasts more than a minute sends exactly one new connect requ
   t.after(() => silent.close())
   await once(silent, 'listening')
   const discard = { ...silent.address(), family: 4 } as const
-  const { io, sourceLayout } = await openSources(discard, [discard.address], {
+  const { sockets, sourceLayout } = await openSources(discard, [discard.address], {
     engine: 'auto',
     maxResponseBytes: 64,
   })
-  t.after(() => io.close())
+  t.after(() => sockets.close())
   const model = buildModel({ torrents: 1, peers: 10, skew: 1, seeders: 0, seed: 1 })
-  const sender = new RequestSender(io, new ExpectedSwarms(model, false), sourceLayout, 1)
+  const sender = new RequestSender(sockets, new ExpectedSwarms(model, false), sourceLayout, 1)
   sender.storeConnectionId(0, 1, 2, 0)
   const connects = [59_000, 61_000, 61_001].map((nowMs) => {
     sender.sendPreload(0, 2, nowMs)
-    return sender.inFlight.kind.filter((kind) => kind === KIND_CONNECT).length
+    return sender.inFlight.requestKindBySlot.filter((kind) => kind === KIND_CONNECT).length
   })
   assert.deepEqual(connects, [0, 1, 1])
 })

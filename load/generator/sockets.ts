@@ -5,41 +5,41 @@ export type SocketOptions = {
   /** IP address and port of the tracker. */
   readonly target: { readonly address: string; readonly port: number; readonly family: 4 | 6 }
   /** Bind addresses, with one socket per entry. */
-  readonly sources: readonly string[]
+  readonly sourceAddresses: readonly string[]
   /** Maximum response size. Longer responses are truncated. */
   readonly maxResponseBytes: number
 }
 
 export type LoadSockets = {
   readonly engine: 'mmsg' | 'dgram'
-  readonly count: number
+  readonly socketCount: number
   /** Send buffer for up to `maxSegments` requests of equal size, stored back to back. */
-  readonly segments: Uint8Array
+  readonly segmentSendBuffer: Uint8Array
   readonly maxSegments: number
   /** Sends the first `count` segments of `size` bytes from socket `k`. Returns the number sent. */
   sendSegments(k: number, count: number, size: number): number
   /** Send buffer for up to `maxSlots` requests of any size, stored `slotBytes` apart. */
-  readonly slots: Uint8Array
+  readonly slotSendBuffer: Uint8Array
   readonly slotBytes: number
   readonly maxSlots: number
   sendSlots(k: number, count: number, lengths: Int32Array): number
   /**
    * Receives the datagrams available on socket `k` and returns their number, which is 0 or less if there are
-   * none. Datagram i is in `inBytes` at i * `inStride`, truncated to that size. `inLengths[i]` is its full
-   * length.
+   * none. Datagram i is in `receiveBuffer` at i * `receiveSlotBytes`, truncated to that size.
+   * `receivedLengths[i]` is its full length.
    */
   receive(k: number): number
-  readonly inBytes: Uint8Array
-  readonly inStride: number
-  readonly inLengths: Int32Array
+  readonly receiveBuffer: Uint8Array
+  readonly receiveSlotBytes: number
+  readonly receivedLengths: Int32Array
   /** Returns the number of sends that the kernel rejected. */
   sendFailures(): number
   /** Blocks for up to `milliseconds` until a socket is readable. A busy-polling caller does not need it. */
-  wait(milliseconds: number): void
+  waitUntilReadable(milliseconds: number): void
   /** Returns true if the last wait found socket `k` readable. */
   isReadable(k: number): boolean
   /** Calls `done` in a later event loop iteration, once a socket is readable or after `milliseconds`. */
-  ready(milliseconds: number, done: () => void): void
+  onceReadable(milliseconds: number, done: () => void): void
   close(): void
 }
 

@@ -77,15 +77,21 @@ export async function openSources(
   target: Target,
   sources: readonly string[],
   options: { engine: 'auto' | 'mmsg' | 'dgram'; maxResponseBytes: number },
-): Promise<{ io: LoadSockets; sourceLayout: SourceLayout; raw: Uint8Array[] }> {
+): Promise<{ sockets: LoadSockets; sourceLayout: SourceLayout; sourceAddressBytes: Uint8Array[] }> {
   const distinct = [...new Set(sources)]
   const perAddress = Math.floor(sources.length / distinct.length)
   const all = distinct.flatMap((source) => Array.from({ length: perAddress }, () => source))
-  const settings = { target, sources: all, maxResponseBytes: options.maxResponseBytes }
+  const settings = { target, sourceAddresses: all, maxResponseBytes: options.maxResponseBytes }
   const fast = options.engine === 'dgram' ? undefined : openMmsg(settings)
   if (fast === undefined && options.engine === 'mmsg')
     throw new TargetError('batched system calls need Linux and the koffi package; omit --engine')
-  const io = fast ?? (await openDgram(settings))
-  const raw = distinct.map((source) => parseIPv4(source) ?? parseIPv6(source) ?? new Uint8Array(4))
-  return { io, sourceLayout: { addresses: distinct.length, sockets: all.length }, raw }
+  const sockets = fast ?? (await openDgram(settings))
+  const sourceAddressBytes = distinct.map(
+    (source) => parseIPv4(source) ?? parseIPv6(source) ?? new Uint8Array(4),
+  )
+  return {
+    sockets,
+    sourceLayout: { addressCount: distinct.length, socketCount: all.length },
+    sourceAddressBytes,
+  }
 }

@@ -1,7 +1,7 @@
 // Verifies tracker responses against the model: their length, their swarm counts and each returned peer.
 // Violations are counted by kind instead of thrown.
 
-import { isSeeder, type Model, rankOf, type SourceLayout, swarmSizeOf } from './model.ts'
+import { isSeeder, type PeerPopulation, rankOf, type SourceLayout, swarmSizeOf } from './model.ts'
 
 /** The kinds of violation that fail a tracker. The kinds in `WARNING_KINDS` are only reported. */
 export const FAULT_KINDS = [
@@ -34,31 +34,31 @@ export const countFaults = (tally: ViolationTally): number =>
  * may be returned as soon as its announce has been sent.
  */
 export class ExpectedSwarms {
-  readonly model: Model
+  readonly model: PeerPopulation
   /** Number of peers announced so far, per torrent. */
   readonly sentPeers: Uint32Array
   readonly sentSeeders: Uint32Array
   /** Number of acknowledged peers per torrent. Responses to later requests must count at least this many. */
   readonly acknowledgedPeers: Uint32Array
   readonly acknowledgedSeeders: Uint32Array
-  largest = 0
+  largestSwarmSize = 0
 
-  /** `loaded` is true if the tracker already has the population. */
-  constructor(model: Model, loaded: boolean) {
+  /** `isPreloaded` is true if the tracker already has the population. */
+  constructor(model: PeerPopulation, isPreloaded: boolean) {
     this.model = model
     const torrents = model.shape.torrents
     this.sentPeers = new Uint32Array(torrents)
     this.sentSeeders = new Uint32Array(torrents)
     this.acknowledgedPeers = new Uint32Array(torrents)
     this.acknowledgedSeeders = new Uint32Array(torrents)
-    if (loaded) this.assumeLoaded()
+    if (isPreloaded) this.markPopulationPreloaded()
   }
 
-  assumeLoaded(): void {
+  markPopulationPreloaded(): void {
     for (let t = 0; t < this.sentPeers.length; t++) {
       this.sentPeers[t] = this.acknowledgedPeers[t] = swarmSizeOf(this.model, t)
       this.sentSeeders[t] = this.acknowledgedSeeders[t] = this.model.seeders[t]!
-      this.largest = Math.max(this.largest, this.sentPeers[t]!)
+      this.largestSwarmSize = Math.max(this.largestSwarmSize, this.sentPeers[t]!)
     }
   }
 
@@ -66,7 +66,7 @@ export class ExpectedSwarms {
   allocatePeer(torrent: number): number {
     const rank = this.sentPeers[torrent]!
     this.sentPeers[torrent] = rank + 1
-    if (rank >= this.largest) this.largest = rank + 1
+    if (rank >= this.largestSwarmSize) this.largestSwarmSize = rank + 1
     if (isSeeder(this.model.shape, torrent, rank)) this.sentSeeders[torrent]!++
     return rank
   }
@@ -79,9 +79,12 @@ export class ExpectedSwarms {
 
 export class Verifier {
   readonly tally = newTally()
-  readonly swarms: ExpectedSwarms
-  /** True during the preload, when any part of the population may be present and only upper bounds apply. */
-  loading = false
+  readonly expectedSwarms: ExpectedSwarms
+  /**
+   * True while the initial peers are being announced, when any part of the population may be present and only
+   * upper bounds apply.
+   */
+  isPreloading = false
   /** Size of one peer in a response, in bytes. */
   readonly peerBytes: number
   private readonly sourceLayout: SourceLayout
@@ -91,32 +94,39 @@ export class Verifier {
   private seenStamps = new Uint32Array(0)
   private responseStamp = 0
 
-  /** `raw` holds the source addresses, 4 or 16 bytes each, by address index. */
-  constructor(swarms: ExpectedSwarms, sourceLayout: SourceLayout, family: 4 | 6, raw: readonly Uint8Array[]) {
-    this.swarms = swarms
+  /** `sourceAddressBytes` holds the source addresses, 4 or 16 bytes each, by address index. */
+  constructor(
+    swarms: ExpectedSwarms,
+    sourceLayout: SourceLayout,
+    family: 4 | 6,
+    sourceAddressBytes: readonly Uint8Array[],
+  ) {
+    this.expectedSwarms = swarms
     this.sourceLayout = sourceLayout
     this.peerBytes = family === 4 ? 6 : 18
-    const words = raw.map((bytes) => new DataView(bytes.buffer, bytes.byteOffset).getInt32(bytes.length - 4))
+    const words = sourceAddressBytes.map((bytes) =>
+      new DataView(bytes.buffer, bytes.byteOffset).getInt32(bytes.length - 4),
+    )
     this.indexByAddress = new Map(words.map((word, i) => [word, i]))
     this.firstAddressWord = words[0] ?? 0
     this.hasConsecutiveAddresses = words.every((word, i) => word === this.firstAddressWord + i)
   }
 
   /**
-   * Verifies the announce response of `length` bytes at `at`, and returns its number of peers. `low` and
-   * `lowSeeders` are the acknowledged counts at the time the request was sent.
+   * Verifies the announce response of `length` bytes at `at`, and returns its number of peers. `minPeers` and
+   * `minSeeders` are the acknowledged counts at the time the request was sent.
    */
-  announce(
+  verifyAnnounce(
     bytes: Uint8Array,
     at: number,
     length: number,
     torrent: number,
     rank: number,
-    want: number,
-    low: number,
-    lowSeeders: number,
+    numWant: number,
+    minPeers: number,
+    minSeeders: number,
   ): number {
-    const { tally, swarms, sourceLayout } = this
+    const { tally, expectedSwarms, sourceLayout } = this
     const step = this.peerBytes
     const peers = Math.floor((length - 20) / step)
     if (length < 20 || 20 + peers * step !== length) {
@@ -124,12 +134,16 @@ export class Verifier {
       return 0
     }
     // A tracker may or may not count the requester, so lower the bounds by one.
-    this.verifyCounts(read32(bytes, at + 16), read32(bytes, at + 12), torrent, low - 1, lowSeeders - 1)
-    if (want > 0 && peers > want) tally.moreThanRequested++
-    if (!this.loading && want > 0 && peers < Math.min(want, low - 1)) tally.fewerThanAvailable++
-    if (this.seenStamps.length < swarms.largest) this.seenStamps = new Uint32Array(swarms.largest * 2)
+    this.verifyCounts(read32(bytes, at + 16), read32(bytes, at + 12), torrent, minPeers - 1, minSeeders - 1)
+    if (numWant > 0 && peers > numWant) tally.moreThanRequested++
+    if (!this.isPreloading && numWant > 0 && peers < Math.min(numWant, minPeers - 1))
+      tally.fewerThanAvailable++
+    if (this.seenStamps.length < expectedSwarms.largestSwarmSize)
+      this.seenStamps = new Uint32Array(expectedSwarms.largestSwarmSize * 2)
     const stamp = (this.responseStamp = (this.responseStamp + 1) >>> 0)
-    const size = this.loading ? swarmSizeOf(swarms.model, torrent) : swarms.sentPeers[torrent]!
+    const size = this.isPreloading
+      ? swarmSizeOf(expectedSwarms.model, torrent)
+      : expectedSwarms.sentPeers[torrent]!
     for (let i = 0, p = at + 20; i < peers; i++, p += step) {
       const q = p + step - 6
       const address = this.addressIndex(read32(bytes, q))
@@ -147,7 +161,7 @@ export class Verifier {
   verifyScrape(bytes: Uint8Array, at: number, torrent: number): void {
     const { tally } = this
     const before = tally.wrongCounts
-    const { model } = this.swarms
+    const { model } = this.expectedSwarms
     this.verifyCounts(
       read32(bytes, at),
       read32(bytes, at + 8),
@@ -173,25 +187,29 @@ export class Verifier {
     seeders: number,
     leechers: number,
     torrent: number,
-    low: number,
-    lowSeeders: number,
+    minPeers: number,
+    minSeeders: number,
   ): void {
-    const { swarms, tally, loading } = this
-    const sent = loading ? swarmSizeOf(swarms.model, torrent) : swarms.sentPeers[torrent]!
-    const sentSeeders = loading ? swarms.model.seeders[torrent]! : swarms.sentSeeders[torrent]!
+    const { expectedSwarms, tally, isPreloading } = this
+    const sent = isPreloading
+      ? swarmSizeOf(expectedSwarms.model, torrent)
+      : expectedSwarms.sentPeers[torrent]!
+    const sentSeeders = isPreloading
+      ? expectedSwarms.model.seeders[torrent]!
+      : expectedSwarms.sentSeeders[torrent]!
     const all = (seeders >>> 0) + (leechers >>> 0)
     const over = all > sent || seeders >>> 0 > sentSeeders
     // A tracker that distinguishes the peers of one address by a 32-bit hash merges a few of them. Allow for
     // these collisions, which matter only at benchmark sizes.
-    const collisions = Math.floor((low * low) / 2 ** 32)
-    const under = !loading && (all < low - collisions || seeders >>> 0 < lowSeeders - collisions)
+    const collisions = Math.floor((minPeers * minPeers) / 2 ** 32)
+    const under = !isPreloading && (all < minPeers - collisions || seeders >>> 0 < minSeeders - collisions)
     if (over || under) tally.wrongCounts++
   }
 
   private addressIndex(word: number): number {
     if (this.hasConsecutiveAddresses) {
       const index = word - this.firstAddressWord
-      return index >= 0 && index < this.sourceLayout.addresses ? index : -1
+      return index >= 0 && index < this.sourceLayout.addressCount ? index : -1
     }
     return this.indexByAddress.get(word) ?? -1
   }

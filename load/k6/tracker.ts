@@ -34,7 +34,8 @@ const MAX_BRIDGE_ATTEMPTS = 10
 /** Number of peers per batch in `fill`. */
 const JOINS_PER_FILL_BATCH = 1000
 /**
- * Each batch of joins is spread over this time. Sent at once, they would count as a flood and not be stored.
+ * Each batch of new peers is spread over this time. Sent at once, they would count as a flood and not be
+ * stored.
  */
 const FILL_BATCH_SPREAD_MS = 50
 /** HTTP timeout. It exceeds the bridge's own limit, so that the bridge decides what is lost. */
@@ -79,7 +80,7 @@ export class Tracker extends RequestBatcher {
     if (status !== 'answered') execution.test.abort(`${this.url} does not respond`)
   }
 
-  /** Joins the initial peers, then calls `begin`. */
+  /** Announces the initial peers, then calls `begin`. */
   async fill(peers: number, mix: Mix): Promise<void> {
     for (let firstPeer = 0; firstPeer < peers; firstPeer += JOINS_PER_FILL_BATCH)
       await this.many(Math.min(JOINS_PER_FILL_BATCH, peers - firstPeer), {

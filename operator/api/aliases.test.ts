@@ -22,7 +22,7 @@ test('spec.tickets sets the passkey mode unless spec.passkeys is set', () => {
   assert.equal(withDefaults({}, '').passkeys, undefined)
 })
 
-test('a deprecated field causes one warning per generation, and one after an operator upgrade', () => {
+test('a deprecated spec field causes one warning event per spec change, and one after an operator upgrade', () => {
   const spec = { tickets: 'required' } as const
   const first = reconcile(spec, null)
   assert.match(first.warnings.join(), /^spec.tickets is deprecated.*use spec.passkeys$/)
@@ -32,7 +32,7 @@ test('a deprecated field causes one warning per generation, and one after an ope
   assert.deepEqual(reconcile({ passkeys: 'required' }, null).warnings, [])
 })
 
-test('a cluster that an older operator reported as formed stays ready with a missing replica', () => {
+test('a Ready condition written by an older operator stays True while one replica is missing', () => {
   const { status } = reconcile({}, null)
   const ready = (from: TrackerClusterStatus) => from.conditions!.find((c) => c.type === 'Ready')!
   const after = (reason: string) =>

@@ -75,7 +75,7 @@ export class ApiError extends Error {
   }
 }
 
-export interface Api {
+export interface KubernetesApi {
   /**
    * Returns the cached objects that have all the given labels. The cache may be stale. A null `namespace`
    * means all watched namespaces.
@@ -125,7 +125,7 @@ export interface Api {
   /** Evicts a pod. Fails with 429 if a disruption budget forbids it. */
   evict(namespace: string, pod: string, uid: string): Promise<void>
   /** Records an Event. Never rejects. */
-  event(note: EventRecord): Promise<void>
+  recordEvent(note: EventRecord): Promise<void>
 }
 
 /** Outcome of a membership request to a replica. `message` comes from the replica. */
@@ -146,20 +146,20 @@ export type MemberAddress = {
   readonly ip: string
   readonly namespace: string
   /** Cluster name, used to look up the network keys. */
-  readonly cluster: string
+  readonly clusterName: string
   /** True if the pod has a certificate and must be contacted over TLS. */
-  readonly tls: boolean
+  readonly usesTls: boolean
 }
 
-export interface Members {
+export interface ReplicaControlApi {
   /** Returns the replica's status. Rejects if it does not respond. */
   status(at: MemberAddress): Promise<MemberReport>
   /** Returns why the pod's multicast sidecar is not listening, or '' if it is listening. Never rejects. */
-  sidecar(at: MemberAddress): Promise<string>
+  fetchSidecarError(at: MemberAddress): Promise<string>
   promote(at: MemberAddress, members: readonly string[]): Promise<MemberResponse>
   demote(at: MemberAddress, members: readonly string[]): Promise<MemberResponse>
   remove(at: MemberAddress, member: string): Promise<MemberResponse>
-  transfer(at: MemberAddress, to: string): Promise<MemberResponse>
+  transferLeadership(at: MemberAddress, to: string): Promise<MemberResponse>
   /** Makes the replica fail readiness while it keeps serving. `undo` reverses this. */
   drain(at: MemberAddress, undo: boolean): Promise<MemberResponse>
 }

@@ -312,7 +312,7 @@ const REPLICA_TLS = v.object({
   ),
 })
 
-/** More voters add commit latency. Seven tolerate three failures. */
+/** An odd number of Raft voters, at most 7 because each voter adds commit latency. */
 const VOTER_COUNT = withRules(
   v.pipe(
     integerInRange(1, 7),

@@ -4,7 +4,7 @@
 import { upgradeSpec } from './aliases.ts'
 import { CLUSTER_SPEC } from './cluster-spec.ts'
 import { applyDefaults, type Resolved } from './schema.ts'
-import type { Decisions } from './steps.ts'
+import type { OwnedObjectDecisions } from './steps.ts'
 import type { TlsMode, TrackerCluster, TrackerClusterSpec } from './types.ts'
 
 /** A spec with the defaults of its schema, and with those that depend on other values. */
@@ -45,7 +45,7 @@ const tlsMode = ({ mode, secretName }: NonNullable<TrackerClusterSpec['replicaTl
  */
 export const effectiveSpec = (
   requested: ResolvedSpec,
-  { multicast, xdp, tls, replicaTls, replicaSecret }: Decisions,
+  { multicast, xdp, tls, replicaTls, replicaSecret }: OwnedObjectDecisions,
 ): ResolvedSpec => {
   const s = {
     ...requested,

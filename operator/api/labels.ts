@@ -25,8 +25,8 @@ export const RECOVER_CONFIRMATION = 'I accept losing what only the lost replicas
 export const FINALIZER = 'skep.dev/cluster'
 
 /**
- * Holds the cluster's name. Apart from its custom resources, the operator caches only objects with this
- * label.
+ * Label that holds the name of the TrackerCluster that an object belongs to. Apart from its custom resources,
+ * the operator caches only objects with this label.
  */
 export const CLUSTER_LABEL = 'skep.dev/cluster'
 /** The component that an object belongs to. See `ClusterPart` for the values. */
@@ -41,10 +41,11 @@ export const ORDINAL_LABEL = 'skep.dev/ordinal'
 /** The pod's name, set by the StatefulSet controller. */
 export const POD_LABEL = 'statefulset.kubernetes.io/pod-name'
 /**
- * Hash of the last applied desired object. It is the only way to detect a field that is no longer desired.
+ * Annotation with a hash of the object as the operator last applied it. A different hash reveals that a field
+ * was removed from the desired object.
  */
 export const HASH_ANNOTATION = 'skep.dev/desired'
-/** Replica count when the cluster is not hibernated. */
+/** StatefulSet annotation with the replica count to restore after hibernation, which scales it to zero. */
 export const SIZE_ANNOTATION = 'skep.dev/size'
 /** Hash of the options that a replica reads at startup. */
 export const CONFIG_ANNOTATION = 'skep.dev/config'

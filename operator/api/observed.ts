@@ -4,22 +4,22 @@
 
 import type { TlsMode, TrackerCluster } from './types.ts'
 
-export type Observed = {
+export type ObservedCluster = {
   readonly resource: TrackerCluster
   /** Describes a cache that is out of date, or null if all are current. The planner waits while it is set. */
-  readonly stale: string | null
+  readonly staleCacheReason: string | null
   /**
    * Error message of the last attempted step, from the API server or a replica. Empty if the step succeeded.
    */
-  readonly failure: string
+  readonly lastStepError: string
   /**
    * Owned objects that are missing or differ from those that resources/ builds from the resource and the
    * planner's decisions (plan/decisions.ts).
    */
-  readonly drift: readonly Drift[]
+  readonly drift: readonly DriftedObject[]
   /** The current ConfigMap, or null if it does not exist. */
-  readonly config: ObservedConfig | null
-  readonly key: ObservedKey | null
+  readonly config: ObservedBootstrapConfig | null
+  readonly key: ObservedNetworkKey | null
   /** One entry for each certificate that the spec requires. */
   readonly certificates: readonly ObservedCertificate[]
   readonly statefulSet: ObservedStatefulSet | null
@@ -28,13 +28,13 @@ export type Observed = {
   /** Null if multicast is not enabled in the spec. */
   readonly multicast: ObservedMulticast | null
   readonly services: readonly ObservedService[]
-  /** Per-replica Services. */
+  /** The Services that give each replica its own address (spec.services.perReplica). */
   readonly replicaServices: readonly ObservedReplicaService[]
   readonly jobs: readonly ObservedJob[]
   /** One entry for each pod whose status was requested. */
   readonly members: readonly ObservedMember[]
   /** Number of ready endpoints of the UDP Service. */
-  readonly endpointsReady: number
+  readonly readyEndpointCount: number
   /** The operator's version, which is the default image tag. */
   readonly version: string
 }
@@ -46,7 +46,8 @@ export type ObjectKind =
   | 'Service'
   | 'PodDisruptionBudget'
   | 'StatefulSet'
-export type Drift = { readonly kind: ObjectKind; readonly name: string; readonly absent: boolean }
+/** An owned Kubernetes object that is missing (`absent`) or differs from its desired state. */
+export type DriftedObject = { readonly kind: ObjectKind; readonly name: string; readonly absent: boolean }
 
 /**
  * Bootstrap mode for pods without data. With `create`, pod 0 may form a new cluster. With `join`, pods may
@@ -54,17 +55,17 @@ export type Drift = { readonly kind: ObjectKind; readonly name: string; readonly
  */
 export type BootstrapMode = 'create' | 'join'
 
-export type ObservedConfig = {
+export type ObservedBootstrapConfig = {
   readonly bootstrap: BootstrapMode
   /** Also stored in the ConfigMap so that it survives the loss of the status. */
   readonly clusterID: string | null
 }
 
-export type ObservedKey = {
+export type ObservedNetworkKey = {
   readonly secretName: string
   /** True if the operator generated the key. Only such keys are rotated. */
   readonly generated: boolean
-  /** Names (hashes) of the keys, active key first. Empty if there is no usable key. */
+  /** IDs (hashes) of the network keys, active key first. Empty if there is no usable key. */
   readonly names: readonly string[]
   /**
    * The Secret's skep.dev/rotation annotation: the skep.dev/rotate-key value that last changed it, or '' if
@@ -121,8 +122,8 @@ export type ObservedPod = {
   /** When `ready` last changed, in milliseconds since the epoch, or null if unknown. */
   readonly readySinceMs: number | null
   readonly deleting: boolean
-  /** Milliseconds since the epoch. */
-  readonly createdMs: number
+  /** Creation time of the pod, in milliseconds since the epoch. */
+  readonly createdAtMs: number
   /** Node name, or '' until the pod is scheduled. */
   readonly node: string
   readonly hostIP?: string
@@ -130,7 +131,7 @@ export type ObservedPod = {
    * Kubernetes' reason why the container is not running, such as CrashLoopBackOff, ImagePullBackOff or
    * Unschedulable. Empty if it is running.
    */
-  readonly waiting: string
+  readonly waitingReason: string
   readonly waitingMessage?: string
   /** Exit code of the container's last termination, or null if it never terminated. */
   readonly exitCode: number | null
@@ -143,7 +144,7 @@ export type ObservedClaim = {
   readonly phase: 'Pending' | 'Bound' | 'Lost'
   readonly deleting: boolean
   /** Requested size in bytes, or 0 if unknown. */
-  readonly bytes: number
+  readonly requestedBytes: number
 }
 
 export type ObservedService = {
@@ -153,10 +154,10 @@ export type ObservedService = {
   readonly externalTrafficPolicy: string
   readonly nodePort: number | null
   /** Load balancer ingress addresses. */
-  readonly addresses: readonly string[]
+  readonly loadBalancerAddresses: readonly string[]
 }
 
-/** A per-replica Service. */
+/** A Service that gives one replica its own address (spec.services.perReplica). */
 export type ObservedReplicaService = {
   readonly name: string
   readonly uid: string
@@ -171,13 +172,13 @@ export type ObservedMulticast = {
    * Number of nodes that can run a replica, given cordons, taints, the node selector and the host ports used
    * by other clusters. Null if nodes cannot be read, there are too many to list, or the count is not needed.
    */
-  readonly nodes: number | null
+  readonly eligibleNodeCount: number | null
   /** Other clusters, as `namespace/name`, whose replicas occupy the ports on otherwise eligible nodes. */
-  readonly portUsers: readonly string[]
+  readonly clustersUsingHostPorts: readonly string[]
   /** An older cluster that uses the same multicast group, as `namespace/name`, or '' if none is visible. */
   readonly conflictingCluster: string
   /** Pod Security level that the namespace enforces. Empty if there is none or it cannot be read. */
-  readonly podSecurity: string
+  readonly podSecurityLevel: string
   /** One entry for each running pod that has a sidecar. */
   readonly sidecars: readonly ObservedSidecar[]
 }
@@ -223,8 +224,8 @@ export type MemberReport = {
    */
   readonly bootstrapPendingReason: string
   readonly draining: boolean
-  /** Names of the network keys that the replica accepts, active key first. */
-  readonly networkKeys: readonly string[]
+  /** IDs (hashes) of the network keys that the replica accepts, active key first. */
+  readonly networkKeyIds: readonly string[]
   readonly clusterID: string
   readonly memberID: string
   readonly isLeader: boolean
@@ -239,18 +240,18 @@ export type MemberReport = {
    * What the replicas' own membership controller is waiting for, such as a replacement catching up. Empty if
    * nothing is pending.
    */
-  readonly pendingReason: string
+  readonly membershipPendingReason: string
   /** Why the replica was removed from the cluster, or '' if it is a member. */
-  readonly removed: string
+  readonly removalReason: string
   readonly members: readonly RaftMember[]
   readonly announcesPerSecond: number
   /** Number of announces since the replica started. */
-  readonly announces: number
-  readonly privateAnnounces: number
-  readonly torrents: number
-  readonly peers: number
+  readonly announceCount: number
+  readonly privateAnnounceCount: number
+  readonly torrentCount: number
+  readonly peerCount: number
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */
-  readonly tableUsage: number
+  readonly swarmTableUsage: number
   readonly diskFull: boolean
   /** Why AF_XDP is inactive. Empty if it is active, and null if the replica does not report on it. */
   readonly xdpError: string | null
@@ -260,23 +261,23 @@ export type MemberReport = {
 /** State of a certificate that a replica has loaded. */
 export type CertificateReport = {
   readonly purpose: CertificatePurpose
-  /** Milliseconds since the epoch. */
-  readonly expiresMs: number
+  /** Expiry time of the certificate, in milliseconds since the epoch. */
+  readonly expiresAtMs: number
   /** Why the current certificate files could not be loaded, or '' if they are in use. */
   readonly error: string
 }
 
-/** A Raft member as seen by one replica. Only the leader knows `lag` and `lastContactMsAgo`. */
+/** A Raft member as seen by one replica. Only the leader knows `lagEntries` and `lastContactMsAgo`. */
 export type RaftMember = {
   readonly id: string
   readonly name: string
   readonly voter: boolean
   /** Number of log entries that the member is behind, or null if unknown. */
-  readonly lag: number | null
+  readonly lagEntries: number | null
   /** Time since the last contact. Null if there was none under this leader, and 0 for the leader itself. */
   readonly lastContactMsAgo: number | null
   /** ID of the lost voter that this member replaces, or '0' if it replaces none. */
-  readonly replaces: string
+  readonly replacedMemberID: string
   readonly diskFailing: boolean
   readonly draining: boolean
 }

@@ -106,7 +106,7 @@ export const byteQuantity = (message: (value: string) => string, isValid?: (valu
 
 export const STRING = v.string()
 export const BOOLEAN = v.boolean()
-/** An integer in a status. */
+/** Schema of a 64-bit integer field in a resource status. */
 export const INT64 = v.pipe(v.number(), v.integer(), v.metadata({ format: 'int64' }))
 export const STRING_MAP = v.record(STRING, STRING)
 /** The name of an entry in a Secret or ConfigMap. */

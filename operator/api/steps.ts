@@ -6,7 +6,7 @@ import type { BootstrapMode, JobPurpose, ObjectKind } from './observed.ts'
 import type { Condition, TlsMode, TrackerClusterStatus } from './types.ts'
 
 /** The planner's decisions about owned objects. resources/ builds the objects from these and the resource. */
-export type Decisions = {
+export type OwnedObjectDecisions = {
   readonly bootstrap: BootstrapMode
   readonly clusterID: string | null
   /** The StatefulSet's current replica count. An `apply` step never resizes. */
@@ -22,9 +22,9 @@ export type Decisions = {
   readonly multicast: boolean
   /** True if replicas use AF_XDP, because it is requested and the image supports it. */
   readonly xdp: boolean
-  /** The requested mode, once a certificate exists. */
+  /** TLS mode for client connections: the one in the spec, or `off` until a certificate exists. */
   readonly tls: TlsMode
-  /** Moves one step at a time toward the requested mode. */
+  /** TLS mode between replicas. A change between `off` and `required` first passes through `optional`. */
   readonly replicaTls: TlsMode
   /** Name of the replica TLS Secret, or '' if there is none. */
   readonly replicaSecret: string
@@ -40,7 +40,7 @@ export type Step =
   | {
       readonly kind: 'apply'
       readonly objects: readonly { readonly kind: ObjectKind; readonly name: string }[]
-      readonly decisions: Decisions
+      readonly decisions: OwnedObjectDecisions
     }
   /** Only writes the status, which records the ID of the newly bootstrapped cluster. */
   | { readonly kind: 'record-bootstrap'; readonly clusterID: string }
@@ -52,9 +52,15 @@ export type Step =
    */
   | {
       readonly kind: 'set-size'
+      /** The StatefulSet's current replica count, which is a precondition. */
       readonly from: number
+      /** The StatefulSet's new replica count. */
       readonly to: number
-      readonly decisions: Decisions
+      readonly decisions: OwnedObjectDecisions
+      /**
+       * The reason for the resize. `wake` ends hibernation, and `surge` adds the extra pod of a rolling
+       * update.
+       */
       readonly why: 'grow' | 'shrink' | 'hibernate' | 'wake' | 'delete' | 'recover' | 'surge'
     }
   | {
@@ -63,6 +69,7 @@ export type Step =
       readonly uid: string
       /** Delete without a grace period, because the pod's node is gone. */
       readonly force: boolean
+      /** The reason for deleting the pod. */
       readonly why: 'rollout' | 'cannot start' | 'recover'
     }
   /**
@@ -98,8 +105,8 @@ export type Step =
     }
   | { readonly kind: 'transfer'; readonly at: string; readonly to: string; readonly name: string }
   /**
-   * Sent to the replica itself. It fails readiness, which removes it from the Services, but keeps serving.
-   * `undo` reverses this.
+   * Drains the replica in pod `at`. The replica then fails its readiness probe, which removes it from the
+   * Services, but keeps serving. `undo` reverses this.
    */
   | { readonly kind: 'drain'; readonly at: string; readonly undo: boolean }
   /**
@@ -110,8 +117,9 @@ export type Step =
       readonly kind: 'rotate-key'
       readonly phase: 'add' | 'swap' | 'drop'
       readonly secretName: string
+      /** Value of the skep.dev/rotate-key annotation that requested this rotation. */
       readonly rotation: string
-      /** Names of the keys that the Secret must currently hold. */
+      /** IDs (hashes) of the network keys that the Secret must currently hold. */
       readonly from: readonly string[]
     }
   /**

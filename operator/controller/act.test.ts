@@ -25,13 +25,13 @@ const applyAll = (w: TestContext): Promise<void> =>
     decisions: decide(seen),
   }))
 const lines = (w: TestContext): readonly string[] =>
-  keysOf(w.server.get('Secret', 'ns', 'demo-network-key')!, 'network.key').lines
+  keysOf(w.server.get('Secret', 'ns', 'demo-network-key')!, 'network.key').keyLines
 
-test('apply creates all objects once, in order, and leaves no drift', async () => {
+test('the apply step creates each owned object once, in order, and afterwards none differs from the spec', async () => {
   const w = testContext()
   putCluster(w)
   await applyAll(w)
-  assert.deepEqual(w.done, [
+  assert.deepEqual(w.actionLog, [
     'apply ConfigMap demo-config',
     'apply Secret demo-network-key',
     'apply ServiceAccount demo-replica',
@@ -62,7 +62,7 @@ test('an existing network key is not regenerated when the cache misses its Secre
   assert.deepEqual(lines(w), [key])
 })
 
-test('key rotation adds, swaps and drops a key, and conflicts if the keys differ from those observed', async () => {
+test('key rotation adds a new key, activates it and drops the old one, and fails if the Secret changed meanwhile', async () => {
   const w = testContext()
   putCluster(w)
   await applyAll(w)
@@ -85,11 +85,11 @@ test('key rotation adds, swaps and drops a key, and conflicts if the keys differ
   assert.deepEqual(lines(w), [fresh])
 })
 
-test('resizing conflicts on a stale size, and updates the ConfigMap before it adds pods', async () => {
+test('resizing fails with a conflict if the replica count changed, and writes the ConfigMap before adding pods', async () => {
   const w = testContext()
   putCluster(w)
   await applyAll(w)
-  w.done.length = 0
+  w.actionLog.length = 0
   const size = (from: number, to: number): Promise<void> =>
     runStep(w, (seen) => ({
       kind: 'set-size',
@@ -99,13 +99,13 @@ test('resizing conflicts on a stale size, and updates the ConfigMap before it ad
       decisions: { ...decide(seen), replicas: to, size: to },
     }))
   await assert.rejects(size(2, 3), { code: 409 })
-  assert.deepEqual(w.done, [])
+  assert.deepEqual(w.actionLog, [])
   await size(1, 3)
-  assert.deepEqual(w.done, ['apply ConfigMap demo-config', 'apply StatefulSet demo'])
+  assert.deepEqual(w.actionLog, ['apply ConfigMap demo-config', 'apply StatefulSet demo'])
   assert.ok(w.server.get('ConfigMap', 'ns', 'demo-config')!.data?.['demo-2.json'] !== undefined)
-  w.done.length = 0
+  w.actionLog.length = 0
   await size(3, 2)
-  assert.deepEqual(w.done, ['apply StatefulSet demo', 'apply ConfigMap demo-config'])
+  assert.deepEqual(w.actionLog, ['apply StatefulSet demo', 'apply ConfigMap demo-config'])
 })
 
 test('a rollout evicts ready pods subject to the disruption budget, and deletes unready pods', async () => {
@@ -115,7 +115,7 @@ test('a rollout evicts ready pods subject to the disruption budget, and deletes 
   putPods(w, 2)
   const pod = w.server.get('Pod', 'ns', 'demo-0')!
   w.server.update(pod, { status: { ...pod.status, conditions: [{ type: 'Ready', status: 'True' }] } })
-  w.done.length = 0
+  w.actionLog.length = 0
   const remove = (name: string): Promise<void> =>
     runStep(w, (seen) => ({
       kind: 'delete-pod',
@@ -129,7 +129,7 @@ test('a rollout evicts ready pods subject to the disruption budget, and deletes 
   await remove('demo-1')
   w.evictionsBlocked = false
   await remove('demo-0')
-  assert.deepEqual(w.done, ['delete Pod demo-1', 'evict demo-0'])
+  assert.deepEqual(w.actionLog, ['delete Pod demo-1', 'evict demo-0'])
 })
 
 test('deleting a claim first deletes the finished Jobs whose pods would block it', async () => {
@@ -139,9 +139,9 @@ test('deleting a claim first deletes the finished Jobs whose pods would block it
   await runStep(w, () => ({ kind: 'run-job', purpose: 'restore', ordinal: 0 }))
   const job = w.server.get('Job', 'ns', 'demo-restore-0')!
   w.server.update(job, { status: { conditions: [{ type: 'Complete', status: 'True' }] } })
-  w.done.length = 0
+  w.actionLog.length = 0
   await runStep(w, (seen) => ({ kind: 'delete-claim', claim: 'data-demo-0', uid: seen.claims[0]!.uid }))
-  assert.deepEqual(w.done, ['delete Job demo-restore-0', 'delete PersistentVolumeClaim data-demo-0'])
+  assert.deepEqual(w.actionLog, ['delete Job demo-restore-0', 'delete PersistentVolumeClaim data-demo-0'])
 })
 
 test('objects owned by an earlier TrackerCluster of the same name are treated as absent', async () => {

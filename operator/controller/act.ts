@@ -15,8 +15,8 @@ import {
 import { withDefaults } from '../api/defaults.ts'
 import { FINALIZER, standardLabels } from '../api/labels.ts'
 import { claimName, configMapName, jobName } from '../api/names.ts'
-import type { Observed } from '../api/observed.ts'
-import type { Decisions, Step } from '../api/steps.ts'
+import type { ObservedCluster } from '../api/observed.ts'
+import type { OwnedObjectDecisions, Step } from '../api/steps.ts'
 import type { TrackerBackup, TrackerCluster } from '../api/types.ts'
 import { backupClaimName } from '../resources/backup.ts'
 import { buildJob, type RestoreSource } from '../resources/jobs.ts'
@@ -36,7 +36,7 @@ type StepOf<K extends Step['kind']> = Extract<Step, { kind: K }>
 /** Executes `step` and returns the resulting TrackerCluster. Rejects with `ApiError` or `StepFailed`. */
 export const executeStep = async (
   context: ReconcileContext,
-  observed: Observed,
+  observed: ObservedCluster,
   step: Step,
 ): Promise<TrackerCluster> => {
   const writer = createWriter(context, observed.resource)
@@ -82,10 +82,10 @@ export const executeStep = async (
       await runJob(writer, step)
       return observed.resource
     case 'delete-service':
-      await writer.remove('Service', step.service, step.uid)
+      await writer.deleteObject('Service', step.service, step.uid)
       return observed.resource
     case 'delete-job':
-      await writer.remove('Job', step.job)
+      await writer.deleteObject('Job', step.job)
       return observed.resource
   }
 }
@@ -98,59 +98,62 @@ type ClusterWriter = {
   readonly context: ReconcileContext
   readonly resource: TrackerCluster
   apply(object: KubeObject): Promise<KubeObject>
-  patch(metadata: Readonly<Record<string, unknown>>): Promise<TrackerCluster>
-  remove(kind: WatchedKind, name: string, uid?: string, force?: boolean): Promise<void>
+  patchClusterMetadata(metadata: Readonly<Record<string, unknown>>): Promise<TrackerCluster>
+  deleteObject(kind: WatchedKind, name: string, uid?: string, force?: boolean): Promise<void>
 }
 
 const createWriter = (context: ReconcileContext, resource: TrackerCluster): ClusterWriter => {
   const { api } = context
   const { name, namespace } = resource.metadata
-  const { written } = clusterStateOf(context, resource)
+  const { recentWrites } = clusterStateOf(context, resource)
   return {
     context,
     resource,
     async apply(object) {
       const done = await api.apply(object)
-      written.recordWrite({ ...done, kind: object.kind }, context.nowMs())
+      recentWrites.recordWrite({ ...done, kind: object.kind }, context.nowMs())
       return done
     },
-    async patch(metadata) {
+    async patchClusterMetadata(metadata) {
       const { resourceVersion } = resource.metadata
       const done = await api.patchMetadata('TrackerCluster', namespace, name, {
         ...metadata,
         resourceVersion,
       })
-      written.recordWrite({ ...done, kind: 'TrackerCluster' }, context.nowMs())
+      recentWrites.recordWrite({ ...done, kind: 'TrackerCluster' }, context.nowMs())
       return done as unknown as TrackerCluster
     },
-    async remove(kind, what, uid, force = false) {
+    async deleteObject(kind, what, uid, force = false) {
       await api.delete(kind, namespace, what, { force, ...(uid === undefined ? {} : { uid }) })
-      if (uid !== undefined) written.recordDelete(kind, namespace, what, uid, context.nowMs())
+      if (uid !== undefined) recentWrites.recordDelete(kind, namespace, what, uid, context.nowMs())
     },
   }
 }
 
-const setFinalizer = ({ resource, patch }: ClusterWriter, desired: boolean): Promise<TrackerCluster> => {
+const setFinalizer = (
+  { resource, patchClusterMetadata }: ClusterWriter,
+  desired: boolean,
+): Promise<TrackerCluster> => {
   const others = (resource.metadata.finalizers ?? []).filter((f) => f !== FINALIZER)
-  return patch({ finalizers: desired ? [...others, FINALIZER] : others })
+  return patchClusterMetadata({ finalizers: desired ? [...others, FINALIZER] : others })
 }
 
 const clearRecoverAnnotation = async (
-  { resource, patch }: ClusterWriter,
+  { resource, patchClusterMetadata }: ClusterWriter,
   { value }: StepOf<'clear-recover'>,
 ): Promise<TrackerCluster> => {
   const found = Object.entries(resource.metadata.annotations ?? {}).find(([, v]) => v === value)
-  return found === undefined ? resource : await patch({ annotations: { [found[0]]: null } })
+  return found === undefined ? resource : await patchClusterMetadata({ annotations: { [found[0]]: null } })
 }
 
 const desiredObjectsOf = (
   { context, resource }: ClusterWriter,
-  decisions: Decisions,
+  decisions: OwnedObjectDecisions,
 ): readonly KubeObject[] => {
   const s = withDefaults(resource.spec, context.version)
   return desiredObjects(resource, s, decisions, existingState(context.api, resource), {
-    key: context.generateKey,
-    certificate: context.issueCertificate,
+    generateNetworkKey: context.generateNetworkKey,
+    issueCertificate: context.issueCertificate,
     nowMs: context.nowMs,
   })
 }
@@ -194,7 +197,7 @@ const setSize = async (writer: ClusterWriter, step: StepOf<'set-size'>): Promise
 
 const deletePod = async (
   writer: ClusterWriter,
-  observed: Observed,
+  observed: ObservedCluster,
   step: StepOf<'delete-pod'>,
 ): Promise<void> => {
   const { namespace } = writer.resource.metadata
@@ -203,14 +206,14 @@ const deletePod = async (
   // unready pod directly: the budget would block its eviction for as long as it is broken.
   if (step.why === 'rollout' && ready) {
     await writer.context.api.evict(namespace, step.pod, step.uid)
-    clusterStateOf(writer.context, writer.resource).written.recordDelete(
+    clusterStateOf(writer.context, writer.resource).recentWrites.recordDelete(
       'Pod',
       namespace,
       step.pod,
       step.uid,
       writer.context.nowMs(),
     )
-  } else await writer.remove('Pod', step.pod, step.uid, step.force)
+  } else await writer.deleteObject('Pod', step.pod, step.uid, step.force)
 }
 
 /**
@@ -242,42 +245,42 @@ const growClaim = async (writer: ClusterWriter, step: StepOf<'grow-claim'>): Pro
  */
 const deleteClaim = async (
   writer: ClusterWriter,
-  observed: Observed,
+  observed: ObservedCluster,
   claim: string,
   uid: string,
 ): Promise<void> => {
   const ordinal = observed.claims.find((c) => c.name === claim)?.ordinal
   for (const ended of observed.jobs.filter((j) => j.ordinal === ordinal && j.state !== 'running'))
-    await writer.remove('Job', ended.name)
-  await writer.remove('PersistentVolumeClaim', claim, uid)
+    await writer.deleteObject('Job', ended.name)
+  await writer.deleteObject('PersistentVolumeClaim', claim, uid)
 }
 
 const replaceMember = async (
   writer: ClusterWriter,
-  observed: Observed,
+  observed: ObservedCluster,
   step: StepOf<'replace-member'>,
 ): Promise<void> => {
   // Delete the claim first. Its deletion waits for the old pod, and the replacement pod then waits for a new
   // claim.
   if (step.claimUid !== null) await deleteClaim(writer, observed, step.claim, step.claimUid)
-  if (step.podUid !== null) await writer.remove('Pod', step.pod, step.podUid, true)
+  if (step.podUid !== null) await writer.deleteObject('Pod', step.pod, step.podUid, true)
 }
 
 const callMember = async (
   writer: ClusterWriter,
   step: StepOf<'promote' | 'demote' | 'remove-member' | 'transfer' | 'drain'>,
 ): Promise<void> => {
-  const { members } = writer.context
+  const { replicaControl } = writer.context
   const at = memberAddress(writer, step.at)
   const response = await (step.kind === 'promote'
-    ? members.promote(at, step.members)
+    ? replicaControl.promote(at, step.members)
     : step.kind === 'demote'
-      ? members.demote(at, step.members)
+      ? replicaControl.demote(at, step.members)
       : step.kind === 'remove-member'
-        ? members.remove(at, step.member)
+        ? replicaControl.remove(at, step.member)
         : step.kind === 'drain'
-          ? members.drain(at, step.undo)
-          : members.transfer(at, step.to))
+          ? replicaControl.drain(at, step.undo)
+          : replicaControl.transferLeadership(at, step.to))
   assertDone(step.at, response)
 }
 
@@ -301,20 +304,22 @@ const rotateKey = async (writer: ClusterWriter, step: StepOf<'rotate-key'>): Pro
   const { namespace } = resource.metadata
   const secret = await context.api.get('Secret', namespace, step.secretName)
   if (secret === null) throw new StepFailed(`Secret ${step.secretName} not found`)
-  const { lines } = keysOf(secret, withDefaults(resource.spec, context.version).networkKey.key)
-  const names = lines.map((line) => networkKeyId(line, hkdfSync))
+  const { keyLines } = keysOf(secret, withDefaults(resource.spec, context.version).networkKey.key)
+  const names = keyLines.map((line) => networkKeyId(line, hkdfSync))
   if (names.join() !== step.from.join())
     throw new ApiError(CONFLICT, `the keys in Secret ${step.secretName} changed during the rotation step`)
   const next = {
-    add: { lines: [...lines, context.generateKey()], phase: 'Adding' },
-    swap: { lines: [...lines.slice(-1), ...lines.slice(0, -1)], phase: 'Swapping' },
-    drop: { lines: lines.slice(0, 1), phase: 'Done' },
+    add: { keyLines: [...keyLines, context.generateNetworkKey()], phase: 'Adding' },
+    swap: { keyLines: [...keyLines.slice(-1), ...keyLines.slice(0, -1)], phase: 'Swapping' },
+    drop: { keyLines: keyLines.slice(0, 1), phase: 'Done' },
   } as const
-  const desired = withHashAnnotation(keySecret(resource, { ...next[step.phase], rotation: step.rotation }))
+  const desired = withHashAnnotation(
+    keySecret(resource, { ...next[step.phase], rotationRequest: step.rotation }),
+  )
   const { resourceVersion } = secret.metadata
   const pinned = { ...desired.metadata, ...(resourceVersion === undefined ? {} : { resourceVersion }) }
   await writer.apply({ ...desired, metadata: pinned })
-  clusterStateOf(context, resource).keys = next[step.phase].lines
+  clusterStateOf(context, resource).networkKeys = next[step.phase].keyLines
 }
 
 const runJob = async (writer: ClusterWriter, { purpose, ordinal }: StepOf<'run-job'>): Promise<void> => {

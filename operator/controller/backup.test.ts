@@ -62,7 +62,7 @@ test('a one-time backup creates a claim and a Job once the cluster exists, and r
   putCluster(w, {}, { clusterID: 'c', replicas: 3 })
   await reconcileBackup(w, 'ns', 'b')
   assert.deepEqual(
-    w.done.filter((d) => d.startsWith('apply')),
+    w.actionLog.filter((d) => d.startsWith('apply')),
     ['apply PersistentVolumeClaim b-backup', 'apply Job b-backup'],
   )
   finishJob(
@@ -93,9 +93,9 @@ test('a scheduled backup creates a CronJob that tracks the cluster size, and rep
   const cron = (): string => JSON.stringify(w.server.get('CronJob', 'ns', 'b-backup')!.spec)
   assert.match(cron(), /demo-2\.demo-replicas\.ns\.svc/)
   assert.equal(w.server.get('PersistentVolumeClaim', 'ns', 'b-backup'), null)
-  const writes = w.done.length
+  const writes = w.actionLog.length
   await reconcileBackup(w, 'ns', 'b')
-  assert.equal(w.done.length, writes, 'nothing is written when nothing changes')
+  assert.equal(w.actionLog.length, writes, 'nothing is written when nothing changes')
   w.server.update(w.server.get('TrackerCluster', 'ns', 'demo')!, { status: { clusterID: 'c', replicas: 5 } })
   await reconcileBackup(w, 'ns', 'b')
   assert.match(cron(), /demo-4\.demo-replicas/)
@@ -133,7 +133,7 @@ test('backup files are named by time, and listing skips partial files and other 
   assert.equal(backupsNewestFirst(names, null)[0], 'demo-2-20260102T000000Z.skep')
 })
 
-test('purge empties a volume except for lost+found', async () => {
+test('the purge Job deletes everything on a volume except lost+found', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-purge-'))
   for (const name of ['network.key', 'lost+found']) writeFileSync(join(folder, name), '')
   assert.equal(await runPurgeJob(['--data-dir', folder]), 0)

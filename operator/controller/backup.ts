@@ -30,14 +30,14 @@ export const reconcileBackup = async (
     await applyObjects(
       context,
       backup,
-      withRepository(cluster as unknown as TrackerCluster, context.repository),
+      withRepository(cluster as unknown as TrackerCluster, context.defaultImageRepository),
     )
   const runs = backupRunsOf(context, backup)
   const status = statusOf(context, backup, cluster === null, runs)
   const [condition] = status.conditions
   const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
   if (condition !== undefined && before?.reason !== condition.reason)
-    await context.api.event({
+    await context.api.recordEvent({
       regarding: found,
       type: condition.status === 'False' ? 'Warning' : 'Normal',
       reason: condition.reason,
@@ -61,8 +61,8 @@ const applyObjects = async (
   const size = cluster.status.replicas ?? 1
   const s = withDefaults(cluster.spec, version)
   const set = api.cached('StatefulSet', cluster.metadata.namespace, cluster.metadata.name)
-  // Follow the StatefulSet, not the spec: if TLS is requested but not yet rolled out, the backup would wait
-  // for a missing certificate.
+  // Take the TLS mode from the StatefulSet, not from the spec: if TLS is requested but not yet rolled out,
+  // the backup would wait for a missing certificate.
   const plain = set === null || observeStatefulSet(set).tls === 'off'
   const effective = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
   const run = withHashAnnotation(backupJobOrCronJob(backup, cluster, effective, size))
@@ -71,15 +71,15 @@ const applyObjects = async (
   // Jobs are immutable, so only a CronJob is updated.
   if (existing === null || (kind === 'CronJob' && describeDrift(run, existing) !== null)) await api.apply(run)
   const other = kind === 'Job' ? 'CronJob' : 'Job'
-  // Delete the other kind of object in case a schedule was added or removed.
+  // If spec.schedule was added or removed, delete the Job or CronJob that is no longer needed.
   if (api.cached(other, namespace, run.metadata.name) !== null)
     await api.delete(other, namespace, run.metadata.name, {})
 }
 
 type BackupRun = {
   readonly state: 'running' | 'succeeded' | 'failed'
-  /** RFC 3339. */
-  readonly at: string
+  /** When the Job ended or, if it is still running, when it was created (RFC 3339). */
+  readonly timestamp: string
   readonly message: string
   readonly file: string | null
   readonly bytes: number | null
@@ -108,23 +108,23 @@ const backupRunsOf = ({ api }: ReconcileContext, { metadata }: TrackerBackup): B
     if (ended === undefined)
       return {
         state: 'running',
-        at: job.metadata.creationTimestamp ?? '',
+        timestamp: job.metadata.creationTimestamp ?? '',
         message: '',
         file: null,
         bytes: null,
       }
-    const at = status.completionTime ?? ended.lastTransitionTime ?? ''
+    const timestamp = status.completionTime ?? ended.lastTransitionTime ?? ''
     if (ended.type === 'Failed')
       return {
         state: 'failed',
-        at,
+        timestamp,
         message: message === '' ? (ended.message ?? '') : message,
         file: null,
         bytes: null,
       }
-    return { state: 'succeeded', at, message: '', ...parseBackupResult(message) }
+    return { state: 'succeeded', timestamp, message: '', ...parseBackupResult(message) }
   })
-  return runs.sort((a, b) => (a.at < b.at ? 1 : -1))
+  return runs.sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))
 }
 
 type ContainerTermination = {
@@ -137,11 +137,13 @@ const terminationMessage = (pods: readonly KubeObject[]): string => {
     const statuses = (pod.status as { containerStatuses?: readonly ContainerTermination[] } | undefined)
       ?.containerStatuses
     const ended = statuses?.[0]?.state?.terminated
-    return ended === undefined ? [] : [{ at: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]
+    return ended === undefined
+      ? []
+      : [{ timestamp: ended.finishedAt ?? '', text: (ended.message ?? '').trim() }]
   })
   return (
     messages
-      .sort((a, b) => (a.at < b.at ? 1 : -1))[0]
+      .sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))[0]
       ?.text.split('\n')
       .at(-1) ?? ''
   )
@@ -159,23 +161,23 @@ const parseBackupResult = (message: string): { file: string | null; bytes: numbe
   }
 }
 
-type Status = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
+type BackupStatus = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
 
 const statusOf = (
   context: ReconcileContext,
   backup: TrackerBackup,
   orphan: boolean,
   runs: readonly BackupRun[],
-): Status => {
+): BackupStatus => {
   const good = runs.find((r) => r.state === 'succeeded')
   const bad = runs.find((r) => r.state === 'failed')
   const before = backup.status ?? {}
   // Old Jobs are garbage collected, so fall back to the previous status.
-  const lastSuccess = good?.at ?? before.lastSuccess
+  const lastSuccess = good?.timestamp ?? before.lastSuccess
   const lastFile = good?.file ?? before.lastFile
   const lastBytes = good?.bytes ?? before.lastBytes
-  const lastFailure = bad === undefined ? before.lastFailure : `${bad.at}: ${bad.message}`
-  const failedLast = bad !== undefined && (good === undefined || bad.at > good.at)
+  const lastFailure = bad === undefined ? before.lastFailure : `${bad.timestamp}: ${bad.message}`
+  const failedLast = bad !== undefined && (good === undefined || bad.timestamp > good.timestamp)
   const readyCondition = failedLast
     ? { status: 'False' as const, reason: 'Failed', message: bad.message }
     : lastSuccess !== undefined

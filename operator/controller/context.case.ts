@@ -2,10 +2,10 @@
 // writes and events. It has no replicas or fault injection; use the simulator for those.
 
 import {
-  type Api,
   ApiError,
   type ClusterScopedKind,
   type KubeObject,
+  type KubernetesApi,
   TOO_MANY_REQUESTS,
 } from '../api/clients.ts'
 import { ApiServer } from '../sim/api-server.ts'
@@ -16,18 +16,18 @@ export type TestContext = ReconcileContext & {
   /**
    * Events (`reason: message`) and writes (`apply Kind name`, `delete Kind name`, `evict name`), in order.
    */
-  readonly done: string[]
+  readonly actionLog: string[]
   /** Cluster-scoped objects by kind. Null simulates a lack of permission. */
-  clusterScoped: Record<ClusterScopedKind, readonly KubeObject[] | null>
+  clusterScopedObjects: Record<ClusterScopedKind, readonly KubeObject[] | null>
   /** If true, evictions are rejected as by a disruption budget. */
   evictionsBlocked: boolean
-  now: number
+  currentTimeMs: number
 }
 
 export const testContext = (): TestContext => {
-  const done: string[] = []
-  const server = new ApiServer(() => new Date(context.now).toISOString())
-  const api: Api = {
+  const actionLog: string[] = []
+  const server = new ApiServer(() => new Date(context.currentTimeMs).toISOString())
+  const api: KubernetesApi = {
     list: (kind, namespace, labels = {}) =>
       server
         .list(kind)
@@ -35,58 +35,58 @@ export const testContext = (): TestContext => {
         .filter((o) => Object.entries(labels).every(([key, value]) => o.metadata.labels?.[key] === value)),
     cached: (kind, namespace, name) => server.get(kind, namespace, name),
     stalledKind: () => null,
-    readClusterScoped: async (kind) => context.clusterScoped[kind],
+    readClusterScoped: async (kind) => context.clusterScopedObjects[kind],
     get: async (kind, namespace, name) => server.get(kind, namespace, name),
     async apply(object) {
-      done.push(`apply ${object.kind} ${object.metadata.name}`)
+      actionLog.push(`apply ${object.kind} ${object.metadata.name}`)
       return server.apply(JSON.parse(JSON.stringify(object)) as KubeObject)
     },
     patchMetadata: async (kind, namespace, name, metadata) =>
       server.patchMetadata(kind, namespace, name, metadata as Record<string, unknown>),
     putStatus: async (object, status) => server.putStatus(object, status),
     async delete(kind, namespace, name, options) {
-      done.push(`delete ${kind} ${name}${options.force === true ? ' by force' : ''}`)
+      actionLog.push(`delete ${kind} ${name}${options.force === true ? ' by force' : ''}`)
       server.delete(kind, namespace, name, options)
     },
     async evict(namespace, pod, uid) {
       if (context.evictionsBlocked) throw new ApiError(TOO_MANY_REQUESTS, 'the disruption budget forbids it')
-      done.push(`evict ${pod}`)
+      actionLog.push(`evict ${pod}`)
       server.delete('Pod', namespace, pod, { uid })
     },
-    async event({ reason, message }) {
-      done.push(`${reason}: ${message}`)
+    async recordEvent({ reason, message }) {
+      actionLog.push(`${reason}: ${message}`)
     },
   }
   const succeed = async () => ({ kind: 'done' as const, message: '' })
   let keys = 0
   const context: TestContext = {
     api,
-    members: {
+    replicaControl: {
       status: () => Promise.reject(new Error('connection refused')),
-      sidecar: async () => '',
+      fetchSidecarError: async () => '',
       promote: succeed,
       demote: succeed,
       remove: succeed,
-      transfer: succeed,
+      transferLeadership: succeed,
       drain: succeed,
     },
-    nowMs: () => context.now,
-    generateKey: () => `key-${++keys}-`.padEnd(40, 'k'),
+    nowMs: () => context.currentTimeMs,
+    generateNetworkKey: () => `key-${++keys}-`.padEnd(40, 'k'),
     issueCertificate: (_purpose, names, kept) => ({
       ca: kept?.ca ?? 'authority',
       caKey: kept?.caKey ?? 'key',
       cert: names.join(),
       key: 'key',
-      renewMs: context.now + 86_400_000,
+      renewAtMs: context.currentTimeMs + 86_400_000,
     }),
-    repository: 'registry.example/skep',
+    defaultImageRepository: 'registry.example/skep',
     version: '1.2.0',
     clusterStates: new Map(),
     server,
-    done,
+    actionLog,
     evictionsBlocked: false,
-    clusterScoped: { Node: null, Namespace: null },
-    now: Date.parse('2026-01-03T12:00:00Z'),
+    clusterScopedObjects: { Node: null, Namespace: null },
+    currentTimeMs: Date.parse('2026-01-03T12:00:00Z'),
   }
   return context
 }

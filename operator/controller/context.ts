@@ -1,7 +1,7 @@
 // The dependencies of a reconcile, and the per-cluster state that is kept between reconciles. That state is
 // only a cache, so losing it in a restart is harmless.
 
-import type { Api, KubeObject, Members } from '../api/clients.ts'
+import type { KubeObject, KubernetesApi, ReplicaControlApi } from '../api/clients.ts'
 import { selectorLabels } from '../api/labels.ts'
 import type { MemberReport } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
@@ -9,15 +9,15 @@ import { newWriteTracker, type WriteTracker } from '../kube/recent-writes.ts'
 import type { IssueCertificate } from '../resources/certificates.ts'
 
 export type ReconcileContext = {
-  readonly api: Api
-  readonly members: Members
+  readonly api: KubernetesApi
+  readonly replicaControl: ReplicaControlApi
   /** Returns milliseconds since the epoch. */
   nowMs(): number
   /** Generates a random network key of at least 32 characters. */
-  generateKey(): string
+  generateNetworkKey(): string
   readonly issueCertificate: IssueCertificate
   /** Repository of the operator's own image, or '' if it is not configured. */
-  readonly repository: string
+  readonly defaultImageRepository: string
   /** The operator's version, which is the default image tag. */
   readonly version: string
   /** Per-cluster state by `namespace/name`. */
@@ -25,36 +25,36 @@ export type ReconcileContext = {
 }
 
 /** A pod's last status report, and the error of the last request if it failed. */
-export type LastReport = {
+export type LastStatusReport = {
   readonly podUid: string
   readonly report: MemberReport | null
-  readonly atMs: number
+  readonly recordedAtMs: number
   readonly error: string
 }
 
 export type ClusterState = {
-  readonly written: WriteTracker
+  readonly recentWrites: WriteTracker
   /** Last status reports by pod name. */
-  readonly lastReports: Map<string, LastReport>
+  readonly lastReports: Map<string, LastStatusReport>
   /** The cluster's network keys, active key first. members.ts derives its bearer tokens from them. */
-  keys: readonly string[]
+  networkKeys: readonly string[]
   /** Pinned PEM certificates for TLS connections to the replicas, newest first. */
-  certificates: readonly string[]
+  pinnedCertificates: readonly string[]
   /** Error message of the last step, or '' if it succeeded. */
-  failure: string
+  lastStepError: string
   /** Cached nodes and Pod Security level for the multicast decision. */
-  environment: {
+  multicastEnvironment: {
     readonly nodes: readonly KubeObject[] | null
-    readonly podSecurity: string
-    readonly atMs: number
+    readonly podSecurityLevel: string
+    readonly recordedAtMs: number
   } | null
   /** The generation, leader and term for which the settings were last synced, and the time of that sync. */
-  settingsSynced: { readonly key: string; readonly atMs: number }
+  lastSettingsSync: { readonly generationLeaderAndTerm: string; readonly recordedAtMs: number }
 }
 
 /** Returns a cluster's replica pods from the cache. */
-export const replicasOf = (
-  api: Pick<Api, 'list'>,
+export const replicaPodsOf = (
+  api: Pick<KubernetesApi, 'list'>,
   { metadata }: Pick<TrackerCluster, 'metadata'>,
 ): readonly KubeObject[] => api.list('Pod', metadata.namespace, selectorLabels(metadata.name, 'replica'))
 
@@ -66,13 +66,13 @@ export const clusterStateOf = (
 ): ClusterState => {
   const key = clusterKey(metadata.namespace, metadata.name)
   const state = context.clusterStates.get(key) ?? {
-    written: newWriteTracker(),
+    recentWrites: newWriteTracker(),
     lastReports: new Map(),
-    keys: [],
-    certificates: [],
-    failure: '',
-    environment: null,
-    settingsSynced: { key: '', atMs: 0 },
+    networkKeys: [],
+    pinnedCertificates: [],
+    lastStepError: '',
+    multicastEnvironment: null,
+    lastSettingsSync: { generationLeaderAndTerm: '', recordedAtMs: 0 },
   }
   context.clusterStates.set(key, state)
   return state

@@ -17,7 +17,7 @@ export const issueCertificate: IssueCertificate = (purpose, names, existing) => 
     createCertificateAuthority(`Skep ${purpose} of ${names.at(-2) ?? names[0]}`, CA_VALIDITY_DAYS)
   const { cert, key } = authority.issue({ names, days: CERTIFICATE_VALIDITY_DAYS })
   const { cert: ca, key: caKey } = authority.pair
-  return { ca, caKey, cert, key, renewMs: Date.now() + RENEW_AFTER_DAYS * DAY_MS }
+  return { ca, caKey, cert, key, renewAtMs: Date.now() + RENEW_AFTER_DAYS * DAY_MS }
 }
 
 /**

@@ -22,14 +22,18 @@ const NEW_KEY = 'n'.repeat(40)
 /** The control port is fixed, so use a loopback address that no other test uses. */
 const POD_IP = '127.83.75.69'
 
-test('a rate is measured over at least 5 s and restarts when the counter resets', () => {
+test('the announce rate is measured over at least 5 s and restarts when the announce counter resets', () => {
   const first = updateRate(undefined, 1000, 0)
-  assert.equal(first.perSecond, 0)
+  assert.equal(first.announcesPerSecond, 0)
   assert.equal(updateRate(first, 9000, 4999), first)
   const second = updateRate(first, 51_000, 10_000)
-  assert.equal(second.perSecond, 5000)
-  assert.equal(updateRate(second, 51_000, 20_000).perSecond, 0)
-  assert.deepEqual(updateRate(second, 7, 20_000), { count: 7, atMs: 20_000, perSecond: 0 })
+  assert.equal(second.announcesPerSecond, 5000)
+  assert.equal(updateRate(second, 51_000, 20_000).announcesPerSecond, 0)
+  assert.deepEqual(updateRate(second, 7, 20_000), {
+    announceCount: 7,
+    sampledAtMs: 20_000,
+    announcesPerSecond: 0,
+  })
 })
 
 test('reads status and changes lists and settings through a replica control API', async (t) => {
@@ -77,39 +81,46 @@ test('reads status and changes lists and settings through a replica control API'
   })
   for await (const line of createInterface({ input: replica.stdout }))
     if (line.includes('"msg":"serving"')) break
-  let keys: readonly string[] = [OLD_KEY]
-  let certificates: readonly string[] = [cert]
-  const clients = controlClients(() => ({ keys, certificates }))
+  let networkKeys: readonly string[] = [OLD_KEY]
+  let pinnedCertificates: readonly string[] = [cert]
+  const clients = controlClients(() => ({ networkKeys, pinnedCertificates }))
   const members = liveMembers(clients)
-  const at: MemberAddress = { pod: 'r0', podUid: 'u', ip: POD_IP, namespace: 'ns', cluster: 'c', tls: true }
+  const at: MemberAddress = {
+    pod: 'r0',
+    podUid: 'u',
+    ip: POD_IP,
+    namespace: 'ns',
+    clusterName: 'c',
+    usesTls: true,
+  }
 
   const report = await members.status(at)
   assert.match(report.clusterID, /^[0-9a-f]{32}$/)
   assert.equal(report.bootstrapPendingReason, '')
   assert.equal(report.isLeader, true)
-  assert.deepEqual(report.networkKeys, [networkKeyId(OLD_KEY, hkdfSync)])
+  assert.deepEqual(report.networkKeyIds, [networkKeyId(OLD_KEY, hkdfSync)])
   assert.deepEqual(
-    report.members.map((m) => [m.id, m.name, m.voter, m.lastContactMsAgo, m.replaces]),
+    report.members.map((m) => [m.id, m.name, m.voter, m.lastContactMsAgo, m.replacedMemberID]),
     [[report.memberID, 'r0', true, 0, '0']],
   )
-  assert.equal(report.tableUsage, 0)
+  assert.equal(report.swarmTableUsage, 0)
 
   const ends = new X509Certificate(cert).validToDate.getTime()
-  assert.deepEqual(report.certificates, [{ purpose: 'tls', expiresMs: ends, error: '' }])
+  assert.deepEqual(report.certificates, [{ purpose: 'tls', expiresAtMs: ends, error: '' }])
   // A server with a different certificate is rejected before the token is sent.
-  certificates = []
+  pinnedCertificates = []
   await assert.rejects(members.status({ ...at, podUid: 'w' }), /does not match the pinned certificate/)
-  certificates = [cert]
+  pinnedCertificates = [cert]
 
   // If the replica rejects the new key, the client falls back to the old one.
-  keys = [NEW_KEY, OLD_KEY]
+  networkKeys = [NEW_KEY, OLD_KEY]
   assert.equal((await members.status(at)).clusterID, report.clusterID)
-  keys = [NEW_KEY]
+  networkKeys = [NEW_KEY]
   await assert.rejects(members.status(at), /invalid token/)
   assert.equal((await members.promote(at, ['1'])).kind, 'rejected')
-  keys = []
+  networkKeys = []
   await assert.rejects(members.status(at), /network key is not available/)
-  keys = [OLD_KEY]
+  networkKeys = [OLD_KEY]
 
   const response = await members.remove(at, '12345')
   assert.equal(response.kind, 'rejected')

@@ -10,7 +10,7 @@ import { createConnectTransport } from '@connectrpc/connect-node'
 import { createPinnedAgent } from '@skep/cli/tls/pinned-agent.ts'
 import { controlToken } from '@skep/wire/crypto/network-key.ts'
 import { Cluster, Role, type StatusResponse } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { MemberAddress, MemberResponse, Members } from '../api/clients.ts'
+import type { MemberAddress, MemberResponse, ReplicaControlApi } from '../api/clients.ts'
 import { CONTROL_PORT, SIDECAR_PORT } from '../api/names.ts'
 import type { MemberReport, RaftMember } from '../api/observed.ts'
 
@@ -30,9 +30,9 @@ export type ControlClients = (at: MemberAddress) => ControlClient
 /** The credentials for calling a cluster's control API. */
 export type ControlCredentials = {
   /** Network keys, with the active one first. */
-  readonly keys: readonly string[]
+  readonly networkKeys: readonly string[]
   /** Pinned PEM certificates for TLS connections to the replicas, newest first. */
-  readonly certificates: readonly string[]
+  readonly pinnedCertificates: readonly string[]
 }
 
 export const controlClients = (credentialsOf: (at: MemberAddress) => ControlCredentials): ControlClients => {
@@ -43,12 +43,16 @@ export const controlClients = (credentialsOf: (at: MemberAddress) => ControlCred
     const cached = clients.get(id)
     if (cached !== undefined) return cached
     const host = isIPv6(at.ip) ? `[${at.ip}]` : at.ip
-    const agent = at.tls ? createPinnedAgent(() => credentialsOf(at).certificates, HTTP_AGENT_OPTIONS) : plain
+    const agent = at.usesTls
+      ? createPinnedAgent(() => credentialsOf(at).pinnedCertificates, HTTP_AGENT_OPTIONS)
+      : plain
     const transport = createConnectTransport({
-      baseUrl: `${at.tls ? 'https' : 'http'}://${host}:${CONTROL_PORT}`,
+      baseUrl: `${at.usesTls ? 'https' : 'http'}://${host}:${CONTROL_PORT}`,
       httpVersion: '1.1',
       nodeOptions: { agent },
-      interceptors: [withToken(() => credentialsOf(at).keys.map((key) => controlToken(key, hkdfSync)))],
+      interceptors: [
+        withToken(() => credentialsOf(at).networkKeys.map((key) => controlToken(key, hkdfSync))),
+      ],
     })
     const client = createClient(Cluster, transport)
     clients.set(id, client)
@@ -79,7 +83,7 @@ const withToken = (tokens: () => readonly string[]): Interceptor => {
   }
 }
 
-export const liveMembers = (clients: ControlClients): Members => {
+export const liveMembers = (clients: ControlClients): ReplicaControlApi => {
   const change = async (
     at: MemberAddress,
     call: (client: ControlClient) => Promise<{ readonly message: string }>,
@@ -96,17 +100,17 @@ export const liveMembers = (clients: ControlClients): Members => {
   return {
     async status(at) {
       const report = reportOf(await clients(at).status({}, { timeoutMs: STATUS_TIMEOUT_MS }))
-      const rate = updateRate(rates.get(at.podUid), report.announces, performance.now())
+      const rate = updateRate(rates.get(at.podUid), report.announceCount, performance.now())
       rates.delete(at.podUid)
       rates.set(at.podUid, rate)
       if (rates.size > MAX_CLIENTS) rates.delete(rates.keys().next().value!)
-      return { ...report, announcesPerSecond: rate.perSecond }
+      return { ...report, announcesPerSecond: rate.announcesPerSecond }
     },
-    sidecar: sidecarError,
+    fetchSidecarError: sidecarError,
     promote: (at, members) => change(at, (c) => c.promoteMembers({ members: [...members] }, { timeoutMs })),
     demote: (at, members) => change(at, (c) => c.demoteMembers({ members: [...members] }, { timeoutMs })),
     remove: (at, member) => change(at, (c) => c.removeMember({ member }, { timeoutMs })),
-    transfer: (at, member) => change(at, (c) => c.transferLeadership({ member }, { timeoutMs })),
+    transferLeadership: (at, member) => change(at, (c) => c.transferLeadership({ member }, { timeoutMs })),
     drain: (at, undo) => change(at, (c) => c.drain({ forMs: 0, undo }, { timeoutMs })),
   }
 }
@@ -126,17 +130,30 @@ const sidecarError = async ({ ip }: MemberAddress): Promise<string> => {
 }
 
 /** Announces per second, derived from periodic samples of a counter. */
-export type RateSample = { readonly count: number; readonly atMs: number; readonly perSecond: number }
+export type RateSample = {
+  readonly announceCount: number
+  readonly sampledAtMs: number
+  readonly announcesPerSecond: number
+}
 
 /** Minimum time window for a rate. */
 const RATE_WINDOW_MS = 5000
 
 /** Updates the rate with a new sample. A counter that decreased means that the replica restarted. */
-export const updateRate = (before: RateSample | undefined, count: number, nowMs: number): RateSample => {
-  if (before === undefined || count < before.count) return { count, atMs: nowMs, perSecond: 0 }
-  const ms = nowMs - before.atMs
+export const updateRate = (
+  before: RateSample | undefined,
+  announceCount: number,
+  nowMs: number,
+): RateSample => {
+  if (before === undefined || announceCount < before.announceCount)
+    return { announceCount, sampledAtMs: nowMs, announcesPerSecond: 0 }
+  const ms = nowMs - before.sampledAtMs
   if (ms < RATE_WINDOW_MS) return before
-  return { count, atMs: nowMs, perSecond: ((count - before.count) * 1000) / ms }
+  return {
+    announceCount,
+    sampledAtMs: nowMs,
+    announcesPerSecond: ((announceCount - before.announceCount) * 1000) / ms,
+  }
 }
 
 const classifyError = (error: unknown): MemberResponse => {
@@ -172,7 +189,7 @@ const reportOf = (s: StatusResponse): MemberReport => {
     notReadyReason: s.notReady,
     bootstrapPendingReason: s.bootstrapPendingReason,
     draining: s.draining,
-    networkKeys: s.networkKeys,
+    networkKeyIds: s.networkKeys,
     clusterID: raft?.clusterId ?? '',
     memberID: String(raft?.memberId ?? 0n),
     isLeader: raft?.role === Role.LEADER,
@@ -181,8 +198,8 @@ const reportOf = (s: StatusResponse): MemberReport => {
     commitIndex: bigintToNumber(raft?.commitIndex),
     lastIndex: bigintToNumber(raft?.lastIndex),
     membershipChanging: (raft?.changing ?? false) || (raft?.joint ?? false),
-    pendingReason: raft?.pendingReason ?? '',
-    removed: raft?.removed ?? '',
+    membershipPendingReason: raft?.pendingReason ?? '',
+    removalReason: raft?.removed ?? '',
     members: (raft?.members ?? []).map(
       (m): RaftMember => ({
         id: String(m.id),
@@ -190,25 +207,25 @@ const reportOf = (s: StatusResponse): MemberReport => {
         voter: m.voter,
         // A member that is still receiving a snapshot is further behind than its lag shows, and must not be
         // promoted yet.
-        lag: m.lag === undefined || receivingSnapshot.has(m.id) ? null : Number(m.lag),
+        lagEntries: m.lag === undefined || receivingSnapshot.has(m.id) ? null : Number(m.lag),
         lastContactMsAgo: m.self ? 0 : (m.lastContactMsAgo ?? null),
-        replaces: String(m.replaces),
+        replacedMemberID: String(m.replaces),
         diskFailing: m.diskFailing,
         draining: m.draining,
       }),
     ),
-    // Needs two samples, so `liveMembers` fills it in.
+    // The rate needs two samples of the announce counter, so `liveMembers` computes it later.
     announcesPerSecond: 0,
-    announces: bigintToNumber(load?.announces),
-    privateAnnounces: bigintToNumber(load?.announcesPrivate),
-    torrents: bigintToNumber(table?.torrents),
-    peers: bigintToNumber(table?.peers),
-    tableUsage: utilizationOf(table),
+    announceCount: bigintToNumber(load?.announces),
+    privateAnnounceCount: bigintToNumber(load?.announcesPrivate),
+    torrentCount: bigintToNumber(table?.torrents),
+    peerCount: bigintToNumber(table?.peers),
+    swarmTableUsage: utilizationOf(table),
     diskFull: disk?.full ?? false,
     xdpError: xdpErrorOf(s.warnings),
     certificates: s.certificates.map(({ use, expiresAt, error }) => ({
       purpose: use === 'replica' ? 'replica-tls' : 'tls',
-      expiresMs: Number(expiresAt) * 1000,
+      expiresAtMs: Number(expiresAt) * 1000,
       error,
     })),
   }

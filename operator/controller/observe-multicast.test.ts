@@ -52,7 +52,7 @@ const observeMulticastFor = async (
     },
     spec,
   }
-  const at = { pod: '', podUid: '', ip: '10.0.0.1', namespace: 'ns', cluster: 'demo', tls: false }
+  const at = { pod: '', podUid: '', ip: '10.0.0.1', namespace: 'ns', clusterName: 'demo', usesTls: false }
   const pods = own.map((object) => ({ observed: observePod('demo', object)!, object, at }))
   return observeMulticast(w, resource, set, pods)
 }
@@ -61,7 +61,7 @@ const MULTICAST_ENABLED_SPEC = { multicast: { enabled: true } } as const
 test('node eligibility considers cordons, taints, the node selector and ports used by other clusters', async () => {
   const w = testContext()
   w.server.create(replicaPod('other-0', 'other', 'held', []))
-  w.clusterScoped.Node = [
+  w.clusterScopedObjects.Node = [
     node('free'),
     node('cordoned', { unschedulable: true }),
     node('ours', { unschedulable: true }),
@@ -72,12 +72,13 @@ test('node eligibility considers cordons, taints, the node selector and ports us
   ]
   const own = [replicaPod('demo-0', 'demo', 'ours', ['tracker', SIDECAR_CONTAINER_NAME])]
   const seen = await observeMulticastFor(w, MULTICAST_ENABLED_SPEC, null, own)
-  assert.equal(seen?.nodes, 4, 'free, ours, hinted, away')
-  assert.deepEqual(seen.portUsers, ['ns/other'])
+  assert.equal(seen?.eligibleNodeCount, 4, 'free, ours, hinted, away')
+  assert.deepEqual(seen.clustersUsingHostPorts, ['ns/other'])
   assert.deepEqual(seen.sidecars, [{ ordinal: 0, error: '' }])
   const tolerations = [{ key: 'node-role.kubernetes.io/control-plane', operator: 'Exists' }]
   assert.equal(
-    (await observeMulticastFor(w, { ...MULTICAST_ENABLED_SPEC, pod: { tolerations } }, null, own))?.nodes,
+    (await observeMulticastFor(w, { ...MULTICAST_ENABLED_SPEC, pod: { tolerations } }, null, own))
+      ?.eligibleNodeCount,
     5,
   )
   assert.equal(
@@ -88,12 +89,12 @@ test('node eligibility considers cordons, taints, the node selector and ports us
         null,
         own,
       )
-    )?.nodes,
+    )?.eligibleNodeCount,
     1,
   )
 })
 
-test('nodes are read only when needed, and are unknown if access is forbidden', async () => {
+test('nodes are listed only to enable multicast or scale up, and their count is unknown if access is forbidden', async () => {
   const w = testContext()
   const requestedKinds: string[] = []
   const { readClusterScoped } = w.api
@@ -117,7 +118,7 @@ test('nodes are read only when needed, and are unknown if access is forbidden', 
         replicaTls: 'off',
         replicaSecret: '',
       })
-    )?.nodes,
+    )?.eligibleNodeCount,
     null,
   )
   assert.deepEqual(requestedKinds, [])
@@ -128,16 +129,18 @@ test('nodes are read only when needed, and are unknown if access is forbidden', 
     replicaTls: 'off',
     replicaSecret: '',
   })
-  assert.deepEqual([unknown?.nodes, unknown?.podSecurity], [null, ''])
+  assert.deepEqual([unknown?.eligibleNodeCount, unknown?.podSecurityLevel], [null, ''])
   assert.deepEqual(requestedKinds, ['Node', 'Namespace'])
 })
 
-test('reports the Pod Security level of the namespace and an older cluster with the same group', async () => {
+test('reports the Pod Security level of the namespace and an older cluster with the same multicast group', async () => {
   const w = testContext()
   const labels = { 'pod-security.kubernetes.io/enforce': 'baseline' }
-  w.clusterScoped.Namespace = [{ apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'ns', labels } }]
+  w.clusterScopedObjects.Namespace = [
+    { apiVersion: 'v1', kind: 'Namespace', metadata: { name: 'ns', labels } },
+  ]
   const other = (name: string, createdAt: string, group?: string): void => {
-    w.now = Date.parse(createdAt)
+    w.currentTimeMs = Date.parse(createdAt)
     w.server.create({
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerCluster',
@@ -148,7 +151,7 @@ test('reports the Pod Security level of the namespace and an older cluster with 
   other('younger', '2030-01-01T00:00:00Z')
   other('elsewhere', '2020-01-01T00:00:00Z', '239.1.1.1:5556')
   const before = await observeMulticastFor(w, MULTICAST_ENABLED_SPEC)
-  assert.deepEqual([before?.podSecurity, before?.conflictingCluster], ['baseline', ''])
+  assert.deepEqual([before?.podSecurityLevel, before?.conflictingCluster], ['baseline', ''])
   other('older', '2020-01-01T00:00:00Z')
   assert.equal((await observeMulticastFor(w, MULTICAST_ENABLED_SPEC))?.conflictingCluster, 'far/older')
 })

@@ -32,7 +32,9 @@ export const observeMulticast = async (
   if (!spec.multicast.enabled) return null
   const maxReplicas = spec.autoscaling?.max ?? spec.replicas
   const needsNodes = set?.multicast !== true || maxReplicas > set.size
-  const environment = needsNodes ? await environmentOf(context, resource) : { nodes: null, podSecurity: '' }
+  const environment = needsNodes
+    ? await readMulticastEnvironment(context, resource)
+    : { nodes: null, podSecurityLevel: '' }
   const others = hostPortHoldersOf(context, resource)
   const sidecars = pods.flatMap(({ observed, object, at }) => {
     const { containers = [] } = (object.spec ?? {}) as { containers?: readonly { name: string }[] }
@@ -41,33 +43,44 @@ export const observeMulticast = async (
       : []
   })
   return {
-    nodes: environment.nodes === null ? null : eligibleNodes(environment.nodes, spec, pods, others).length,
-    portUsers: [...new Set(others.map((o) => o.cluster))],
+    eligibleNodeCount:
+      environment.nodes === null ? null : eligibleNodes(environment.nodes, spec, pods, others).length,
+    clustersUsingHostPorts: [...new Set(others.map((o) => o.cluster))],
     conflictingCluster: conflictingCluster(context, resource, spec.multicast.group),
-    podSecurity: environment.podSecurity,
+    podSecurityLevel: environment.podSecurityLevel,
     sidecars: await Promise.all(
       sidecars.map(async ({ ordinal, at }) => ({
         ordinal,
-        error: at === null ? 'its pod has no IP address yet' : await context.members.sidecar(at),
+        error:
+          at === null ? 'its pod has no IP address yet' : await context.replicaControl.fetchSidecarError(at),
       })),
     ),
   }
 }
 
-type Environment = { readonly nodes: readonly KubeObject[] | null; readonly podSecurity: string }
+type MulticastEnvironment = {
+  readonly nodes: readonly KubeObject[] | null
+  readonly podSecurityLevel: string
+}
 
-const environmentOf = async (context: ReconcileContext, resource: TrackerCluster): Promise<Environment> => {
+const readMulticastEnvironment = async (
+  context: ReconcileContext,
+  resource: TrackerCluster,
+): Promise<MulticastEnvironment> => {
   const state = clusterStateOf(context, resource)
-  if (state.environment !== null && context.nowMs() - state.environment.atMs < ENVIRONMENT_TTL_MS)
-    return state.environment
+  if (
+    state.multicastEnvironment !== null &&
+    context.nowMs() - state.multicastEnvironment.recordedAtMs < ENVIRONMENT_TTL_MS
+  )
+    return state.multicastEnvironment
   const { namespace } = resource.metadata
   const [nodes, own] = await Promise.all([
     context.api.readClusterScoped('Node'),
     context.api.readClusterScoped('Namespace', namespace),
   ])
-  const podSecurity = own?.[0]?.metadata.labels?.[POD_SECURITY_LABEL] ?? ''
-  state.environment = { nodes, podSecurity, atMs: context.nowMs() }
-  return state.environment
+  const podSecurityLevel = own?.[0]?.metadata.labels?.[POD_SECURITY_LABEL] ?? ''
+  state.multicastEnvironment = { nodes, podSecurityLevel, recordedAtMs: context.nowMs() }
+  return state.multicastEnvironment
 }
 
 type HostPortHolder = { readonly cluster: string; readonly node: string }

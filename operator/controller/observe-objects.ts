@@ -86,23 +86,29 @@ export const observePod = (cluster: string, object: KubeObject): ObservedPod | n
     ready: ready?.status === 'True',
     readySinceMs: Number.isNaN(sinceMs) ? null : sinceMs,
     deleting: object.metadata.deletionTimestamp !== undefined,
-    createdMs: epochMs(object.metadata.creationTimestamp),
+    createdAtMs: epochMs(object.metadata.creationTimestamp),
     node: (object.spec as { nodeName?: string } | undefined)?.nodeName ?? '',
     ...(status.hostIP === undefined ? {} : { hostIP: status.hostIP }),
     ...waitingStateOf(status),
   }
 }
 
-const waitingStateOf = (status: PodStatus): Pick<ObservedPod, 'waiting' | 'waitingMessage' | 'exitCode'> => {
+const waitingStateOf = (
+  status: PodStatus,
+): Pick<ObservedPod, 'waitingReason' | 'waitingMessage' | 'exitCode'> => {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
   const exitCode = ended?.exitCode ?? null
   if (scheduled?.status === 'False')
-    return { waiting: scheduled.reason ?? 'Unschedulable', waitingMessage: scheduled.message ?? '', exitCode }
+    return {
+      waitingReason: scheduled.reason ?? 'Unschedulable',
+      waitingMessage: scheduled.message ?? '',
+      exitCode,
+    }
   const { reason = '', message = '' } = tracker?.state?.waiting ?? {}
-  if (reason === '' || STARTUP_REASONS.includes(reason)) return { waiting: '', exitCode }
-  return { waiting: reason, waitingMessage: message, exitCode }
+  if (reason === '' || STARTUP_REASONS.includes(reason)) return { waitingReason: '', exitCode }
+  return { waitingReason: reason, waitingMessage: message, exitCode }
 }
 
 /** Returns null if the claim is not a replica's data volume. */
@@ -117,7 +123,7 @@ export const observeClaim = (cluster: string, object: KubeObject): ObservedClaim
     phase: ((object.status as { phase?: ObservedClaim['phase'] } | undefined)?.phase ??
       'Pending') as ObservedClaim['phase'],
     deleting: object.metadata.deletionTimestamp !== undefined,
-    bytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
+    requestedBytes: parseByteQuantity(spec?.resources?.requests?.storage ?? '') ?? 0,
   }
 }
 
@@ -136,7 +142,7 @@ export const observeService = (object: KubeObject, protocol: 'udp' | 'http'): Ob
     type: spec.type ?? 'ClusterIP',
     externalTrafficPolicy: spec.externalTrafficPolicy ?? '',
     nodePort: spec.ports?.[0]?.nodePort ?? null,
-    addresses: (status?.loadBalancer?.ingress ?? []).flatMap((i) => i.ip ?? i.hostname ?? []),
+    loadBalancerAddresses: (status?.loadBalancer?.ingress ?? []).flatMap((i) => i.ip ?? i.hostname ?? []),
   }
 }
 

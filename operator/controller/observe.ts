@@ -3,20 +3,20 @@
 
 import { hkdfSync } from 'node:crypto'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
-import type { Api, KubeObject, MemberAddress } from '../api/clients.ts'
+import type { KubeObject, KubernetesApi, MemberAddress } from '../api/clients.ts'
 import { withDefaults, withRepository } from '../api/defaults.ts'
 import { CLUSTER_LABEL, selectorLabels } from '../api/labels.ts'
 import { configMapName, keySecretName, udpServiceName } from '../api/names.ts'
 import type {
-  Drift,
+  DriftedObject,
   ObjectKind,
-  Observed,
   ObservedCertificate,
-  ObservedKey,
+  ObservedCluster,
   ObservedMember,
+  ObservedNetworkKey,
   ObservedPod,
 } from '../api/observed.ts'
-import type { Decisions } from '../api/steps.ts'
+import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { decide } from '../plan/decisions.ts'
 import { requiredCertificates, secretEntriesOf, storedCertificate } from '../resources/certificates.ts'
@@ -39,9 +39,12 @@ import {
 
 const SERVICE_NAME_LABEL = 'kubernetes.io/service-name'
 
-export const observe = async (context: ReconcileContext, cluster: TrackerCluster): Promise<Observed> => {
-  const { api, version, repository } = context
-  const resource = withRepository(cluster, repository)
+export const observe = async (
+  context: ReconcileContext,
+  cluster: TrackerCluster,
+): Promise<ObservedCluster> => {
+  const { api, version, defaultImageRepository } = context
+  const resource = withRepository(cluster, defaultImageRepository)
   const { name, namespace } = resource.metadata
   const state = clusterStateOf(context, resource)
   const replicas = selectorLabels(name, 'replica')
@@ -62,8 +65,8 @@ export const observe = async (context: ReconcileContext, cluster: TrackerCluster
     resource,
     // Check staleness before querying the replicas. The caches may catch up in the meantime, but the objects
     // read above would still be stale.
-    stale: staleCacheReason(context, state),
-    failure: state.failure,
+    staleCacheReason: staleCacheReason(context, state),
+    lastStepError: state.lastStepError,
     config: config === null ? null : readConfig(config),
     key,
     certificates,
@@ -87,11 +90,11 @@ export const observe = async (context: ReconcileContext, cluster: TrackerCluster
     queryMembers(context, resource, pods, observedPods, state),
     observeMulticast(context, resource, observedSet, placed),
   ])
-  const seen: Omit<Observed, 'drift'> = {
+  const seen: Omit<ObservedCluster, 'drift'> = {
     ...read,
     members,
     multicast,
-    endpointsReady: countReadyEndpoints(
+    readyEndpointCount: countReadyEndpoints(
       api.list('EndpointSlice', namespace, {
         [CLUSTER_LABEL]: name,
         [SERVICE_NAME_LABEL]: udpServiceName(name),
@@ -105,7 +108,7 @@ export const observe = async (context: ReconcileContext, cluster: TrackerCluster
 const staleCacheReason = (context: ReconcileContext, state: ClusterState): string | null => {
   const stalled = context.api.stalledKind()
   if (stalled !== null) return `${stalled} (its watch is stalled)`
-  return state.written.nameOfStaleCachedObject(context.api, context.nowMs())
+  return state.recentWrites.nameOfStaleCachedObject(context.api, context.nowMs())
 }
 
 /**
@@ -113,7 +116,7 @@ const staleCacheReason = (context: ReconcileContext, state: ClusterState): strin
  * resource of the same name, is treated as absent.
  */
 const getOwnedObject = (
-  api: Api,
+  api: KubernetesApi,
   { metadata }: TrackerCluster,
   kind: ObjectKind,
   name: string,
@@ -125,7 +128,7 @@ const getOwnedObject = (
 
 /** Reads an owned Secret by name, which also caches it. The operator has no permission to list Secrets. */
 const getOwnedSecret = async (
-  api: Api,
+  api: KubernetesApi,
   resource: TrackerCluster,
   name: string,
 ): Promise<KubeObject | null> => {
@@ -142,13 +145,13 @@ const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
 }
 
 /** Returns the existing state that resources/ must carry over. */
-export const existingState = (api: Api, resource: TrackerCluster): ExistingState => {
+export const existingState = (api: KubernetesApi, resource: TrackerCluster): ExistingState => {
   const { name } = resource.metadata
   const set = getOwnedObject(api, resource, 'StatefulSet', name)
   const secret = getOwnedObject(api, resource, 'Secret', keySecretName(name))
   return {
     volumeTemplate: set === null ? null : volumeTemplateOf(set),
-    keys: secret === null ? null : keysOf(secret, withDefaults(resource.spec, '').networkKey.key),
+    networkKeys: secret === null ? null : keysOf(secret, withDefaults(resource.spec, '').networkKey.key),
     certificates: new Map(
       requiredCertificates(name, withDefaults(resource.spec, '')).flatMap(({ generated, secretName }) => {
         const existing = generated ? getOwnedObject(api, resource, 'Secret', secretName) : null
@@ -159,17 +162,20 @@ export const existingState = (api: Api, resource: TrackerCluster): ExistingState
   }
 }
 
-/** Placeholder generators. They suffice for detecting that a Secret needs to be generated. */
-const PLACEHOLDER_GENERATORS: Pick<Generators, 'key' | 'certificate'> = {
-  key: () => '',
-  certificate: () => ({ ca: '', caKey: '', cert: '', key: '', renewMs: 0 }),
+/**
+ * Generators that return empty keys and certificates. Drift detection only needs to know that a Secret would
+ * be generated, not its contents.
+ */
+const PLACEHOLDER_GENERATORS: Pick<Generators, 'generateNetworkKey' | 'issueCertificate'> = {
+  generateNetworkKey: () => '',
+  issueCertificate: () => ({ ca: '', caKey: '', cert: '', key: '', renewAtMs: 0 }),
 }
 
 const findDrift = (
   { api, version, nowMs }: ReconcileContext,
   resource: TrackerCluster,
-  decisions: Decisions,
-): Drift[] => {
+  decisions: OwnedObjectDecisions,
+): DriftedObject[] => {
   const desired = desiredObjects(
     resource,
     withDefaults(resource.spec, version),
@@ -180,7 +186,7 @@ const findDrift = (
       nowMs,
     },
   )
-  return desired.flatMap((object): Drift[] => {
+  return desired.flatMap((object): DriftedObject[] => {
     const kind = object.kind as ObjectKind
     const { name } = object.metadata
     const existing = getOwnedObject(api, resource, kind, name)
@@ -193,10 +199,10 @@ const findDrift = (
 }
 
 const readKey = async (
-  api: Api,
+  api: KubernetesApi,
   resource: TrackerCluster,
   state: ClusterState,
-): Promise<ObservedKey | null> => {
+): Promise<ObservedNetworkKey | null> => {
   const { name, namespace } = resource.metadata
   const { secretName, key } = withDefaults(resource.spec, '').networkKey
   const generated = secretName === undefined
@@ -204,19 +210,19 @@ const readKey = async (
     ? await getOwnedSecret(api, resource, keySecretName(name))
     : await api.get('Secret', namespace, secretName)
   if (secret === null) return null
-  const { lines, rotation, phase } = keysOf(secret, key)
-  if (lines.length > 0) state.keys = lines
+  const { keyLines, rotationRequest, phase } = keysOf(secret, key)
+  if (keyLines.length > 0) state.networkKeys = keyLines
   return {
     secretName: secret.metadata.name,
     generated,
-    names: lines.map((line) => networkKeyId(line, hkdfSync)),
-    rotation,
+    names: keyLines.map((line) => networkKeyId(line, hkdfSync)),
+    rotation: rotationRequest,
     phase,
   }
 }
 
 const readCertificates = async (
-  api: Api,
+  api: KubernetesApi,
   resource: TrackerCluster,
   state: ClusterState,
 ): Promise<ObservedCertificate[]> => {
@@ -243,8 +249,8 @@ const readCertificates = async (
 const pinCertificate = (state: ClusterState, encoded: string | undefined): void => {
   if (encoded === undefined || encoded === '') return
   const [leaf = ''] = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/.exec(atob(encoded)) ?? []
-  if (leaf !== '' && state.certificates[0] !== leaf)
-    state.certificates = [leaf, ...state.certificates.filter((c) => c !== leaf)].slice(0, 3)
+  if (leaf !== '' && state.pinnedCertificates[0] !== leaf)
+    state.pinnedCertificates = [leaf, ...state.pinnedCertificates.filter((c) => c !== leaf)].slice(0, 3)
 }
 
 const queryMembers = async (
@@ -267,7 +273,7 @@ const queryMembers = async (
       ageMs:
         lastReports?.report == null
           ? Number.POSITIVE_INFINITY
-          : Math.max(0, context.nowMs() - lastReports.atMs),
+          : Math.max(0, context.nowMs() - lastReports.recordedAtMs),
       report: lastReports?.report ?? null,
       error: lastReports?.error ?? 'the pod is not running',
     }
@@ -281,8 +287,13 @@ const queryMember = async (
   state: ClusterState,
 ): Promise<void> => {
   try {
-    const report = await context.members.status(address)
-    state.lastReports.set(address.pod, { podUid: address.podUid, report, atMs: context.nowMs(), error: '' })
+    const report = await context.replicaControl.status(address)
+    state.lastReports.set(address.pod, {
+      podUid: address.podUid,
+      report,
+      recordedAtMs: context.nowMs(),
+      error: '',
+    })
   } catch (cause) {
     const before = state.lastReports.get(address.pod)
     const error = cause instanceof Error ? cause.message : String(cause)
@@ -290,7 +301,7 @@ const queryMember = async (
       address.pod,
       before?.podUid === address.podUid
         ? { ...before, error }
-        : { podUid: address.podUid, report: null, atMs: context.nowMs(), error },
+        : { podUid: address.podUid, report: null, recordedAtMs: context.nowMs(), error },
     )
   }
 }
@@ -301,6 +312,6 @@ export const addressOf = (resource: TrackerCluster, pod: KubeObject): MemberAddr
   const { name, namespace } = resource.metadata
   if (ip === '') return null
   const { volumes = [] } = (pod.spec ?? {}) as { volumes?: readonly { name: string }[] }
-  const tls = volumes.some((v) => v.name === 'tls')
-  return { pod: pod.metadata.name, podUid: pod.metadata.uid ?? '', ip, namespace, cluster: name, tls }
+  const usesTls = volumes.some((v) => v.name === 'tls')
+  return { pod: pod.metadata.name, podUid: pod.metadata.uid ?? '', ip, namespace, clusterName: name, usesTls }
 }

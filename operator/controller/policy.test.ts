@@ -57,7 +57,7 @@ const readyCondition = (w: TestContext, name: string): string => {
   return `${c?.status} ${c?.reason}: ${c?.message}`
 }
 
-test('writes the list to the leader, counts the replicas that have it, and disables it on deletion', async () => {
+test('a TorrentPolicy writes its list to the leader, counts replicas that have it, and disables it on deletion', async () => {
   const w = testContext()
   let linked: string[] = ['demo-0']
   const { lists, asked: requests } = fakeReplicas(() => linked)
@@ -100,7 +100,7 @@ test('the older of two policies for a list wins, and the newer takes over when i
   putCluster(w, {}, { leader: 'demo-0' })
   putPods(w, 1)
   putPolicy(w, 'old', { infoHashes: [HASH_A] })
-  w.now += 5000
+  w.currentTimeMs += 5000
   putPolicy(w, 'young', { infoHashes: [HASH_B] })
   for (const name of ['old', 'young']) await reconcilePolicy(w, lists, 'ns', name)
   assert.match(readyCondition(w, 'old'), /^True Applied/)

@@ -7,7 +7,7 @@ import type { KubeObject, MemberAddress } from '../api/clients.ts'
 import type { Condition, TorrentPolicy, TrackerCluster } from '../api/types.ts'
 import { rfc3339 } from '../api/units.ts'
 import type { AccessLists, ObservedAccessList } from './access-lists.ts'
-import { type ReconcileContext, replicasOf } from './context.ts'
+import { type ReconcileContext, replicaPodsOf } from './context.ts'
 import { addressOf } from './observe.ts'
 import { desiredList, precedingPolicy } from './policy-list.ts'
 import { writeStatusIfChanged } from './status.ts'
@@ -17,13 +17,13 @@ const RETRY_MS = 5000
 /** Resync interval, which reverts changes made with `skep ctl access`. */
 const RESYNC_MS = 60_000
 
-type ReadyState = { readonly ok: boolean; readonly reason: string; readonly message: string }
+type ReadyState = { readonly isReady: boolean; readonly reason: string; readonly message: string }
 type PolicyOutcome = {
-  readonly ready: ReadyState
-  readonly extraStatus: Partial<NonNullable<TorrentPolicy['status']>>
+  readonly readyCondition: ReadyState
+  readonly statusFields: Partial<NonNullable<TorrentPolicy['status']>>
   readonly requeueMs: number
   /** The updated policy if this reconcile patched it, or null. */
-  readonly written: KubeObject | null
+  readonly patchedPolicy: KubeObject | null
 }
 
 /** Returns the requeue delay in milliseconds, or null if the policy was deleted. */
@@ -39,25 +39,30 @@ export const reconcilePolicy = async (
   const cluster = context.api.cached('TrackerCluster', namespace, policy.spec.clusterName)
   const resource = cluster === null ? null : (cluster as unknown as TrackerCluster)
   if (policy.metadata.deletionTimestamp !== undefined) return await finalize(context, lists, policy, resource)
-  const { ready, extraStatus, requeueMs, written } = await enforcePolicy(context, lists, policy, resource)
+  const { readyCondition, statusFields, requeueMs, patchedPolicy } = await enforcePolicy(
+    context,
+    lists,
+    policy,
+    resource,
+  )
   const condition: Condition = {
     type: 'Ready',
-    status: ready.ok ? 'True' : 'False',
-    reason: ready.reason,
-    message: ready.message,
+    status: readyCondition.isReady ? 'True' : 'False',
+    reason: readyCondition.reason,
+    message: readyCondition.message,
     observedGeneration: policy.metadata.generation,
-    lastTransitionTime: readyTransitionTime(policy, ready.ok) ?? rfc3339(context.nowMs()),
+    lastTransitionTime: readyTransitionTime(policy, readyCondition.isReady) ?? rfc3339(context.nowMs()),
   }
-  const status = { ...extraStatus, observedGeneration: policy.metadata.generation, conditions: [condition] }
+  const status = { ...statusFields, observedGeneration: policy.metadata.generation, conditions: [condition] }
   const before = policy.status?.conditions?.find((c) => c.type === 'Ready')
-  if (before?.reason !== ready.reason)
-    await context.api.event({
+  if (before?.reason !== readyCondition.reason)
+    await context.api.recordEvent({
       regarding: found,
-      type: ready.ok ? 'Normal' : 'Warning',
-      reason: ready.reason,
-      message: ready.message,
+      type: readyCondition.isReady ? 'Normal' : 'Warning',
+      reason: readyCondition.reason,
+      message: readyCondition.message,
     })
-  await writeStatusIfChanged(context, written ?? found, status)
+  await writeStatusIfChanged(context, patchedPolicy ?? found, status)
   return requeueMs
 }
 
@@ -74,10 +79,10 @@ const enforcePolicy = async (
 ): Promise<PolicyOutcome> => {
   const { namespace, finalizers = [] } = policy.metadata
   const notReady = (reason: string, message: string, requeueMs = RETRY_MS): PolicyOutcome => ({
-    ready: { ok: false, reason, message },
-    extraStatus: {},
+    readyCondition: { isReady: false, reason, message },
+    statusFields: {},
     requeueMs,
-    written: null,
+    patchedPolicy: null,
   })
   if (cluster === null) return notReady('NoCluster', `TrackerCluster ${policy.spec.clusterName} not found`)
   const all = context.api.list('TorrentPolicy', namespace) as unknown as readonly TorrentPolicy[]
@@ -101,7 +106,7 @@ const enforcePolicy = async (
   if (leader === undefined) return notReady('NoLeader', 'cannot update the list: the cluster has no leader')
   if (cluster.spec.paused === true) return notReady('Paused', 'the cluster is paused')
   // Add the finalizer before changing the list, so that deleting the policy always cleans up.
-  const written = finalizers.includes(POLICY_FINALIZER)
+  const patchedPolicy = finalizers.includes(POLICY_FINALIZER)
     ? null
     : await setFinalizers(context, policy, [...finalizers, POLICY_FINALIZER])
   const { list } = policy.spec
@@ -116,19 +121,19 @@ const enforcePolicy = async (
   const appliedText = `${applied} of ${replicas.length}`
   const complete = applied === replicas.length
   return {
-    ready: {
-      ok: complete,
+    readyCondition: {
+      isReady: complete,
       reason: complete ? 'Applied' : 'Propagating',
       message: `${formatCount(desired.hashes.length, 'torrent')}, applied on ${appliedText} replicas`,
     },
-    extraStatus: {
+    statusFields: {
       entries: desired.hashes.length,
       revision,
       appliedReplicas: appliedText,
       inForce: appliedText,
     },
     requeueMs: complete ? RESYNC_MS : RETRY_MS,
-    written,
+    patchedPolicy,
   }
 }
 
@@ -152,7 +157,7 @@ const readSourceTexts = async (
 }
 
 const memberAddressesOf = ({ api }: ReconcileContext, cluster: TrackerCluster): MemberAddress[] =>
-  replicasOf(api, cluster).flatMap((pod) => addressOf(cluster, pod) ?? [])
+  replicaPodsOf(api, cluster).flatMap((pod) => addressOf(cluster, pod) ?? [])
 
 const setFinalizers = (
   context: ReconcileContext,

@@ -30,19 +30,19 @@ export const reconcile = async (
   let failure: unknown = null
   try {
     resource = await executeStep(context, seen, planned.step)
-    if (planned.step.kind !== 'none') clusterStateOf(context, resource).failure = ''
-    for (const event of planned.events) await context.api.event({ regarding: found, ...event })
+    if (planned.step.kind !== 'none') clusterStateOf(context, resource).lastStepError = ''
+    for (const event of planned.events) await context.api.recordEvent({ regarding: found, ...event })
   } catch (error) {
     failure = error
     const message = reasonOf(error)
     // Write conflicts are routine and are not reported.
     if (!(error instanceof ApiError && error.code === CONFLICT)) {
-      clusterStateOf(context, resource).failure = message
-      await context.api.event({ regarding: found, type: 'Warning', reason: 'StepFailed', message })
+      clusterStateOf(context, resource).lastStepError = message
+      await context.api.recordEvent({ regarding: found, type: 'Warning', reason: 'StepFailed', message })
     }
   }
   // Do not write a status that was computed from a stale cache.
-  const wroteStatus = seen.stale === null && (await writeStatus(context, resource, planned.status))
+  const wroteStatus = seen.staleCacheReason === null && (await writeStatus(context, resource, planned.status))
   if (failure !== null) throw failure
   return { plan: planned, wroteStatus }
 }
@@ -63,6 +63,9 @@ const writeStatus = async (
   if (deletionTimestamp !== undefined && finalizers.length === 0) return false
   const done = await writeStatusIfChanged(context, resource as unknown as KubeObject, status)
   if (done === null) return false
-  clusterStateOf(context, resource).written.recordWrite({ ...done, kind: 'TrackerCluster' }, context.nowMs())
+  clusterStateOf(context, resource).recentWrites.recordWrite(
+    { ...done, kind: 'TrackerCluster' },
+    context.nowMs(),
+  )
   return true
 }

@@ -40,8 +40,8 @@ test('the passkey mode and denied networks are set from the spec once', async ()
   await syncSettings(w, lists, 'ns', 'demo')
   assert.equal(requests[0], 'demo-1 {"passkeys":"required"}')
   assert.match(requests[1]!, /^Networks 0000002020010db8[0]{24} 00000078[0]{20}ffffc0000200$/)
-  assert.ok(w.done.some((line) => line.includes('updated the deny list: 2 networks')))
-  w.now += 120_000
+  assert.ok(w.actionLog.some((line) => line.includes('updated the deny list: 2 networks')))
+  w.currentTimeMs += 120_000
   await syncSettings(w, lists, 'ns', 'demo')
   assert.equal(requests.length, 2)
 })

@@ -8,7 +8,7 @@ import type { KubeObject, MemberAddress } from '../api/clients.ts'
 import { withDefaults } from '../api/defaults.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import type { AccessLists } from './access-lists.ts'
-import { clusterStateOf, type ReconcileContext, replicasOf } from './context.ts'
+import { clusterStateOf, type ReconcileContext, replicaPodsOf } from './context.ts'
 import { addressOf } from './observe.ts'
 
 /** Resync interval, which reverts changes made with `skep ctl settings`. */
@@ -27,9 +27,9 @@ export const syncSettings = async (
   if (status?.leader === undefined || spec.paused === true || spec.hibernated === true) return
   const state = clusterStateOf(context, resource)
   const of = `${metadata.generation} ${status.leader} ${status.term}`
-  const { settingsSynced: before } = state
-  if (before.key === of && context.nowMs() - before.atMs < RESYNC_MS) return
-  const pod = replicasOf(context.api, resource).find((p) => p.metadata.name === status.leader)
+  const { lastSettingsSync: before } = state
+  if (before.generationLeaderAndTerm === of && context.nowMs() - before.recordedAtMs < RESYNC_MS) return
+  const pod = replicaPodsOf(context.api, resource).find((p) => p.metadata.name === status.leader)
   const at = pod === undefined ? null : addressOf(resource, pod)
   if (at === null) return
   const { allowPrivate, passkeys } = withDefaults(spec, context.version)
@@ -41,7 +41,7 @@ export const syncSettings = async (
   )
   if (changed.length > 0) {
     await lists.setSettings(at, Object.fromEntries(changed.map((key) => [key, desired[key]])))
-    await context.api.event({
+    await context.api.recordEvent({
       regarding: found,
       type: 'Normal',
       reason: 'SettingChanged',
@@ -49,7 +49,7 @@ export const syncSettings = async (
     })
   }
   await syncDeniedNetworks(context, lists, at, found, spec.denyNetworks)
-  state.settingsSynced = { key: of, atMs: context.nowMs() }
+  state.lastSettingsSync = { generationLeaderAndTerm: of, recordedAtMs: context.nowMs() }
 }
 
 /**
@@ -70,5 +70,5 @@ const syncDeniedNetworks = async (
   if (seen.hashes.join() === hashes.join()) return
   await lists.replace(at, 'Networks', hashes, seen.revision)
   const message = `updated the deny list: ${formatCount(hashes.length, 'network')}`
-  await context.api.event({ regarding, type: 'Normal', reason: 'SettingChanged', message })
+  await context.api.recordEvent({ regarding, type: 'Normal', reason: 'SettingChanged', message })
 }

@@ -42,7 +42,7 @@ test('a change to an owned object triggers a reconcile of its owner', () => {
   assert.deepEqual(woken({ app: 'other' }), [])
 })
 
-test('workers respect the concurrency limit, never share a key, and finish before shutdown', async () => {
+test('workers respect the concurrency limit, never reconcile one resource twice at once, and finish before shutdown', async () => {
   const queue = newQueue()
   const stop = new AbortController()
   const open: (() => void)[] = []
@@ -82,7 +82,7 @@ test('workers respect the concurrency limit, never share a key, and finish befor
   while (!now.has('a')) await new Promise((resolve) => setImmediate(resolve))
   stop.abort()
   let ended = false
-  working.ended.then(() => {
+  working.whenStopped.then(() => {
     ended = true
   })
   await new Promise((resolve) => setImmediate(resolve))

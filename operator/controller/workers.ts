@@ -5,7 +5,7 @@ import type { KubeObject, WatchedKind } from '../api/clients.ts'
 import { BACKUP_LABEL, CLUSTER_LABEL } from '../api/labels.ts'
 import type { Clock } from '../kube/clock.ts'
 import type { Queue } from '../kube/queue.ts'
-import type { Change } from '../kube/watch.ts'
+import type { CacheChange } from '../kube/watch.ts'
 
 /** Queue key of a custom resource: `Kind/namespace/name`. */
 export type QueueKey = `${'TrackerCluster' | 'TorrentPolicy' | 'TrackerBackup'}/${string}/${string}`
@@ -22,12 +22,12 @@ const CUSTOM_KINDS: readonly string[] = ['TrackerCluster', 'TorrentPolicy', 'Tra
 
 /**
  * Returns the keys to reconcile after a change. Status-only changes to a custom resource are ignored, because
- * the operator's own status writes would otherwise cause an endless loop. `marks` holds a fingerprint of each
- * resource's last seen metadata.
+ * the operator's own status writes would otherwise cause an endless loop. `fingerprints` holds a fingerprint
+ * of each resource's last seen metadata.
  */
 export const keysToReconcile = (
   kind: WatchedKind,
-  { type, object }: Change,
+  { type, object }: CacheChange,
   fingerprints: Map<string, string>,
 ): QueueKey[] => {
   const { namespace = '', name, labels = {} } = object.metadata
@@ -53,8 +53,8 @@ const fingerprintOf = ({ metadata }: KubeObject): string => {
 }
 
 /**
- * Runs reconciles until the signal is aborted and the running ones have finished. `pass` reconciles one key
- * and returns the requeue delay, or null to wait for the next event.
+ * Runs reconciles until the signal is aborted and the running ones have finished. `reconcile` reconciles one
+ * key and returns the requeue delay, or null to wait for the next event.
  */
 export const startWorkers = (
   queue: Queue,
@@ -63,23 +63,23 @@ export const startWorkers = (
   signal: AbortSignal,
   reconcile: (key: string) => Promise<number | null>,
   onFailure: (key: string, error: unknown, waitMs: number) => void,
-): { notify(): void; readonly ended: Promise<void> } => {
+): { notify(): void; readonly whenStopped: Promise<void> } => {
   let sleeping = new AbortController()
   const running = new Set<Promise<void>>()
   const notify = (): void => sleeping.abort()
   const one = async (key: string): Promise<void> => {
     try {
       const requeueMs = await reconcile(key)
-      if (requeueMs === null) queue.done(key, null)
-      else queue.done(key, clock.nowMs() + requeueMs)
+      if (requeueMs === null) queue.markSucceeded(key, null)
+      else queue.markSucceeded(key, clock.nowMs() + requeueMs)
     } catch (error) {
-      onFailure(key, error, queue.failed(key, clock.nowMs(), clock.random()))
+      onFailure(key, error, queue.markFailed(key, clock.nowMs(), clock.random()))
     }
   }
   const loop = async (): Promise<void> => {
     while (!signal.aborted) {
       sleeping = new AbortController()
-      const key = running.size < workers ? queue.take(clock.nowMs()) : null
+      const key = running.size < workers ? queue.takeDueKey(clock.nowMs()) : null
       if (key !== null) {
         const done = one(key).then(() => {
           running.delete(done)
@@ -89,11 +89,11 @@ export const startWorkers = (
         continue
       }
       const next =
-        running.size < workers ? (queue.nextMs() ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
+        running.size < workers ? (queue.nextDueAtMs() ?? Number.POSITIVE_INFINITY) : Number.POSITIVE_INFINITY
       const waitMs = Math.min(60_000, Math.max(0, next - clock.nowMs()))
       await clock.wait(waitMs, AbortSignal.any([signal, sleeping.signal]))
     }
     await Promise.all(running)
   }
-  return { notify, ended: loop() }
+  return { notify, whenStopped: loop() }
 }

@@ -3,13 +3,13 @@
 // label are cached. Other Secrets and ConfigMaps are read by name.
 
 import {
-  type Api,
   ApiError,
   type ClusterScopedKind,
   CONFLICT,
   type EventRecord,
   FORBIDDEN,
   type KubeObject,
+  type KubernetesApi,
   NOT_FOUND,
   type WatchedKind,
 } from '../api/clients.ts'
@@ -18,7 +18,7 @@ import type { Kube, KubeRequest } from './client.ts'
 import type { Clock } from './clock.ts'
 import { createEventRecorder } from './events.ts'
 import { pathOf } from './kinds.ts'
-import { Cache, type Change, STALE_AFTER_MS } from './watch.ts'
+import { Cache, type CacheChange, STALE_AFTER_MS } from './watch.ts'
 
 /** HTTP status of a validation failure. */
 const UNPROCESSABLE_ENTITY = 422
@@ -40,7 +40,7 @@ const LABELED_KINDS: readonly WatchedKind[] = [
   'CronJob',
 ]
 
-export type LiveApi = Api & {
+export type LiveApi = KubernetesApi & {
   /** Keeps the caches up to date until the signal is aborted. */
   run(signal: AbortSignal): Promise<void>
   /** True once all caches have completed their initial list. */
@@ -52,23 +52,23 @@ export type LiveApi = Api & {
   readonly caches: readonly Cache[]
 }
 
-export type LiveOptions = {
+export type LiveApiOptions = {
   /** Namespaces to watch. Empty means all namespaces. */
   readonly namespaces: readonly string[]
   /** Name of this process, used as `reportingInstance` in Events. */
-  readonly instance: string
-  readonly onChange: (kind: WatchedKind, change: Change) => void
+  readonly reportingInstance: string
+  readonly onChange: (kind: WatchedKind, change: CacheChange) => void
   readonly onError: (message: string) => void
 }
 
-export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi => {
+export const liveApi = (kube: Kube, clock: Clock, options: LiveApiOptions): LiveApi => {
   const scopes = options.namespaces.length === 0 ? [null] : options.namespaces
   const caches = [...CUSTOM_KINDS, ...LABELED_KINDS].flatMap((kind) =>
     scopes.map(
       (namespace) =>
         new Cache(
           kube,
-          { kind, namespace, labels: CUSTOM_KINDS.includes(kind) ? '' : CLUSTER_LABEL },
+          { kind, namespace, labelSelector: CUSTOM_KINDS.includes(kind) ? '' : CLUSTER_LABEL },
           clock,
           (change) => options.onChange(kind, change),
           options.onError,
@@ -79,7 +79,7 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
     caches.find(
       (c) => c.target.kind === kind && (c.target.namespace === null || c.target.namespace === namespace),
     )
-  const events = createEventRecorder(kube, options.instance, clock)
+  const events = createEventRecorder(kube, options.reportingInstance, clock)
   return withSecrets({
     caches,
     hasSynced: () => caches.every((c) => c.hasSynced()),
@@ -100,18 +100,18 @@ export const liveApi = (kube: Kube, clock: Clock, options: LiveOptions): LiveApi
       ),
     cached: (kind, namespace, name) => cacheOf(kind, namespace)?.get(namespace, name) ?? null,
     stalledKind: () =>
-      (caches.find((c) => c.sinceContactMs() > STALE_AFTER_MS)?.target.kind as WatchedKind | undefined) ??
+      (caches.find((c) => c.msSinceLastContact() > STALE_AFTER_MS)?.target.kind as WatchedKind | undefined) ??
       null,
     readClusterScoped: (kind, name) => readClusterScoped(kube, kind, name),
     get: (kind, namespace, name) => getOrNull(kube, pathOf(kind, namespace, name)),
     ...writeMethods(kube),
-    event: (note: EventRecord) => events.record(note),
+    recordEvent: (note: EventRecord) => events.record(note),
   })
 }
 
 const writeMethods = (
   kube: Kube,
-): Pick<Api, 'apply' | 'patchMetadata' | 'putStatus' | 'delete' | 'evict'> => {
+): Pick<KubernetesApi, 'apply' | 'patchMetadata' | 'putStatus' | 'delete' | 'evict'> => {
   const write = async (
     method: KubeRequest['method'],
     path: string,

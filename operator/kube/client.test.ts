@@ -39,7 +39,7 @@ async function setUp(t: TestContext) {
 
 const GET = { method: 'GET', path: '/api/v1/pods?limit=1' } as const
 
-test('bodies pass unchanged in both directions', async (t) => {
+test('JSON request and response bodies pass through the Kubernetes client unchanged', async (t) => {
   const { kube, next } = await setUp(t)
   const body = {
     apiVersion: 'v1',
@@ -114,7 +114,7 @@ async function openStream(t: TestContext, signal = new AbortController().signal)
   return { response, lines, done, firstLine: first.promise }
 }
 
-test('lines are reassembled from arbitrary chunks, and a clean end resolves', async (t) => {
+test('a streamed response is split into lines regardless of chunk boundaries, and resolves when it ends', async (t) => {
   const { response, lines, done } = await openStream(t)
   for (const byte of Buffer.from('{"a":1}\n{"name":"größe"}\n\n{"b":2}\n'))
     response.write(Buffer.from([byte]))

@@ -77,7 +77,7 @@ const twoCandidates = () => {
   const ended = new Map<string, string>()
   const start = (who: string) => {
     const stop = new AbortController()
-    const election = { namespace: 'ns', lease: 'skep-operator', identity: who }
+    const election = { namespace: 'ns', leaseName: 'skep-operator', holderIdentity: who }
     runLeaderElection(api.kube(who), election, time.clock, stop.signal, (mine) =>
       isLeader.set(who, mine),
     ).then((how) => {
@@ -91,7 +91,7 @@ const twoCandidates = () => {
   return { api, time, start, ended, working, neverBoth }
 }
 
-test('one operator leads, and the other takes over immediately after a graceful stop', async () => {
+test('one of two operators holds the Lease, and the other takes it immediately when the first stops gracefully', async () => {
   const { api, time, start, ended, working, neverBoth } = twoCandidates()
   const a = start('a')
   await time.run(1000, neverBoth)

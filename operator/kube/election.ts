@@ -7,7 +7,7 @@ export type Lease = {
   readonly holder: string
   readonly renewTime: string
   readonly durationSeconds: number
-  readonly transitions: number
+  readonly leaderTransitionCount: number
   readonly resourceVersion: string
 }
 
@@ -20,7 +20,7 @@ export const RENEW_DEADLINE_MS = 10_000
 export const RETRY_MS = 2000
 
 /** The last observed Lease and the time when that version was first seen. */
-export type ObservedLease = { readonly lease: Lease | null; readonly sinceMs: number }
+export type ObservedLease = { readonly lease: Lease | null; readonly firstSeenAtMs: number }
 
 export const observeLease = (
   before: ObservedLease | null,
@@ -29,7 +29,7 @@ export const observeLease = (
 ): ObservedLease =>
   before !== null && before.lease?.resourceVersion === lease?.resourceVersion
     ? before
-    : { lease, sinceMs: nowMs }
+    : { lease, firstSeenAtMs: nowMs }
 
 export type ElectionAction =
   | { readonly kind: 'create' }
@@ -39,9 +39,13 @@ export type ElectionAction =
   | { readonly kind: 'take' }
   | { readonly kind: 'wait' }
 
-export const nextAction = ({ lease, sinceMs }: ObservedLease, own: string, nowMs: number): ElectionAction => {
+export const nextAction = (
+  { lease, firstSeenAtMs }: ObservedLease,
+  own: string,
+  nowMs: number,
+): ElectionAction => {
   if (lease === null) return { kind: 'create' }
   if (lease.holder === own) return { kind: 'renew' }
-  if (lease.holder === '' || nowMs - sinceMs > lease.durationSeconds * 1000) return { kind: 'take' }
+  if (lease.holder === '' || nowMs - firstSeenAtMs > lease.durationSeconds * 1000) return { kind: 'take' }
   return { kind: 'wait' }
 }

@@ -18,12 +18,17 @@ const MAX_REMEMBERED_EVENTS = 1000
 const MAX_NOTE_BYTES = 1000
 const SUFFIX_LENGTH = 8
 
-type RecordedEvent = { readonly name: string; readonly firstMs: number; count: number; writtenMs: number }
+type RecordedEvent = {
+  readonly name: string
+  readonly firstRecordedAtMs: number
+  count: number
+  lastWrittenAtMs: number
+}
 
 export type EventRecorder = {
   record(note: EventRecord): Promise<void>
   /** Number of Event writes that failed. */
-  readonly counts: { failed: number }
+  readonly writeCounts: { failed: number }
 }
 
 export const createEventRecorder = (
@@ -32,7 +37,7 @@ export const createEventRecorder = (
   clock: Pick<Clock, 'nowMs' | 'random'>,
 ): EventRecorder => {
   const recorded = new Map<string, RecordedEvent>()
-  const counts = { failed: 0 }
+  const writeCounts = { failed: 0 }
   const time = (): string => `${new Date().toISOString().slice(0, 23)}000Z`
 
   const make = async ({ regarding, type, reason, message }: EventRecord): Promise<RecordedEvent> => {
@@ -67,13 +72,13 @@ export const createEventRecorder = (
         },
       },
     })
-    return { name, firstMs: nowMs, count: 1, writtenMs: nowMs }
+    return { name, firstRecordedAtMs: nowMs, count: 1, lastWrittenAtMs: nowMs }
   }
 
   const count = async (note: EventRecord, before: RecordedEvent): Promise<void> => {
     before.count++
-    if (clock.nowMs() - before.writtenMs < COUNT_UPDATE_INTERVAL_MS) return
-    before.writtenMs = clock.nowMs()
+    if (clock.nowMs() - before.lastWrittenAtMs < COUNT_UPDATE_INTERVAL_MS) return
+    before.lastWrittenAtMs = clock.nowMs()
     await kube.request({
       method: 'PATCH',
       path: pathOf('Event', note.regarding.metadata.namespace ?? 'default', before.name),
@@ -83,12 +88,12 @@ export const createEventRecorder = (
   }
 
   return {
-    counts,
+    writeCounts,
     async record(note) {
       const key = [note.regarding.metadata.uid, note.type, note.reason, note.message].join('\n')
       const before = recorded.get(key)
       try {
-        if (before !== undefined && clock.nowMs() - before.firstMs < EVENT_SERIES_WINDOW_MS)
+        if (before !== undefined && clock.nowMs() - before.firstRecordedAtMs < EVENT_SERIES_WINDOW_MS)
           await count(note, before)
         else {
           recorded.delete(key)
@@ -96,7 +101,7 @@ export const createEventRecorder = (
           if (recorded.size > MAX_REMEMBERED_EVENTS) recorded.delete(recorded.keys().next().value!)
         }
       } catch {
-        counts.failed++
+        writeCounts.failed++
         recorded.delete(key)
       }
     },

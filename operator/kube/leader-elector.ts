@@ -17,11 +17,11 @@ import {
 } from './election.ts'
 import { pathOf } from './kinds.ts'
 
-export type Election = {
+export type ElectionOptions = {
   readonly namespace: string
-  readonly lease: string
+  readonly leaseName: string
   /** Unique holder identity of this process. */
-  readonly identity: string
+  readonly holderIdentity: string
 }
 
 type LeaseObject = {
@@ -41,7 +41,7 @@ type LeaseObject = {
  */
 export const runLeaderElection = async (
   kube: Pick<Kube, 'request'>,
-  election: Election,
+  election: ElectionOptions,
   clock: Clock,
   signal: AbortSignal,
   onChange: (isLeader: boolean, holder: string) => void,
@@ -52,17 +52,18 @@ export const runLeaderElection = async (
   while (!signal.aborted) {
     try {
       watching = observeLease(watching, await readLease(kube, election), clock.nowMs())
-      const action = nextAction(watching, election.identity, clock.nowMs())
+      const action = nextAction(watching, election.holderIdentity, clock.nowMs())
       if (renewedMs !== null && action.kind !== 'renew') return 'lost'
       if (action.kind !== 'wait') {
         const requestedMs = clock.nowMs()
         const lease: Lease = await writeLease(kube, election, watching.lease, action.kind !== 'renew')
         watching = observeLease(watching, lease, clock.nowMs())
-        // Count from when the request was sent, since the response may have been delayed.
+        // Measure the renew deadline from when the request was sent, since the response may have been
+        // delayed.
         renewedMs = requestedMs
       }
       const holder = watching.lease?.holder ?? ''
-      if (holder !== lastHolder) onChange(holder === election.identity, holder)
+      if (holder !== lastHolder) onChange(holder === election.holderIdentity, holder)
       lastHolder = holder
     } catch {
       // The request failed or timed out. Retry until the renew deadline.
@@ -74,16 +75,19 @@ export const runLeaderElection = async (
   return 'stopped'
 }
 
-/** Shorter than the renew deadline, so that there is time to retry a request that hangs. */
+/**
+ * Timeout for Lease requests. It is shorter than `RENEW_DEADLINE_MS`, so that there is time to retry a
+ * request that hangs.
+ */
 const LEASE_REQUEST_TIMEOUT_MS = 4000
 
 const readLease = async (
   kube: Pick<Kube, 'request'>,
-  { namespace, lease }: Election,
+  { namespace, leaseName }: ElectionOptions,
 ): Promise<Lease | null> => {
   const object = await getOrNull(
     { request: (request) => kube.request({ ...request, timeoutMs: LEASE_REQUEST_TIMEOUT_MS }) },
-    pathOf('Lease', namespace, lease),
+    pathOf('Lease', namespace, leaseName),
   )
   return object === null ? null : leaseOf(object as unknown as LeaseObject)
 }
@@ -92,20 +96,20 @@ const leaseOf = ({ metadata, spec = {} }: LeaseObject): Lease => ({
   holder: spec.holderIdentity ?? '',
   renewTime: spec.renewTime ?? '',
   durationSeconds: spec.leaseDurationSeconds ?? LEASE_SECONDS,
-  transitions: spec.leaseTransitions ?? 0,
+  leaderTransitionCount: spec.leaseTransitions ?? 0,
   resourceVersion: metadata.resourceVersion,
 })
 
 const writeLease = async (
   kube: Pick<Kube, 'request'>,
-  { namespace, lease, identity }: Election,
+  { namespace, leaseName, holderIdentity }: ElectionOptions,
   before: Lease | null,
   acquired: boolean,
 ): Promise<Lease> => {
   const now = `${new Date().toISOString().slice(0, 23)}000Z`
-  const transitions = (before?.transitions ?? -1) + (acquired ? 1 : 0)
+  const transitions = (before?.leaderTransitionCount ?? -1) + (acquired ? 1 : 0)
   const spec = {
-    holderIdentity: identity,
+    holderIdentity,
     leaseDurationSeconds: LEASE_SECONDS,
     renewTime: now,
     ...(acquired ? { acquireTime: now } : {}),
@@ -118,13 +122,13 @@ const writeLease = async (
       ? await kube.request({
           method: 'POST',
           path: pathOf('Lease', namespace),
-          body: { ...head, metadata: { name: lease, namespace }, spec },
+          body: { ...head, metadata: { name: leaseName, namespace }, spec },
           timeoutMs,
         })
       : // The resourceVersion makes the write conditional: the second writer gets 409.
         await kube.request({
           method: 'PATCH',
-          path: pathOf('Lease', namespace, lease),
+          path: pathOf('Lease', namespace, leaseName),
           contentType: 'application/merge-patch+json',
           body: { metadata: { resourceVersion: before.resourceVersion }, spec },
           timeoutMs,
@@ -132,13 +136,13 @@ const writeLease = async (
   return leaseOf(done as LeaseObject)
 }
 
-const releaseLease = async (kube: Pick<Kube, 'request'>, election: Election): Promise<void> => {
+const releaseLease = async (kube: Pick<Kube, 'request'>, election: ElectionOptions): Promise<void> => {
   const lease = await readLease(kube, election)
-  if (lease?.holder !== election.identity) return
+  if (lease?.holder !== election.holderIdentity) return
   try {
     await kube.request({
       method: 'PATCH',
-      path: pathOf('Lease', election.namespace, election.lease),
+      path: pathOf('Lease', election.namespace, election.leaseName),
       contentType: 'application/merge-patch+json',
       body: { metadata: { resourceVersion: lease.resourceVersion }, spec: { holderIdentity: '' } },
       timeoutMs: LEASE_REQUEST_TIMEOUT_MS,

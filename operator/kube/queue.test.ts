@@ -5,23 +5,23 @@ import { test } from 'node:test'
 import fc from 'fast-check'
 import { newQueue } from './queue.ts'
 
-test('a key added several times is returned once', () => {
+test('a resource key that is queued several times is dequeued once', () => {
   const queue = newQueue()
   queue.add('a', 0)
   queue.add('a', 1)
   queue.addAt('a', 50)
-  assert.equal(queue.take(100), 'a')
-  assert.equal(queue.take(100), null)
+  assert.equal(queue.takeDueKey(100), 'a')
+  assert.equal(queue.takeDueKey(100), null)
 })
 
 test('a key added while it is being processed is returned again only after it is done', () => {
   const queue = newQueue()
   queue.add('a', 0)
-  assert.equal(queue.take(0), 'a')
+  assert.equal(queue.takeDueKey(0), 'a')
   queue.add('a', 1)
-  assert.equal(queue.take(10), null)
-  queue.done('a', 5000)
-  assert.equal(queue.take(10), 'a')
+  assert.equal(queue.takeDueKey(10), null)
+  queue.markSucceeded('a', 5000)
+  assert.equal(queue.takeDueKey(10), 'a')
 })
 
 test('the earlier of two due times wins, and the most overdue key is returned first', () => {
@@ -29,32 +29,32 @@ test('the earlier of two due times wins, and the most overdue key is returned fi
   queue.addAt('late', 100)
   queue.addAt('late', 30)
   queue.addAt('early', 20)
-  assert.equal(queue.nextMs(), 20)
-  assert.equal(queue.take(10), null)
-  assert.equal(queue.take(200), 'early')
-  assert.equal(queue.take(200), 'late')
-  assert.equal(queue.nextMs(), null)
+  assert.equal(queue.nextDueAtMs(), 20)
+  assert.equal(queue.takeDueKey(10), null)
+  assert.equal(queue.takeDueKey(200), 'early')
+  assert.equal(queue.takeDueKey(200), 'late')
+  assert.equal(queue.nextDueAtMs(), null)
 })
 
 test('backoff doubles up to a limit and resets after a success', () => {
-  const queue = newQueue({ firstMs: 100, maxMs: 1000 })
+  const queue = newQueue({ initialDelayMs: 100, maxDelayMs: 1000 })
   const waits = []
   let now = 0
   queue.add('a', now)
   for (let i = 0; i < 6; i++) {
-    now = queue.nextMs()!
-    assert.equal(queue.take(now), 'a')
+    now = queue.nextDueAtMs()!
+    assert.equal(queue.takeDueKey(now), 'a')
     // An event during the failed reconcile must not shorten the backoff.
     queue.add('a', now)
-    waits.push(queue.failed('a', now, 0.5))
-    assert.equal(queue.nextMs(), now + waits.at(-1)!)
+    waits.push(queue.markFailed('a', now, 0.5))
+    assert.equal(queue.nextDueAtMs(), now + waits.at(-1)!)
   }
   assert.deepEqual(waits, [100, 200, 400, 800, 1000, 1000])
-  assert.equal(queue.take(1e9), 'a')
-  queue.done('a', null)
+  assert.equal(queue.takeDueKey(1e9), 'a')
+  queue.markSucceeded('a', null)
   queue.add('a', 0)
-  queue.take(0)
-  assert.equal(queue.failed('a', 0, 0.5), 100)
+  queue.takeDueKey(0)
+  assert.equal(queue.markFailed('a', 0, 0.5), 100)
 })
 
 test('no key is lost or processed concurrently, for any sequence of operations', () => {
@@ -75,23 +75,23 @@ test('no key is lost or processed concurrently, for any sequence of operations',
         if (what === 'later') queue.addAt(key, now + ms)
         if (what === 'add' || what === 'later') pending.add(key)
         if (what === 'take') {
-          const taken = queue.take(now)
+          const taken = queue.takeDueKey(now)
           if (taken === null) continue
           assert.ok(!out.has(taken) && pending.has(taken))
           out.add(taken)
           pending.delete(taken)
         }
         if ((what === 'done' || what === 'failed') && out.delete(key)) {
-          if (what === 'done') queue.done(key, null)
+          if (what === 'done') queue.markSucceeded(key, null)
           else {
-            queue.failed(key, now, 0.5)
+            queue.markFailed(key, now, 0.5)
             pending.add(key)
           }
         }
       }
-      for (const key of out) queue.done(key, null)
+      for (const key of out) queue.markSucceeded(key, null)
       const rest = new Set<string>()
-      for (let key = queue.take(1e12); key !== null; key = queue.take(1e12)) rest.add(key)
+      for (let key = queue.takeDueKey(1e12); key !== null; key = queue.takeDueKey(1e12)) rest.add(key)
       assert.deepEqual(rest, pending)
     }),
   )

@@ -1,37 +1,40 @@
 // Work queue of resource keys, with deduplication, delays and backoff after failures. A key is not returned
 // again while it is being processed, so a cluster is never reconciled concurrently. The queue has no timers:
-// callers pass in the time and use `nextMs` to decide how long to sleep.
+// callers pass in the time and use `nextDueAtMs` to decide how long to sleep.
 
 export type Queue = {
   /** Makes the key due now. If it is being processed, it becomes due again afterwards. */
   add(key: string, nowMs: number): void
   /** Makes the key due at `atMs`, unless it is already due earlier. */
   addAt(key: string, atMs: number): void
-  /** Returns the most overdue key, or null if none is due. The caller must then call `done` or `failed`. */
-  take(nowMs: number): string | null
+  /**
+   * Returns the most overdue key, or null if none is due. The caller must then call `markSucceeded` or
+   * `markFailed`.
+   */
+  takeDueKey(nowMs: number): string | null
   /**
    * Marks a successful reconcile. The key is due again at `againAtMs` or, if that is null, when it is next
    * added.
    */
-  done(key: string, againAtMs: number | null): void
+  markSucceeded(key: string, againAtMs: number | null): void
   /**
    * Marks a failed reconcile and returns the backoff delay, which doubles with each consecutive failure.
    * `random` is a random number from 0 to 1 for jitter.
    */
-  failed(key: string, nowMs: number, random: number): number
+  markFailed(key: string, nowMs: number, random: number): number
   /** Drops the key of a deleted resource. */
   forget(key: string): void
   /** Returns when the next key is due, or null if none is queued. */
-  nextMs(): number | null
+  nextDueAtMs(): number | null
   /** Returns the number of queued keys, whether due or delayed. */
   size(): number
 }
 
-export type Backoff = { readonly firstMs: number; readonly maxMs: number }
+export type Backoff = { readonly initialDelayMs: number; readonly maxDelayMs: number }
 
-const BACKOFF: Backoff = { firstMs: 500, maxMs: 60_000 }
+const BACKOFF: Backoff = { initialDelayMs: 500, maxDelayMs: 60_000 }
 
-export const newQueue = ({ firstMs, maxMs }: Backoff = BACKOFF): Queue => {
+export const newQueue = ({ initialDelayMs, maxDelayMs }: Backoff = BACKOFF): Queue => {
   const due = new Map<string, number>()
   /** Keys being processed, mapped to their next due time. */
   const running = new Map<string, number | null>()
@@ -51,7 +54,7 @@ export const newQueue = ({ firstMs, maxMs }: Backoff = BACKOFF): Queue => {
   return {
     add: addAt,
     addAt,
-    take(nowMs) {
+    takeDueKey(nowMs) {
       let found: string | null = null
       for (const [key, at] of due) if (at <= nowMs && (found === null || at < due.get(found)!)) found = key
       if (found === null) return null
@@ -59,15 +62,16 @@ export const newQueue = ({ firstMs, maxMs }: Backoff = BACKOFF): Queue => {
       running.set(found, null)
       return found
     },
-    done(key, againAtMs) {
+    markSucceeded(key, againAtMs) {
       failures.delete(key)
       end(key, againAtMs)
     },
-    failed(key, nowMs, random) {
+    markFailed(key, nowMs, random) {
       const count = failures.get(key) ?? 0
       failures.set(key, count + 1)
-      const waitMs = Math.min(maxMs, firstMs * 2 ** Math.min(count, 30)) * (0.75 + random / 2)
-      // Discard adds made during a failed reconcile. They would bypass the backoff and cause a hot loop.
+      const waitMs = Math.min(maxDelayMs, initialDelayMs * 2 ** Math.min(count, 30)) * (0.75 + random / 2)
+      // Ignore calls to `add` for this key that were made during the failed reconcile. They would bypass the
+      // backoff and cause a hot loop.
       running.set(key, null)
       end(key, nowMs + waitMs)
       return waitMs
@@ -76,7 +80,7 @@ export const newQueue = ({ firstMs, maxMs }: Backoff = BACKOFF): Queue => {
       due.delete(key)
       failures.delete(key)
     },
-    nextMs: () => (due.size === 0 ? null : Math.min(...due.values())),
+    nextDueAtMs: () => (due.size === 0 ? null : Math.min(...due.values())),
     size: () => due.size,
   }
 }

@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import type { Api, KubeObject } from '../api/clients.ts'
+import type { KubeObject, KubernetesApi } from '../api/clients.ts'
 import { newWriteTracker } from './recent-writes.ts'
 
 const statefulSetAt = (version: string, more: object = {}): KubeObject => ({
@@ -11,9 +11,11 @@ const statefulSetAt = (version: string, more: object = {}): KubeObject => ({
   kind: 'StatefulSet',
   metadata: { name: 'demo', namespace: 'ns', uid: 'u-1', resourceVersion: version, ...more },
 })
-const cacheContaining = (object: KubeObject | null): Pick<Api, 'cached'> => ({ cached: () => object })
+const cacheContaining = (object: KubeObject | null): Pick<KubernetesApi, 'cached'> => ({
+  cached: () => object,
+})
 
-test('a cache is behind until it shows the written version or a newer one', () => {
+test('after a write, the cache counts as stale until it has that resourceVersion or a newer one', () => {
   const written = newWriteTracker()
   written.recordWrite(statefulSetAt('9'), 0)
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 1), 'StatefulSet demo')
@@ -23,7 +25,7 @@ test('a cache is behind until it shows the written version or a newer one', () =
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 1), null)
 })
 
-test('a cache is behind until the deleted object is gone or terminating', () => {
+test('after a deletion, the cache counts as stale until the object is gone or terminating', () => {
   const written = newWriteTracker()
   written.recordDelete('StatefulSet', 'ns', 'demo', 'u-1', 0)
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('8')), 1), 'StatefulSet demo')
@@ -35,7 +37,7 @@ test('a cache is behind until the deleted object is gone or terminating', () => 
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('12', { uid: 'u-2' })), 1), null)
 })
 
-test('a write that never appears in the cache expires after 30 s', () => {
+test('the operator stops waiting after 30 s for a write that never appears in the cache', () => {
   const written = newWriteTracker()
   written.recordWrite(statefulSetAt('9'), 0)
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 29_000), 'StatefulSet demo')

@@ -2,7 +2,7 @@
 // caught up. Planning from a stale cache would repeat a step. Entries expire, because another writer may have
 // undone a write before the cache saw it.
 
-import type { Api, KubeObject, WatchedKind } from '../api/clients.ts'
+import type { KubeObject, KubernetesApi, WatchedKind } from '../api/clients.ts'
 
 /**
  * A write is no longer tracked after this time. By then the watch has stalled or another writer has undone
@@ -15,7 +15,7 @@ export type WriteTracker = {
   recordWrite(object: KubeObject, nowMs: number): void
   recordDelete(kind: WatchedKind, namespace: string, name: string, uid: string, nowMs: number): void
   /** Returns `Kind name` of a write that the cache has not seen yet, or null if the caches are up to date. */
-  nameOfStaleCachedObject(api: Pick<Api, 'cached'>, nowMs: number): string | null
+  nameOfStaleCachedObject(api: Pick<KubernetesApi, 'cached'>, nowMs: number): string | null
 }
 
 type PendingWrite = {
@@ -23,9 +23,9 @@ type PendingWrite = {
   readonly namespace: string
   readonly name: string
   /** Resource version that the cache must reach. Null means that the object must be gone or terminating. */
-  readonly version: bigint | null
+  readonly resourceVersion: bigint | null
   readonly uid: string
-  readonly atMs: number
+  readonly writtenAtMs: number
 }
 
 export const newWriteTracker = (): WriteTracker => {
@@ -37,15 +37,15 @@ export const newWriteTracker = (): WriteTracker => {
       const { name, namespace = '', resourceVersion, uid = '' } = object.metadata
       const version = parseResourceVersion(resourceVersion)
       const kind = object.kind as WatchedKind
-      if (version !== null) put({ kind, namespace, name, version, uid, atMs: nowMs })
+      if (version !== null) put({ kind, namespace, name, resourceVersion: version, uid, writtenAtMs: nowMs })
     },
     recordDelete(kind, namespace, name, uid, nowMs) {
-      put({ kind, namespace, name, version: null, uid, atMs: nowMs })
+      put({ kind, namespace, name, resourceVersion: null, uid, writtenAtMs: nowMs })
     },
     nameOfStaleCachedObject(api, nowMs) {
       for (const [key, note] of notes) {
         if (
-          nowMs - note.atMs > EXPIRY_MS ||
+          nowMs - note.writtenAtMs > EXPIRY_MS ||
           isObserved(note, api.cached(note.kind, note.namespace, note.name))
         )
           notes.delete(key)
@@ -57,13 +57,13 @@ export const newWriteTracker = (): WriteTracker => {
 }
 
 const isObserved = (note: PendingWrite, cached: KubeObject | null): boolean => {
-  if (note.version === null)
+  if (note.resourceVersion === null)
     return (
       cached === null || cached.metadata.uid !== note.uid || cached.metadata.deletionTimestamp !== undefined
     )
   if (cached === null) return false
   const version = parseResourceVersion(cached.metadata.resourceVersion)
-  return version === null || version >= note.version
+  return version === null || version >= note.resourceVersion
 }
 
 /**

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { ApiError, type KubeObject } from '../api/clients.ts'
 import type { Clock } from './clock.ts'
-import { Cache, type Change, STALE_AFTER_MS } from './watch.ts'
+import { Cache, type CacheChange, STALE_AFTER_MS } from './watch.ts'
 
 const pod = (name: string, version: number): KubeObject => ({
   apiVersion: 'v1',
@@ -79,9 +79,9 @@ const setUp = () => {
   }
   const cache = new Cache(
     kube as never,
-    { kind: 'Pod', namespace: 'ns', labels: 'skep.dev/cluster' },
+    { kind: 'Pod', namespace: 'ns', labelSelector: 'skep.dev/cluster' },
     clock,
-    ({ type, object }: Change) => changes.push(`${type} ${object.metadata.name}`),
+    ({ type, object }: CacheChange) => changes.push(`${type} ${object.metadata.name}`),
     (message) => errors.push(message),
   )
   const stop = new AbortController()
@@ -131,7 +131,7 @@ test('a closed watch resumes from the last resource version or bookmark without 
   w.stream().end()
   await flush()
   assert.equal(w.lastAsked().get('resourceVersion'), '42')
-  assert.equal(w.cache.counts.lists, 1)
+  assert.equal(w.cache.requestCounts.lists, 1)
   await w.stop()
 })
 
@@ -146,7 +146,7 @@ test('relists after 410 Gone and reports the objects added and deleted in betwee
   await flush()
   assert.deepEqual(w.changes, ['gone b', 'put d'])
   assert.equal(w.lastAsked().get('resourceVersion'), '90')
-  assert.equal(w.cache.counts.errors, 1)
+  assert.equal(w.cache.requestCounts.errors, 1)
   assert.match(w.errors[0]!, /too old/)
   await w.stop()
 })
@@ -159,12 +159,12 @@ test('an idle watch is restarted, and bookmarks count as activity', async () => 
     w.stream().send('BOOKMARK', { metadata: { resourceVersion: String(50 + i) } })
     await flush()
   }
-  assert.equal(w.cache.counts.watches, 1)
+  assert.equal(w.cache.requestCounts.watches, 1)
   for (let i = 0; i < 4; i++) {
     w.clock.advance(50_000)
     await flush()
   }
-  assert.ok(w.cache.counts.watches >= 2)
+  assert.ok(w.cache.requestCounts.watches >= 2)
   assert.equal(w.lastAsked().get('resourceVersion'), '54')
   await w.stop()
 })
@@ -178,17 +178,17 @@ test('retries with backoff while the server is unreachable, and reports the time
     await flush()
     w.clock.advance(5000)
   }
-  assert.ok(w.cache.sinceContactMs() > STALE_AFTER_MS)
-  assert.ok(w.cache.idleMs() < 30_000, 'it goes on trying')
+  assert.ok(w.cache.msSinceLastContact() > STALE_AFTER_MS)
+  assert.ok(w.cache.msSinceLastActivity() < 30_000, 'it goes on trying')
   // Backoff doubles from 200 ms to 15 s, which gives about 25 attempts in five minutes.
-  assert.ok(w.cache.counts.watches < 40, `${w.cache.counts.watches} tries`)
+  assert.ok(w.cache.requestCounts.watches < 40, `${w.cache.requestCounts.watches} tries`)
   assert.deepEqual(w.names(), ['a@5', 'b@6'])
   w.refuse(null)
   w.clock.advance(20_000)
   await flush()
-  assert.equal(w.cache.sinceContactMs() < 1000, true)
+  assert.equal(w.cache.msSinceLastContact() < 1000, true)
   assert.equal(
-    w.cache.counts.lists,
+    w.cache.requestCounts.lists,
     1,
     'without a response, there is no evidence that the node list is needed',
   )

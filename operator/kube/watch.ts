@@ -22,10 +22,10 @@ export type WatchTarget = {
   /** Null means all namespaces. */
   readonly namespace: string | null
   /** Label selector. Empty matches all objects. */
-  readonly labels: string
+  readonly labelSelector: string
 }
 
-export type Change = { readonly type: 'put' | 'gone'; readonly object: KubeObject }
+export type CacheChange = { readonly type: 'put' | 'gone'; readonly object: KubeObject }
 
 type WatchEvent = {
   readonly type: string
@@ -42,12 +42,12 @@ const keyOf = ({ metadata }: KubeObject): string => `${metadata.namespace ?? ''}
 export class Cache {
   readonly target: WatchTarget
   /** Numbers of watches started, lists and errors, for metrics. */
-  readonly counts = { watches: 0, lists: 0, errors: 0 }
+  readonly requestCounts = { watches: 0, lists: 0, errors: 0 }
   readonly #firstSync = Promise.withResolvers<void>()
   readonly whenSynced = this.#firstSync.promise
   readonly #kube: Pick<Kube, 'request' | 'lines'>
   readonly #clock: Clock
-  readonly #onChange: (change: Change) => void
+  readonly #onChange: (change: CacheChange) => void
   readonly #onError: (message: string) => void
   readonly #objects = new Map<string, KubeObject>()
   #synced = false
@@ -60,7 +60,7 @@ export class Cache {
     kube: Pick<Kube, 'request' | 'lines'>,
     target: WatchTarget,
     clock: Clock,
-    onChange: (change: Change) => void,
+    onChange: (change: CacheChange) => void,
     onError: (message: string) => void,
   ) {
     this.#kube = kube
@@ -85,12 +85,12 @@ export class Cache {
   }
 
   /** Returns the milliseconds since the last contact with the server. */
-  sinceContactMs(): number {
+  msSinceLastContact(): number {
     return this.#clock.nowMs() - this.#lastContactMs
   }
 
   /** Returns the milliseconds since the last contact or attempt. A large value means that `run` is stuck. */
-  idleMs(): number {
+  msSinceLastActivity(): number {
     return this.#clock.nowMs() - Math.max(this.#lastContactMs, this.#lastAttemptMs)
   }
 
@@ -104,7 +104,7 @@ export class Cache {
         await this.#watch(signal)
         failures = 0
       } catch (error) {
-        this.counts.errors++
+        this.requestCounts.errors++
         // After a connection error, resume from the same resource version. After any other error, such as
         // 410 Gone, relist to find the missed changes.
         if (!(error instanceof ApiError) || error.code !== 0) this.#resourceVersion = null
@@ -116,7 +116,7 @@ export class Cache {
   }
 
   async #list(): Promise<void> {
-    this.counts.lists++
+    this.requestCounts.lists++
     const { kind } = this.target
     const current = new Map<string, KubeObject>()
     let page: ListPage | undefined
@@ -138,7 +138,7 @@ export class Cache {
   }
 
   async #watch(signal: AbortSignal): Promise<void> {
-    this.counts.watches++
+    this.requestCounts.watches++
     const clock = this.#clock
     const stop = new AbortController()
     const end = AbortSignal.any([signal, stop.signal])
@@ -196,8 +196,8 @@ export class Cache {
 
   /** Returns the path of the collection with the label selector and the non-empty `parameters`. */
   #path(parameters: Record<string, string>): string {
-    const { kind, namespace, labels } = this.target
-    const query = Object.entries({ labelSelector: labels, ...parameters }).filter(([, value]) => value !== '')
+    const { kind, namespace, labelSelector } = this.target
+    const query = Object.entries({ labelSelector, ...parameters }).filter(([, value]) => value !== '')
     return `${pathOf(kind, namespace)}?${new URLSearchParams(query)}`
   }
 }

@@ -27,15 +27,15 @@ import { FINALIZER } from '../api/labels.ts'
 import { claimName, perReplicaServiceName, podName } from '../api/names.ts'
 import type {
   MemberReport,
-  Observed,
   ObservedClaim,
+  ObservedCluster,
   ObservedJob,
   ObservedMember,
   ObservedPod,
   ObservedReplicaService,
   RaftMember,
 } from '../api/observed.ts'
-import type { Decisions, Plan, Step } from '../api/steps.ts'
+import type { OwnedObjectDecisions, Plan, Step } from '../api/steps.ts'
 import type { MemberState, TlsMode, TrackerClusterSpec, TrackerClusterStatus } from '../api/types.ts'
 import { durationMs, rfc3339 } from '../api/units.ts'
 import { requiredCertificates } from '../resources/certificates.ts'
@@ -93,7 +93,7 @@ export const observedOf = (
   lines: CaseLines,
   nowMs: number,
   before: TrackerClusterStatus | null,
-): Observed => {
+): ObservedCluster => {
   const pods = podsOf(lines, nowMs)
   const raft = raftMembersOf(lines)
   const status = before ?? parseStatusLine(lines, pods, raft, nowMs)
@@ -121,12 +121,16 @@ export const observedOf = (
       spec: specOf(lines.get('spec') ?? ''),
       status,
     },
-    stale: lines.get('stale') ?? null,
-    failure: lines.get('failure') ?? '',
+    staleCacheReason: lines.get('stale') ?? null,
+    lastStepError: lines.get('failure') ?? '',
     drift: parseTokens(lines.get('drift') ?? '').map((w) => {
       const [kind, rest] = w.key.split('/')
       const [name, absent] = rest!.split(':')
-      return { kind: kind as Observed['drift'][number]['kind'], name: name!, absent: absent === 'absent' }
+      return {
+        kind: kind as ObservedCluster['drift'][number]['kind'],
+        name: name!,
+        absent: absent === 'absent',
+      }
     }),
     config: configOf(lines, status),
     key: keyOf(lines),
@@ -141,12 +145,12 @@ export const observedOf = (
       type: 'LoadBalancer',
       externalTrafficPolicy: w.value,
       nodePort: null,
-      addresses: [],
+      loadBalancerAddresses: [],
     })),
     replicaServices: replicaServicesOf(lines.get('targets') ?? ''),
     jobs: jobsOf(lines),
     members: membersOf(lines, pods, raft),
-    endpointsReady: pods.filter((p) => p.ready).length,
+    readyEndpointCount: pods.filter((p) => p.ready).length,
     version: '1.2.0',
   }
 }
@@ -180,9 +184,9 @@ const podsOf = (lines: CaseLines, nowMs: number): ObservedPod[] =>
       ready,
       readySinceMs: nowMs - (of('young') === undefined ? 3_600_000 : parseDurationMs(of('young')!)),
       deleting: of('deleting') !== undefined,
-      createdMs: nowMs - (of('created') === undefined ? 3_600_000 : parseDurationMs(of('created')!)),
+      createdAtMs: nowMs - (of('created') === undefined ? 3_600_000 : parseDurationMs(of('created')!)),
       node: of('pending') === undefined ? `node${ordinal}` : '',
-      waiting: of('waiting') ?? '',
+      waitingReason: of('waiting') ?? '',
       exitCode: of('exit') === undefined ? null : Number(of('exit')),
     }
   })
@@ -203,13 +207,13 @@ const raftMembersOf = (lines: CaseLines): CaseRaftMember[] =>
         ordinal,
         voter: of('voter') !== undefined,
         isLeader,
-        lag: isLeader ? 0 : Number(of('lag') ?? 0),
+        lagEntries: isLeader ? 0 : Number(of('lag') ?? 0),
         lastContactMsAgo: isLeader
           ? 0
           : of('unreachable') === undefined
             ? 200
             : parseDurationMs(of('unreachable') || '1h'),
-        replaces: of('replaces') ?? '0',
+        replacedMemberID: of('replaces') ?? '0',
         diskFailing: of('diskfailing') !== undefined,
         draining: of('draining') !== undefined,
       }
@@ -277,7 +281,7 @@ const reportOf = (
     notReadyReason: of('notready') ?? '',
     bootstrapPendingReason: joining ? 'no cluster member has responded yet' : '',
     draining: of('draining') !== undefined,
-    networkKeys: (of('keys') ?? 'a').split('/'),
+    networkKeyIds: (of('keys') ?? 'a').split('/'),
     clusterID: joining ? '' : (of('cluster') ?? 'c1'),
     memberID: of('id') ?? me?.id ?? (of('voters') === undefined ? '0' : String(100 + ordinal)),
     isLeader: (me?.isLeader ?? false) || of('leader') !== undefined,
@@ -286,16 +290,16 @@ const reportOf = (
     commitIndex: Number(of('commit') ?? 1000),
     lastIndex: Number(of('last') ?? 1000),
     membershipChanging: of('changing') !== undefined,
-    pendingReason: '',
-    removed: of('removed') === undefined ? '' : of('removed') || 'removed by entry 77',
+    membershipPendingReason: '',
+    removalReason: of('removed') === undefined ? '' : of('removed') || 'removed by entry 77',
     members: reportedVoters > 0 ? others : raft,
     certificates: certificateReportsOf(lines),
     announcesPerSecond: Number(tokensByOrdinal(lines.get('load') ?? '').get(ordinal)?.[0]?.key ?? 0),
-    announces: share > 0 ? 1000 : 0,
-    privateAnnounces: share * 1000,
-    torrents: 10,
-    peers: 100,
-    tableUsage: Number(lines.get('table') ?? 0),
+    announceCount: share > 0 ? 1000 : 0,
+    privateAnnounceCount: share * 1000,
+    torrentCount: 10,
+    peerCount: 100,
+    swarmTableUsage: Number(lines.get('table') ?? 0),
     diskFull: false,
     xdpError: of('xdp') ?? null,
   }
@@ -305,9 +309,9 @@ const EMPTY_MEMBER: RaftMember = {
   id: '0',
   name: '',
   voter: true,
-  lag: null,
+  lagEntries: null,
   lastContactMsAgo: null,
-  replaces: '0',
+  replacedMemberID: '0',
   diskFailing: false,
   draining: false,
 }
@@ -354,14 +358,14 @@ const recoveryOf = (text: string): object => {
   return { phase, accepted: 'x', message: '', ...fields }
 }
 
-const configOf = (lines: CaseLines, status: TrackerClusterStatus): Observed['config'] => {
+const configOf = (lines: CaseLines, status: TrackerClusterStatus): ObservedCluster['config'] => {
   const [mode, id] = (lines.get('config') ?? '').split(' ')
   if (mode === 'none') return null
   if (mode === 'create') return { bootstrap: 'create', clusterID: null }
   return { bootstrap: 'join', clusterID: id ?? status.clusterID ?? null }
 }
 
-const keyOf = (lines: CaseLines): Observed['key'] => {
+const keyOf = (lines: CaseLines): ObservedCluster['key'] => {
   const line = lines.get('key')
   if (line === 'none') return null
   const all = parseTokens(line ?? '')
@@ -375,7 +379,7 @@ const keyOf = (lines: CaseLines): Observed['key'] => {
   }
 }
 
-const statefulSetOf = (lines: CaseLines, pods: readonly ObservedPod[]): Observed['statefulSet'] => {
+const statefulSetOf = (lines: CaseLines, pods: readonly ObservedPod[]): ObservedCluster['statefulSet'] => {
   const line = lines.get('sts')
   if (line === 'none') return null
   const all = parseTokens(line ?? '')
@@ -404,28 +408,28 @@ const claimsOf = (lines: CaseLines, pods: readonly ObservedPod[]): ObservedClaim
     uid: `claim${ordinal}`,
     phase: flags.some((w: Token) => w.key === 'pending') ? 'Pending' : 'Bound',
     deleting: flags.some((w: Token) => w.key === 'deleting'),
-    bytes: 2 ** 31,
+    requestedBytes: 2 ** 31,
   }))
 }
 
 /** Returns null unless the spec enables multicast. */
-const multicastOf = (lines: CaseLines): Observed['multicast'] => {
+const multicastOf = (lines: CaseLines): ObservedCluster['multicast'] => {
   if (!/\bmulticast\.enabled=true/.test(lines.get('spec') ?? '')) return null
   const all = parseTokens(lines.get('multicast') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const nodes = of('nodes')
   return {
-    nodes: nodes === undefined ? null : Number(nodes),
-    portUsers: of('portUsers')?.split(',') ?? [],
+    eligibleNodeCount: nodes === undefined ? null : Number(nodes),
+    clustersUsingHostPorts: of('portUsers')?.split(',') ?? [],
     conflictingCluster: of('conflict') ?? '',
-    podSecurity: of('enforces') ?? '',
+    podSecurityLevel: of('enforces') ?? '',
     sidecars: all.flatMap(({ key, value: error }) =>
       /^\d+$/.test(key) ? [{ ordinal: Number(key), error: error === 'ok' ? '' : error }] : [],
     ),
   }
 }
 
-const certificatesOf = (lines: CaseLines): Observed['certificates'] => {
+const certificatesOf = (lines: CaseLines): ObservedCluster['certificates'] => {
   const spec = withDefaults(specOf(lines.get('spec') ?? ''), '')
   const all = parseTokens(lines.get('certificates') ?? '')
   return requiredCertificates(NAME, spec).map((required) => ({
@@ -440,7 +444,7 @@ const certificateReportsOf = (lines: CaseLines): MemberReport['certificates'] =>
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value
   const expires = of('expires')
   if (expires === undefined) return []
-  return [{ purpose: 'tls', expiresMs: START_MS + parseDurationMs(expires), error: of('error') ?? '' }]
+  return [{ purpose: 'tls', expiresAtMs: START_MS + parseDurationMs(expires), error: of('error') ?? '' }]
 }
 
 /**
@@ -494,7 +498,7 @@ const formatStep = (step: Step): string => {
   const { kind, ...rest } = step as Step & Record<string, unknown>
   const parts = Object.entries(rest).map(([key, v]) => {
     if (key === 'decisions') {
-      const d = v as Decisions
+      const d = v as OwnedObjectDecisions
       const lead = d.targets.length === 0 ? '' : ` targets=${d.targets.join(',')}`
       const modes = (['tls', 'replicaTls'] as const).flatMap((m) => (d[m] === 'off' ? [] : `${m}=${d[m]}`))
       const more = [lead, ...(['multicast', 'xdp'] as const).filter((m) => d[m]), ...modes].join(' ')

@@ -4,19 +4,24 @@
 
 import { withDefaults } from '../api/defaults.ts'
 import { podName } from '../api/names.ts'
-import type { CertificatePurpose, CertificateReport, Observed, ObservedCertificate } from '../api/observed.ts'
-import type { Decisions } from '../api/steps.ts'
+import type {
+  CertificatePurpose,
+  CertificateReport,
+  ObservedCertificate,
+  ObservedCluster,
+} from '../api/observed.ts'
+import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { Condition, TlsMode } from '../api/types.ts'
 import { rfc3339 } from '../api/units.ts'
 import { lacksFeature } from '../api/versions.ts'
-import type { Decision, View } from './view.ts'
+import type { Decision, PlannerView } from './view.ts'
 
 /** Warn if a certificate expires within 14 days. */
 const EXPIRES_SOON_MS = 14 * 86_400_000
 const SPEC_FIELD_PATHS = { tls: 'spec.tls', 'replica-tls': 'spec.replicaTls' } as const
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
-type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'pods' | 'certificates' | 'version'>
+type DecisionInput = Pick<ObservedCluster, 'resource' | 'statefulSet' | 'pods' | 'certificates' | 'version'>
 
 /**
  * Returns the TLS settings for the pod template. TLS that is already enabled stays enabled if its Secret
@@ -24,7 +29,7 @@ type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'pods' | 'certi
  */
 export const decideTls = (
   observed: DecisionInput,
-): Pick<Decisions, 'tls' | 'replicaTls' | 'replicaSecret'> => {
+): Pick<OwnedObjectDecisions, 'tls' | 'replicaTls' | 'replicaSecret'> => {
   const { tls, replicaTls } = withDefaults(observed.resource.spec, observed.version)
   const had = observed.statefulSet
   return {
@@ -87,7 +92,7 @@ const missingCertificateCondition = (observed: DecisionInput): ConditionState | 
 export const certificatesAllowStart = (observed: DecisionInput): boolean =>
   observed.statefulSet !== null || missingCertificateCondition(observed) === null
 
-export const waitForCertificate = (v: View): Decision | null => {
+export const waitForCertificate = (v: PlannerView): Decision | null => {
   const condition = v.observed.statefulSet === null ? missingCertificateCondition(v.observed) : null
   if (condition === null) return null
   const message = `waiting for a certificate before starting the cluster: ${condition.message}`
@@ -98,7 +103,7 @@ export const waitForCertificate = (v: View): Decision | null => {
  * Returns the CertificatesReady condition, based on the Secrets and the replicas' reports. Returns null if
  * TLS is not used.
  */
-export const certificatesReadyCondition = (v: View): ConditionState | null => {
+export const certificatesReadyCondition = (v: PlannerView): ConditionState | null => {
   if (v.observed.certificates.length === 0) return null
   const lost = missingCertificateCondition(v.observed)
   if (lost !== null) return lost
@@ -109,7 +114,9 @@ export const certificatesReadyCondition = (v: View): ConditionState | null => {
       'SecretMissing',
       `Secret ${gone.secretName} ${gone.error}: new pods cannot start`,
     )
-  const used = [...v.reports].flatMap(([ordinal, r]) => r.certificates.map((c) => ({ ...c, ordinal })))
+  const used = [...v.reportsByOrdinal].flatMap(([ordinal, r]) =>
+    r.certificates.map((c) => ({ ...c, ordinal })),
+  )
   const unreadable = used.find((c) => c.error !== '')
   if (unreadable !== undefined)
     return condition(
@@ -117,19 +124,19 @@ export const certificatesReadyCondition = (v: View): ConditionState | null => {
       'Unreadable',
       `${podName(v.name, unreadable.ordinal)} cannot load the new certificate and still uses the previous one: ${unreadable.error}`,
     )
-  const [first] = used.sort((a, b) => a.expiresMs - b.expiresMs)
+  const [first] = used.sort((a, b) => a.expiresAtMs - b.expiresAtMs)
   if (first === undefined)
     return condition('Unknown', 'RollingOut', 'no replica has loaded its certificate yet')
   return expiryCondition(v, first)
 }
 
-const expiryCondition = (v: View, { purpose, expiresMs }: CertificateReport): ConditionState => {
+const expiryCondition = (v: PlannerView, { purpose, expiresAtMs }: CertificateReport): ConditionState => {
   const { secretName, generated } = v.observed.certificates.find((c) => c.purpose === purpose) ?? {}
-  const until = `the certificate in Secret ${secretName ?? '?'} expires at ${rfc3339(expiresMs)}`
+  const until = `the certificate in Secret ${secretName ?? '?'} expires at ${rfc3339(expiresAtMs)}`
   const hint =
     generated === true ? '' : ': the operator does not manage this Secret, so renew the certificate yourself'
-  if (expiresMs <= v.nowMs) return condition('False', 'Expired', `${until}${hint}`)
-  if (expiresMs - v.nowMs < EXPIRES_SOON_MS) return condition('False', 'ExpiresSoon', `${until}${hint}`)
+  if (expiresAtMs <= v.nowMs) return condition('False', 'Expired', `${until}${hint}`)
+  if (expiresAtMs - v.nowMs < EXPIRES_SOON_MS) return condition('False', 'ExpiresSoon', `${until}${hint}`)
   return condition('True', 'Valid', until)
 }
 

@@ -16,9 +16,9 @@ import {
   joinNames,
   memberAt,
   needsSurgePod,
+  type PlannerView,
   plural,
   podNameAt,
-  type View,
   voters,
 } from './view.ts'
 import { xdpReadyCondition } from './xdp.ts'
@@ -33,7 +33,9 @@ const STALLED_AFTER_STEPS = 5
 const STALLED_AFTER_FAILURES = 3
 /** Minimum number of announces needed to judge whether client IPs are preserved. */
 const MIN_ANNOUNCES_FOR_IP_CHECK = 200
-/** Reasons of the Ready condition that imply the cluster was once fully formed. */
+/**
+ * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
+ */
 const BOOTSTRAPPED_REASONS =
   /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated)$/
 /** Decision reasons that indicate a problem rather than normal progress. */
@@ -48,7 +50,7 @@ const condition = (status: ConditionState['status'], reason: string, message: st
 })
 
 export const conditionsOf = (
-  v: View,
+  v: PlannerView,
   decision: Decision,
   settled: boolean,
   repeated: number,
@@ -73,7 +75,7 @@ export const conditionsOf = (
   return Object.entries(all).flatMap(([type, s]) => (s === null ? [] : mergeCondition(v, type, s)))
 }
 
-const mergeCondition = (v: View, type: string, s: ConditionState): Condition => {
+const mergeCondition = (v: PlannerView, type: string, s: ConditionState): Condition => {
   const before = v.status.conditions?.find((c) => c.type === type)
   const kept = before !== undefined && before.status === s.status
   return {
@@ -88,14 +90,14 @@ const mergeCondition = (v: View, type: string, s: ConditionState): Condition => 
  * Computes the Ready condition: clients are being served. A new cluster becomes ready once all replicas are
  * up. After that, losing a replica does not make it unready.
  */
-const readyCondition = (v: View): ConditionState => {
+const readyCondition = (v: PlannerView): ConditionState => {
   const before = v.status.conditions?.find((c) => c.type === 'Ready')
   const formed = before !== undefined && BOOTSTRAPPED_REASONS.test(before.reason)
   const readyCount = countReadyPods(v)
   if (v.clusterID === null) return condition('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
   if (v.spec.hibernated && v.pods.size === 0)
     return condition('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
-  if (v.leader === null && readyCount > 0 && v.reports.size < v.pods.size)
+  if (v.leader === null && readyCount > 0 && v.reportsByOrdinal.size < v.pods.size)
     return condition(
       'Unknown',
       'ControlAPIUnreachable',
@@ -110,11 +112,11 @@ const readyCondition = (v: View): ConditionState => {
       isQuorumLost(v) ? 'QuorumLost' : formed ? 'NoLeader' : 'Forming',
       'the cluster has no leader, so new peers cannot be stored',
     )
-  if (!formed && (readyCount < v.scale.replicas || voters(v).length < v.desiredVoters))
+  if (!formed && (readyCount < v.desiredScale.replicas || voters(v).length < v.desiredVoters))
     return condition(
       'False',
       'Forming',
-      `${readyCount} of ${plural(v.scale.replicas, 'replica')} ready, ${voters(v).length} of ${plural(v.desiredVoters, 'voter')}`,
+      `${readyCount} of ${plural(v.desiredScale.replicas, 'replica')} ready, ${voters(v).length} of ${plural(v.desiredVoters, 'voter')}`,
     )
   if (readyCount === 0)
     return condition(
@@ -129,7 +131,7 @@ const readyCondition = (v: View): ConditionState => {
   )
 }
 
-const isQuorumLost = (v: View): boolean => {
+const isQuorumLost = (v: PlannerView): boolean => {
   const known = countKnownVoters(v)
   const hibernated = (v.observed.statefulSet?.replicas ?? 0) === 0
   return (
@@ -141,9 +143,9 @@ const isQuorumLost = (v: View): boolean => {
   )
 }
 
-const degradedCondition = (v: View, decision: Decision): ConditionState => {
+const degradedCondition = (v: PlannerView, decision: Decision): ConditionState => {
   if (PROBLEM_REASONS.test(decision.reason)) return condition('True', decision.reason, decision.message)
-  const silent = [...v.silentSince].filter(([i]) => v.pods.has(i) || memberAt(v, i) !== null)
+  const silent = [...v.unreachableSinceMs].filter(([i]) => v.pods.has(i) || memberAt(v, i) !== null)
   // Allow more time for a pod that has not joined yet, since it may still be pulling its image.
   const unreachable = silent.filter(
     ([i, since]) => v.nowMs - since >= (memberAt(v, i) === null ? 120_000 : 15_000),
@@ -156,11 +158,13 @@ const degradedCondition = (v: View, decision: Decision): ConditionState => {
       `${podNameAt(v, ordinal)} has been unreachable since ${rfc3339(since)}${why === null ? '' : `; ${why}`}`,
     )
   }
-  const partitioned = v.members.find((m) => !m.alive && m.ordinal !== null && v.reports.has(m.ordinal))
+  const partitioned = v.members.find(
+    (m) => !m.alive && m.ordinal !== null && v.reportsByOrdinal.has(m.ordinal),
+  )
   if (
     partitioned !== undefined &&
     memberAt(v, partitioned.ordinal!)?.alive !== true &&
-    v.reports.get(partitioned.ordinal!)!.bootstrapPendingReason === ''
+    v.reportsByOrdinal.get(partitioned.ordinal!)!.bootstrapPendingReason === ''
   )
     return condition(
       'True',
@@ -172,7 +176,7 @@ const degradedCondition = (v: View, decision: Decision): ConditionState => {
     if (
       why !== null &&
       v.pods.get(ordinal)?.ready === false &&
-      !/^(ContainerCreating|PodInitializing)$/.test(v.pods.get(ordinal)!.waiting)
+      !/^(ContainerCreating|PodInitializing)$/.test(v.pods.get(ordinal)!.waitingReason)
     )
       return condition('True', 'PodCannotStart', why)
   }
@@ -183,7 +187,8 @@ const degradedCondition = (v: View, decision: Decision): ConditionState => {
       'DiskWriteFailed',
       `${disk} cannot write to its disk: new peers are rejected while it is the leader`,
     )
-  if (v.scale.memoryWarning !== '') return condition('True', 'TableNearlyFull', v.scale.memoryWarning)
+  if (v.desiredScale.memoryWarning !== '')
+    return condition('True', 'TableNearlyFull', v.desiredScale.memoryWarning)
   const maxReplicas = maxSchedulableReplicas(v.observed, v.spec)
   if (v.spec.autoscaling === undefined && v.spec.replicas > maxReplicas)
     return condition(
@@ -191,7 +196,7 @@ const degradedCondition = (v: View, decision: Decision): ConditionState => {
       'TooFewNodes',
       `the spec requests ${plural(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
     )
-  const full = findReplicaName(v, (r) => r.tableUsage > 0.95)
+  const full = findReplicaName(v, (r) => r.swarmTableUsage > 0.95)
   if (full !== undefined)
     return condition(
       'True',
@@ -201,10 +206,10 @@ const degradedCondition = (v: View, decision: Decision): ConditionState => {
   return condition('False', 'AsExpected', 'no problems detected')
 }
 
-const findReplicaName = (v: View, fits: (r: MemberReport) => boolean): string | undefined =>
-  [...v.reports.values()].find(fits)?.name
+const findReplicaName = (v: PlannerView, fits: (r: MemberReport) => boolean): string | undefined =>
+  [...v.reportsByOrdinal.values()].find(fits)?.name
 
-const quorumAtRiskCondition = (v: View): ConditionState => {
+const quorumAtRiskCondition = (v: PlannerView): ConditionState => {
   if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replicas are running')
   if (v.leader === null)
     return isQuorumLost(v)
@@ -235,14 +240,18 @@ const quorumAtRiskCondition = (v: View): ConditionState => {
 }
 
 const stalledCondition = (
-  v: View,
+  v: PlannerView,
   decision: Decision,
   settled: boolean,
   repeated: number,
 ): ConditionState => {
-  const { failure } = v.observed
-  if (repeated >= STALLED_AFTER_FAILURES && failure !== '')
-    return condition('True', 'RepeatedStepFailure', `step keeps failing (${decision.message}): ${failure}`)
+  const { lastStepError } = v.observed
+  if (repeated >= STALLED_AFTER_FAILURES && lastStepError !== '')
+    return condition(
+      'True',
+      'RepeatedStepFailure',
+      `step keeps failing (${decision.message}): ${lastStepError}`,
+    )
   if (repeated >= STALLED_AFTER_STEPS)
     return condition('True', 'NoProgress', `step repeated without effect: ${decision.message}`)
   const since = waitingSince(v, decision, settled)
@@ -255,7 +264,7 @@ const stalledCondition = (
   return condition('False', 'NotStalled', 'reconciliation is not stalled')
 }
 
-const waitingSince = (v: View, decision: Decision, settled: boolean): number | null => {
+const waitingSince = (v: PlannerView, decision: Decision, settled: boolean): number | null => {
   if (settled || decision.step.kind !== 'none') return null
   const { waiting } = v.status
   return waiting?.reason === decision.reason ? epochMs(waiting.since) : v.nowMs
@@ -265,7 +274,7 @@ const waitingSince = (v: View, decision: Decision, settled: boolean): number | n
  * Computes the ClientIPPreserved condition. The tracker returns the source addresses it sees as peers, so
  * with source NAT it would return the address of a node or gateway.
  */
-const clientIPPreservedCondition = (v: View): ConditionState => {
+const clientIPPreservedCondition = (v: PlannerView): ConditionState => {
   const hidden = v.observed.services.find(
     (s) => s.externalTrafficPolicy === 'Cluster' && (s.type === 'NodePort' || s.type === 'LoadBalancer'),
   )
@@ -276,9 +285,9 @@ const clientIPPreservedCondition = (v: View): ConditionState => {
       'TrafficPolicyCluster',
       `${field} is Cluster, so nodes replace client IP addresses with their own. Set it to Local`,
     )
-  const reports = [...v.reports.values()]
-  const announces = reports.reduce((sum, r) => sum + r.announces, 0)
-  const privateAnnounces = reports.reduce((sum, r) => sum + r.privateAnnounces, 0)
+  const reports = [...v.reportsByOrdinal.values()]
+  const announces = reports.reduce((sum, r) => sum + r.announceCount, 0)
+  const privateAnnounces = reports.reduce((sum, r) => sum + r.privateAnnounceCount, 0)
   if (announces < MIN_ANNOUNCES_FOR_IP_CHECK)
     return condition('Unknown', 'NoTraffic', 'too few announces so far to check client IP addresses')
   if (privateAnnounces * 2 < announces)
@@ -298,14 +307,14 @@ const clientIPPreservedCondition = (v: View): ConditionState => {
 
 /** Returns the whole status except `lastStep`. */
 export const statusOf = (
-  v: View,
+  v: PlannerView,
   decision: Decision,
   settled: boolean,
   conditions: readonly Condition[],
 ): TrackerClusterStatus => {
   const before = v.status
   const { leader, observed } = v
-  const reports = [...v.reports.values()]
+  const reports = [...v.reportsByOrdinal.values()]
   const recovery = decision.recovery ?? before.recovery
   const clusterId = decision.step.kind === 'record-bootstrap' ? decision.step.clusterID : v.clusterID
   const sum = (of: (r: MemberReport) => number): number => reports.reduce((n, r) => n + of(r), 0)
@@ -322,19 +331,19 @@ export const statusOf = (
     replicas: observed.pods.length,
     readyReplicas: countReadyPods(v),
     ...(voting === undefined ? {} : { voters: voting }),
-    desiredReplicas: v.scale.replicas,
+    desiredReplicas: v.desiredScale.replicas,
     // Deprecated, but the autoscaler of 0.4.0 reads it after a rollback.
-    wishedReplicas: v.scale.replicas,
+    wishedReplicas: v.desiredScale.replicas,
     selector: replicaSelector(v.name),
     announcesPerSecond: smoothRate(
       before.announcesPerSecond,
       sum((r) => r.announcesPerSecond),
     ),
-    torrents: smoothRate(before.torrents, leader?.report.torrents ?? before.torrents ?? 0),
-    peers: smoothRate(before.peers, leader?.report.peers ?? before.peers ?? 0),
+    torrents: smoothRate(before.torrents, leader?.report.torrentCount ?? before.torrents ?? 0),
+    peers: smoothRate(before.peers, leader?.report.peerCount ?? before.peers ?? 0),
     ...(version === undefined ? {} : { version }),
     members: membersOf(v),
-    ...(v.scale.autoscalingState === null ? {} : { autoscaling: v.scale.autoscalingState }),
+    ...(v.desiredScale.autoscalingState === null ? {} : { autoscaling: v.desiredScale.autoscalingState }),
     ...(rotating ? { networkKey: { rotation: observed.key!.rotation, phase: observed.key!.phase } } : {}),
     ...(recovery === undefined ? {} : { recovery }),
     ...(needsSurgePod(v) ? { surge: true } : {}),
@@ -343,7 +352,7 @@ export const statusOf = (
 }
 
 const waitingStatusOf = (
-  v: View,
+  v: PlannerView,
   decision: Decision,
   settled: boolean,
 ): Pick<TrackerClusterStatus, 'waiting'> => {
@@ -360,25 +369,25 @@ const smoothRate = (before: number | undefined, now: number): number => {
 const VERSION_COLLATOR = new Intl.Collator('en', { numeric: true })
 const compareVersions = (a: string, b: string): number => VERSION_COLLATOR.compare(a, b)
 
-const membersOf = (v: View): MemberState[] => {
+const membersOf = (v: PlannerView): MemberState[] => {
   const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
   return Array.from({ length: n }, (_, i) => memberState(v, i))
 }
 
-const memberState = (v: View, ordinal: number): MemberState => {
+const memberState = (v: PlannerView, ordinal: number): MemberState => {
   const pod = v.pods.get(ordinal)
-  const report = v.reports.get(ordinal)
+  const report = v.reportsByOrdinal.get(ordinal)
   const member = memberAt(v, ordinal)
-  const silent = v.silentSince.get(ordinal)
+  const silent = v.unreachableSinceMs.get(ordinal)
   const id = member?.id ?? (report?.memberID || undefined)
   const version = report?.version
   const detail =
     podStartProblem(v, ordinal) ??
-    (report?.bootstrapPendingReason || report?.removed || report?.notReadyReason || '')
+    (report?.bootstrapPendingReason || report?.removalReason || report?.notReadyReason || '')
   const lag =
-    member === null || !member.alive || member.lag === null
+    member === null || !member.alive || member.lagEntries === null
       ? undefined
-      : roundLag(member.lag, member.caughtUp)
+      : roundLag(member.lagEntries, member.caughtUp)
   return {
     name: podNameAt(v, ordinal),
     ...(id === undefined ? {} : { id }),
@@ -396,13 +405,13 @@ const memberState = (v: View, ordinal: number): MemberState => {
 const roundLag = (lag: number, caughtUp: boolean): number =>
   caughtUp ? 0 : 2 ** Math.ceil(Math.log2(Math.max(1, lag)))
 
-const roleOf = (v: View, ordinal: number): MemberState['role'] => {
-  const report = v.reports.get(ordinal)
+const roleOf = (v: PlannerView, ordinal: number): MemberState['role'] => {
+  const report = v.reportsByOrdinal.get(ordinal)
   const member = memberAt(v, ordinal)
-  if (report !== undefined && report.removed !== '') return 'Removed'
-  if (v.silentSince.has(ordinal)) return v.pods.has(ordinal) ? 'Unreachable' : 'Stopped'
+  if (report !== undefined && report.removalReason !== '') return 'Removed'
+  if (v.unreachableSinceMs.has(ordinal)) return v.pods.has(ordinal) ? 'Unreachable' : 'Stopped'
   if (member === null) {
-    // Without a leader's view, use the replica's own report.
+    // The leader is unknown or does not list this replica, so take the role from the replica's own report.
     const own = report?.members.find((m) => m.id === report.memberID)
     return own === undefined ? 'Joining' : own.voter ? 'Voter' : 'Learner'
   }

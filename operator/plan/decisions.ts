@@ -4,15 +4,15 @@
 // docs/decisions/0006-operator-bootstrap.md.
 
 import { withDefaults } from '../api/defaults.ts'
-import type { BootstrapMode, Observed } from '../api/observed.ts'
-import type { Decisions } from '../api/steps.ts'
+import type { BootstrapMode, ObservedCluster } from '../api/observed.ts'
+import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
 import { certificatesAllowStart, decideTls } from './certificates.ts'
 import { decideMulticast } from './multicast.ts'
 import { decideXdp } from './xdp.ts'
 
 /** The observed state without `drift`, which is derived from these decisions. */
-type DecisionInput = Omit<Observed, 'drift'>
+type DecisionInput = Omit<ObservedCluster, 'drift'>
 
 /** Returns the recorded cluster ID, or else one that a replica reports. Returns null if there is neither. */
 export const clusterIdOf = (observed: DecisionInput): string | null => {
@@ -29,7 +29,7 @@ export const recordedClusterId = (observed: DecisionInput): string | null => {
   return observed.config?.clusterID ?? null
 }
 
-export const decide = (observed: DecisionInput): Decisions => {
+export const decide = (observed: DecisionInput): OwnedObjectDecisions => {
   const { statefulSet, claims } = observed
   const highest = Math.max(-1, ...claims.map((c) => c.ordinal))
   const size = statefulSet?.size ?? Math.max(1, highest + 1)

@@ -5,9 +5,9 @@
 
 import { ANNOTATIONS } from '../api/labels.ts'
 import { keySecretName } from '../api/names.ts'
-import { type Decision, type View, waitDecision } from './view.ts'
+import { type Decision, type PlannerView, waitDecision } from './view.ts'
 
-export const waitForMissingKey = (v: View): Decision | null => {
+export const waitForMissingKey = (v: PlannerView): Decision | null => {
   const { secretName, key } = v.spec.networkKey
   const observed = v.observed.key
   if (secretName === undefined || (observed !== null && observed.names.length > 0)) return null
@@ -19,7 +19,7 @@ export const waitForMissingKey = (v: View): Decision | null => {
   )
 }
 
-export const advanceKeyRotation = (v: View): Decision | null => {
+export const advanceKeyRotation = (v: PlannerView): Decision | null => {
   const key = v.observed.key
   if (key === null || !key.generated) return null
   const requested = v.observed.resource.metadata.annotations?.[ANNOTATIONS.rotateKey] ?? ''
@@ -49,17 +49,17 @@ export const advanceKeyRotation = (v: View): Decision | null => {
  * Returns what a rotation in progress is waiting for, or null if there is none. A rotation does not block
  * other steps.
  */
-export const keyRotationWaitReason = (v: View): string | null =>
+export const keyRotationWaitReason = (v: PlannerView): string | null =>
   v.observed.key === null || v.observed.key.phase === 'Done'
     ? null
     : `rotating the network key (${v.observed.key.phase}): waiting for every replica to load the updated Secret, which takes a minute or two`
 
-const keysMatchOnAllReplicas = (v: View, fits: (known: readonly string[]) => boolean): boolean => {
+const keysMatchOnAllReplicas = (v: PlannerView, fits: (known: readonly string[]) => boolean): boolean => {
   const n = v.observed.statefulSet?.replicas ?? 0
   if (n === 0) return false
   for (let i = 0; i < n; i++) {
-    const report = v.reports.get(i)
-    if (report === undefined || !fits(report.networkKeys)) return false
+    const report = v.reportsByOrdinal.get(i)
+    if (report === undefined || !fits(report.networkKeyIds)) return false
   }
   return true
 }

@@ -7,12 +7,13 @@ import { ordinalOf } from '../api/names.ts'
 import { parseByteQuantity } from '../api/units.ts'
 import { formatFieldErrors, validate } from '../api/validate.ts'
 import { clusterIdOf } from './decisions.ts'
-import { type Decision, plural, podNameAt, resizeDecision, type View, waitDecision } from './view.ts'
+import { type Decision, type PlannerView, plural, podNameAt, resizeStep, waitDecision } from './view.ts'
 
 /** A finalizer is needed only if volumes must be purged or deleted with the cluster. */
-const needsFinalizer = (v: View): boolean => v.spec.purgeOnDelete || v.spec.storage.retention === 'Delete'
+const needsFinalizer = (v: PlannerView): boolean =>
+  v.spec.purgeOnDelete || v.spec.storage.retention === 'Delete'
 
-export const handleDeletion = (v: View): Decision | null => {
+export const handleDeletion = (v: PlannerView): Decision | null => {
   const { metadata } = v.observed.resource
   if (metadata.deletionTimestamp === undefined) return null
   if (!(metadata.finalizers ?? []).includes(FINALIZER))
@@ -23,7 +24,7 @@ export const handleDeletion = (v: View): Decision | null => {
   const { statefulSet } = v.observed
   if (statefulSet !== null && statefulSet.replicas > 0)
     return {
-      step: resizeDecision(v, 0, 'delete'),
+      step: resizeStep(v, 0, 'delete'),
       reason: 'Deleting',
       message: 'stopping all replicas before purging or deleting their volumes',
     }
@@ -36,7 +37,7 @@ export const handleDeletion = (v: View): Decision | null => {
 }
 
 /** Runs a purge Job for each volume. Returns null when all have succeeded. */
-const purgeVolumes = (v: View): Decision | null => {
+const purgeVolumes = (v: PlannerView): Decision | null => {
   if (!v.spec.purgeOnDelete) return null
   // A terminating claim was already purged, and its Job was deleted with it.
   const left = [...v.claims.values()].filter((c) => !c.deleting).map((c) => c.ordinal)
@@ -59,7 +60,7 @@ const purgeVolumes = (v: View): Decision | null => {
   return null
 }
 
-const deleteClaims = (v: View): Decision | null => {
+const deleteClaims = (v: PlannerView): Decision | null => {
   if (v.spec.storage.retention !== 'Delete') return null
   const claim = [...v.claims.values()].find((c) => !c.deleting)
   if (claim !== undefined)
@@ -77,7 +78,7 @@ const deletionFinishedDecision = (): Decision => ({
   message: 'cleanup is complete',
 })
 
-export const rejectInvalidSpec = (v: View): Decision | null => {
+export const rejectInvalidSpec = (v: PlannerView): Decision | null => {
   const errors = validate(v.observed.resource)
   if (errors.length === 0) return null
   return waitDecision(
@@ -86,15 +87,15 @@ export const rejectInvalidSpec = (v: View): Decision | null => {
   )
 }
 
-export const waitWhilePaused = (v: View): Decision | null =>
+export const waitWhilePaused = (v: PlannerView): Decision | null =>
   v.spec.paused ? waitDecision('Paused', 'spec.paused is set: the operator only updates the status') : null
 
-export const waitForFreshCache = (v: View): Decision | null =>
-  v.observed.stale === null
+export const waitForFreshCache = (v: PlannerView): Decision | null =>
+  v.observed.staleCacheReason === null
     ? null
-    : waitDecision('StaleCache', `waiting for the cache to catch up: ${v.observed.stale}`, 200)
+    : waitDecision('StaleCache', `waiting for the cache to catch up: ${v.observed.staleCacheReason}`, 200)
 
-export const syncFinalizer = (v: View): Decision | null => {
+export const syncFinalizer = (v: PlannerView): Decision | null => {
   const has = (v.observed.resource.metadata.finalizers ?? []).includes(FINALIZER)
   if (needsFinalizer(v) === has) return null
   return has
@@ -110,7 +111,7 @@ export const syncFinalizer = (v: View): Decision | null => {
       }
 }
 
-export const applyDriftedObjects = (v: View): Decision | null => {
+export const applyDriftedObjects = (v: PlannerView): Decision | null => {
   const { decisions, observed } = v
   const objects = observed.drift.filter((d) => d.kind !== 'StatefulSet' || decisions.startPods)
   if (objects.length === 0) return null
@@ -126,9 +127,9 @@ export const applyDriftedObjects = (v: View): Decision | null => {
  * Halts the planner if a replica reports a different cluster ID, because any step could destroy one of the
  * two clusters.
  */
-export const detectForeignCluster = (v: View): Decision | null => {
+export const detectForeignCluster = (v: PlannerView): Decision | null => {
   if (v.clusterID === null) return null
-  for (const [ordinal, r] of v.reports)
+  for (const [ordinal, r] of v.reportsByOrdinal)
     if (r.clusterID !== '' && r.clusterID !== v.clusterID)
       return waitDecision(
         'ForeignCluster',
@@ -138,7 +139,7 @@ export const detectForeignCluster = (v: View): Decision | null => {
   return null
 }
 
-export const planBootstrap = (v: View): Decision | null => {
+export const planBootstrap = (v: PlannerView): Decision | null => {
   if (v.clusterID !== null) return null
   const id = clusterIdOf(v.observed)
   if (id !== null)
@@ -149,7 +150,7 @@ export const planBootstrap = (v: View): Decision | null => {
     }
   const restoring = planRestore(v)
   if (restoring !== null) return restoring
-  const pendingReason = [...v.reports.values()].find(
+  const pendingReason = [...v.reportsByOrdinal.values()].find(
     (r) => r.bootstrapPendingReason !== '',
   )?.bootstrapPendingReason
   if (v.decisions.bootstrap === 'join' && v.spec.restoreFrom === undefined)
@@ -162,15 +163,15 @@ export const planBootstrap = (v: View): Decision | null => {
 }
 
 /** Returns why a pod cannot start, or null if it is running or starting normally. */
-export const podStartProblem = (v: View, ordinal: number): string | null => {
+export const podStartProblem = (v: PlannerView, ordinal: number): string | null => {
   const pod = v.pods.get(ordinal)
-  if (pod === undefined || pod.waiting === '') return null
+  if (pod === undefined || pod.waitingReason === '') return null
   const message = pod.waitingMessage === undefined ? '' : `: ${pod.waitingMessage}`
   const code = pod.exitCode === null ? '' : ` (exit code ${pod.exitCode})`
-  return `${pod.name} is not running: ${pod.waiting}${code}${message}`
+  return `${pod.name} is not running: ${pod.waitingReason}${code}${message}`
 }
 
-const planRestore = (v: View): Decision | null => {
+const planRestore = (v: PlannerView): Decision | null => {
   if (v.spec.restoreFrom === undefined || v.decisions.startPods) return null
   const job = v.observed.jobs.find((j) => j.purpose === 'restore')
   if (job === undefined)
@@ -187,13 +188,13 @@ const planRestore = (v: View): Decision | null => {
   return waitDecision('Restoring', "waiting for the backup to be restored to the first replica's volume")
 }
 
-export const planHibernation = (v: View): Decision | null => {
+export const planHibernation = (v: PlannerView): Decision | null => {
   const { statefulSet } = v.observed
   if (statefulSet === null) return null
   if (!v.spec.hibernated) return resumeFromHibernation(v, statefulSet.replicas, statefulSet.size)
   if (statefulSet.replicas > 0)
     return {
-      step: resizeDecision(v, 0, 'hibernate'),
+      step: resizeStep(v, 0, 'hibernate'),
       reason: 'Hibernating',
       message: `stopping ${plural(statefulSet.replicas, 'replica')}; volumes are retained`,
     }
@@ -210,19 +211,19 @@ export const planHibernation = (v: View): Decision | null => {
  * Restores the StatefulSet's size after hibernation. This also undoes an external scale-down, which would not
  * have removed the Raft members.
  */
-const resumeFromHibernation = (v: View, replicas: number, size: number): Decision | null => {
+const resumeFromHibernation = (v: PlannerView, replicas: number, size: number): Decision | null => {
   if (replicas >= size) return null
   const before =
     replicas === 0 ? 'is resuming from hibernation' : `was scaled down to ${replicas} outside the operator`
   return {
-    step: resizeDecision(v, size, 'wake'),
+    step: resizeStep(v, size, 'wake'),
     reason: 'Resuming',
     message: `the cluster ${before}: starting ${plural(size, 'replica')} at once to restore quorum`,
   }
 }
 
 /** Deletes the claims of ordinals that were scaled away, if the retention policy is Delete. */
-export const deleteLeftoverClaims = (v: View): Decision | null => {
+export const deleteLeftoverClaims = (v: PlannerView): Decision | null => {
   const { statefulSet } = v.observed
   if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return null
   const claim = [...v.claims.values()].find(
@@ -241,14 +242,18 @@ export const deleteLeftoverClaims = (v: View): Decision | null => {
  * Expands claims that are smaller than `spec.storage.size`. The CRD schema rejects a decrease. Claims that no
  * replica uses are left unchanged.
  */
-export const expandClaims = (v: View): Decision | null => {
+export const expandClaims = (v: PlannerView): Decision | null => {
   const { statefulSet } = v.observed
   const { size } = v.spec.storage
   const bytes = parseByteQuantity(size) ?? 0
   if (statefulSet === null || v.leader === null) return null
   const claim = [...v.claims.values()].find(
     (c) =>
-      c.ordinal < statefulSet.size && c.phase === 'Bound' && !c.deleting && c.bytes > 0 && c.bytes < bytes,
+      c.ordinal < statefulSet.size &&
+      c.phase === 'Bound' &&
+      !c.deleting &&
+      c.requestedBytes > 0 &&
+      c.requestedBytes < bytes,
   )
   if (claim === undefined) return null
   return {

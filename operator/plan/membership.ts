@@ -15,11 +15,11 @@ import {
   type Member,
   memberAt,
   needsSurgePod,
+  type PlannerView,
   plural,
   podNameAt,
-  resizeDecision,
+  resizeStep,
   transferTarget,
-  type View,
   voters,
   waitDecision,
 } from './view.ts'
@@ -40,13 +40,13 @@ const BAD_VOLUME_EXIT_CODES: readonly (number | null)[] = [65, 74, 78]
 /**
  * Waits while there is no leader. Membership cannot change then, and any other step could make things worse.
  */
-export const waitForLeader = (v: View): Decision | null => {
+export const waitForLeader = (v: PlannerView): Decision | null => {
   if (v.leader !== null) return null
   const reached = countReachableVoters(v)
   const known = countKnownVoters(v)
   if (known === 0 || reached >= majority(known))
     return waitDecision('NoLeader', 'waiting for a leader to be elected', 1000)
-  if (countReadyPods(v) > v.reports.size)
+  if (countReadyPods(v) > v.reportsByOrdinal.size)
     return waitDecision(
       'ControlAPIUnreachable',
       'replicas are ready, but the operator cannot reach their control API: check NetworkPolicies and the network key. Reconciliation is suspended',
@@ -63,11 +63,11 @@ export const waitForLeader = (v: View): Decision | null => {
   )
 }
 
-const mostUpToDateReport = (v: View): MemberReport | null =>
-  [...v.reports.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
+const mostUpToDateReport = (v: PlannerView): MemberReport | null =>
+  [...v.reportsByOrdinal.values()].sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? null
 
 /** Returns the number of voters in the most up-to-date report, or else in the last status. */
-export const countKnownVoters = (v: View): number => {
+export const countKnownVoters = (v: PlannerView): number => {
   const reported = mostUpToDateReport(v)?.members.filter((m) => m.voter).length ?? 0
   return reported > 0 ? reported : (v.status.voters ?? 0)
 }
@@ -76,14 +76,16 @@ export const countKnownVoters = (v: View): number => {
  * Returns the number of voters that respond to the operator. Learners and empty replicas do not count toward
  * a quorum.
  */
-export const countReachableVoters = (v: View): number => {
+export const countReachableVoters = (v: PlannerView): number => {
   const reported = mostUpToDateReport(v)?.members.filter((m) => m.voter) ?? []
-  const ours = [...v.reports.values()].filter((r) => r.clusterID === v.clusterID && r.removed === '')
+  const ours = [...v.reportsByOrdinal.values()].filter(
+    (r) => r.clusterID === v.clusterID && r.removalReason === '',
+  )
   if (reported.length === 0) return ours.length
   return ours.filter((r) => reported.some((m) => m.id === r.memberID)).length
 }
 
-export const waitForMembershipChange = (v: View): Decision | null =>
+export const waitForMembershipChange = (v: PlannerView): Decision | null =>
   v.leader?.report.membershipChanging === true
     ? waitDecision('MembershipChanging', 'waiting for a Raft membership change to commit', 500)
     : null
@@ -92,15 +94,15 @@ export const waitForMembershipChange = (v: View): Decision | null =>
  * Replaces a replica that reports it was removed, or that has long been unknown to the leader. It could never
  * rejoin with its current volume.
  */
-export const replaceRemovedMember = (v: View): Decision | null => {
-  for (const [ordinal, r] of v.reports) {
+export const replaceRemovedMember = (v: PlannerView): Decision | null => {
+  for (const [ordinal, r] of v.reportsByOrdinal) {
     const pod = v.pods.get(ordinal)
     if (pod === undefined || pod.deleting || ordinal >= desiredPodCount(v)) continue
     if (memberAt(v, ordinal)?.alive === true) continue
     const unknown = r.bootstrapPendingReason === '' && !v.members.some((m) => m.id === r.memberID)
-    const forLong = !pod.ready && v.nowMs - pod.createdMs >= v.spec.replaceAfterSeconds * 1000
-    if (r.removed === '' && !(unknown && forLong)) continue
-    const why = r.removed === '' ? `member ID ${r.memberID} is unknown` : r.removed
+    const forLong = !pod.ready && v.nowMs - pod.createdAtMs >= v.spec.replaceAfterSeconds * 1000
+    if (r.removalReason === '' && !(unknown && forLong)) continue
+    const why = r.removalReason === '' ? `member ID ${r.memberID} is unknown` : r.removalReason
     return replaceDecision(
       v,
       ordinal,
@@ -115,18 +117,18 @@ export const replaceRemovedMember = (v: View): Decision | null => {
  * Replaces a replica that has been unreachable from both the operator and the leader for longer than the
  * grace period.
  */
-export const replaceLostMember = (v: View): Decision | null => {
+export const replaceLostMember = (v: PlannerView): Decision | null => {
   const graceMs = v.spec.replaceAfterSeconds * 1000
-  for (const [ordinal, since] of [...v.silentSince].sort(([a], [b]) => a - b)) {
+  for (const [ordinal, since] of [...v.unreachableSinceMs].sort(([a], [b]) => a - b)) {
     if (ordinal >= desiredPodCount(v)) continue
     const pod = v.pods.get(ordinal)
     const claim = v.claims.get(ordinal)
     // A recreated pod gets the full grace period again. Skip pods that are missing or already being replaced.
     if (pod === undefined || (claim?.deleting === true && pod.deleting)) continue
-    if (v.nowMs - Math.max(since, pod.createdMs) < graceMs) continue
+    if (v.nowMs - Math.max(since, pod.createdAtMs) < graceMs) continue
     // An unbound claim holds no data, so replacing it would not help.
     if (claim?.phase === 'Pending') continue
-    if (NON_VOLUME_FAILURES.test(pod.waiting) && !BAD_VOLUME_EXIT_CODES.includes(pod.exitCode)) continue
+    if (NON_VOLUME_FAILURES.test(pod.waitingReason) && !BAD_VOLUME_EXIT_CODES.includes(pod.exitCode)) continue
     const others = voters(v).filter((m) => m.ordinal !== ordinal)
     if (others.filter((m) => m.alive).length < majority(voters(v).length)) continue
     return replaceDecision(
@@ -139,7 +141,7 @@ export const replaceLostMember = (v: View): Decision | null => {
   return null
 }
 
-const replaceDecision = (v: View, ordinal: number, reason: string, why: string): Decision => ({
+const replaceDecision = (v: PlannerView, ordinal: number, reason: string, why: string): Decision => ({
   step: {
     kind: 'replace-member',
     ordinal,
@@ -153,9 +155,12 @@ const replaceDecision = (v: View, ordinal: number, reason: string, why: string):
   message: `${why}: replacing it with a new member on an empty volume`,
 })
 
-/** Waits while a new member catches up to replace a lost voter. The replicas make the swap themselves. */
-export const waitForReplacement = (v: View): Decision | null => {
-  const replacement = v.members.find((m) => m.replaces !== '0' && m.alive)
+/**
+ * Waits while a new member catches up to replace a lost voter. The Raft leader then replaces the voter
+ * without the operator.
+ */
+export const waitForReplacement = (v: PlannerView): Decision | null => {
+  const replacement = v.members.find((m) => m.replacedMemberID !== '0' && m.alive)
   return replacement === undefined
     ? null
     : waitDecision(
@@ -168,7 +173,7 @@ export const waitForReplacement = (v: View): Decision | null => {
 /**
  * Removes unreachable members that have no desired pod, such as those left by manual changes or a recovery.
  */
-export const removeOrphanedMember = (v: View): Decision | null => {
+export const removeOrphanedMember = (v: PlannerView): Decision | null => {
   const leader = v.leader!
   const limit = Math.max(desiredPodCount(v), v.observed.statefulSet?.replicas ?? 0)
   const orphan = v.members.find((m) => !m.alive && (m.ordinal === null || m.ordinal >= limit))
@@ -182,7 +187,7 @@ export const removeOrphanedMember = (v: View): Decision | null => {
 }
 
 /** True if a majority of the remaining voters is alive after removing this member. */
-const canRemove = (v: View, m: Member): boolean =>
+const canRemove = (v: PlannerView, m: Member): boolean =>
   !m.voter || faultTolerance(voters(v).filter((o) => o.id !== m.id)) >= 0
 
 /**
@@ -203,7 +208,7 @@ const removeDecision = (leader: Leader, m: Member, reason: string, why: string):
  * Adjusts the voters to the desired odd number. Promotes learners that have caught up, or demotes excess
  * voters.
  */
-export const adjustVoters = (v: View): Decision | null => {
+export const adjustVoters = (v: PlannerView): Decision | null => {
   const leader = v.leader!
   const now = voters(v)
   if (departingLeader(v) !== null) return null
@@ -237,13 +242,13 @@ export const adjustVoters = (v: View): Decision | null => {
 
 const ordinalSortKey = (m: Member): number => m.ordinal ?? Number.MAX_SAFE_INTEGER
 
-const promotionCandidates = (v: View): Member[] =>
+const promotionCandidates = (v: PlannerView): Member[] =>
   v.members
-    .filter((m) => !m.voter && m.caughtUp && m.replaces === '0' && !m.diskFailing && !m.draining)
-    .filter((m) => m.ordinal !== null && m.ordinal < v.scale.replicas)
+    .filter((m) => !m.voter && m.caughtUp && m.replacedMemberID === '0' && !m.diskFailing && !m.draining)
+    .filter((m) => m.ordinal !== null && m.ordinal < v.desiredScale.replicas)
     .sort((a, b) => ordinalSortKey(a) - ordinalSortKey(b))
 
-export const scaleUp = (v: View): Decision | null => {
+export const scaleUp = (v: PlannerView): Decision | null => {
   const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas >= targetSize) return null
@@ -255,22 +260,22 @@ export const scaleUp = (v: View): Decision | null => {
       `waiting for ${behind.map((i) => podNameAt(v, i)).join(', ')} to catch up before adding more replicas`,
       500,
     )
-  // A leftover claim is reused only if its member is still in the cluster, which happens if it joined while
-  // its pod was terminating.
+  // A volume claim left by an earlier pod with this ordinal is reused only if its member is still in the
+  // cluster, which happens if it joined while its pod was terminating.
   const used = v.claims.has(n) && memberAt(v, n) === null
   if (used) return deleteUsedClaim(v, n)
   const to = Math.min(targetSize, n + MAX_PODS_PER_STEP)
   // If the next ordinal has a leftover claim, handle it in a later reconcile.
   const until = v.claims.has(n + 1) ? n + 1 : to
   return {
-    step: resizeDecision(v, until, needsSurgePod(v) && n >= v.scale.replicas ? 'surge' : 'grow'),
+    step: resizeStep(v, until, needsSurgePod(v) && n >= v.desiredScale.replicas ? 'surge' : 'grow'),
     reason: 'ScalingUp',
     message: `adding ${plural(until - n, 'replica')} (${until} of ${targetSize}); new replicas join as learners`,
   }
 }
 
 /** Deletes a leftover claim. A replica with the data of a removed member could never join. */
-const deleteUsedClaim = (v: View, ordinal: number): Decision => {
+const deleteUsedClaim = (v: PlannerView, ordinal: number): Decision => {
   const claim = v.claims.get(ordinal)!
   if (claim.deleting)
     return waitDecision(
@@ -296,8 +301,8 @@ const deleteUsedClaim = (v: View, ordinal: number): Decision => {
  * Drains a replica before its removal. Otherwise its clients would get no response until the load balancers
  * notice.
  */
-const drainBeforeRemoval = (v: View, m: Member, ordinal: number): Decision | null => {
-  const [report, pod] = [v.reports.get(ordinal), v.pods.get(ordinal)]
+const drainBeforeRemoval = (v: PlannerView, m: Member, ordinal: number): Decision | null => {
+  const [report, pod] = [v.reportsByOrdinal.get(ordinal), v.pods.get(ordinal)]
   if (m.isLeader || report === undefined || pod === undefined || pod.deleting || !pod.ready) return null
   if (report.draining)
     return waitDecision(
@@ -314,8 +319,8 @@ const drainBeforeRemoval = (v: View, m: Member, ordinal: number): Decision | nul
 }
 
 /** Undoes the drain of a replica whose scale-down was canceled. */
-export const undoDrain = (v: View): Decision | null => {
-  for (const [ordinal, report] of v.reports) {
+export const undoDrain = (v: PlannerView): Decision | null => {
+  for (const [ordinal, report] of v.reportsByOrdinal) {
     const pod = v.pods.get(ordinal)
     if (!report.draining || ordinal >= desiredPodCount(v) || pod === undefined || pod.deleting) continue
     return {
@@ -330,14 +335,14 @@ export const undoDrain = (v: View): Decision | null => {
 /**
  * Returns the leader if its pod will be removed and leadership must be transferred first, or null otherwise.
  */
-const departingLeader = (v: View): Leader | null =>
+const departingLeader = (v: PlannerView): Leader | null =>
   v.leader !== null && v.leader.ordinal >= desiredPodCount(v) && voters(v).length > 1 ? v.leader : null
 
 /**
  * Scales down by one replica: transfers leadership if needed, drains the highest ordinal, removes its Raft
  * member, and then shrinks the StatefulSet. The volume is handled afterwards.
  */
-export const scaleDown = (v: View): Decision | null => {
+export const scaleDown = (v: PlannerView): Decision | null => {
   const { statefulSet } = v.observed
   const targetSize = desiredPodCount(v)
   if (statefulSet === null || statefulSet.replicas <= targetSize) return null
@@ -359,7 +364,7 @@ export const scaleDown = (v: View): Decision | null => {
   const member = v.members.find((m) => m.ordinal === top)
   if (member === undefined)
     return {
-      step: resizeDecision(v, top, 'shrink'),
+      step: resizeStep(v, top, 'shrink'),
       reason: 'ScalingDown',
       message: `${podNameAt(v, top)} is no longer a member: scaling down to ${plural(top, 'replica')}`,
     }

@@ -4,16 +4,16 @@
 // nodes change.
 
 import { type ResolvedSpec, withDefaults } from '../api/defaults.ts'
-import type { Observed, ObservedMulticast } from '../api/observed.ts'
+import type { ObservedCluster, ObservedMulticast } from '../api/observed.ts'
 import type { Condition } from '../api/types.ts'
 import { FIRST_VERSION_WITH, lacksFeature } from '../api/versions.ts'
-import type { View } from './view.ts'
+import type { PlannerView } from './view.ts'
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 type Rejection = { readonly reason: string; readonly message: string }
 
 /** The parts of the observed state that the decision depends on. */
-type DecisionInput = Pick<Observed, 'resource' | 'statefulSet' | 'multicast' | 'version'>
+type DecisionInput = Pick<ObservedCluster, 'resource' | 'statefulSet' | 'multicast' | 'version'>
 
 /**
  * True if pods get the sidecar. Once enabled, it stays as long as the spec requests it and the image supports
@@ -34,17 +34,17 @@ const findMulticastRejection = (
   environment: ObservedMulticast,
 ): Rejection | null => {
   const spec = withDefaults(observed.resource.spec, observed.version)
-  const { nodes, portUsers, conflictingCluster, podSecurity } = environment
+  const { eligibleNodeCount, clustersUsingHostPorts, conflictingCluster, podSecurityLevel } = environment
   if (lacksFeature('multicast', spec.image.tag, observed.version))
     return {
       reason: 'UnsupportedVersion',
       message: `image tag ${spec.image.tag} has no multicast sidecar, which requires version ${FIRST_VERSION_WITH.multicast.join('.')} or later`,
     }
-  if (podSecurity === 'baseline' || podSecurity === 'restricted')
+  if (podSecurityLevel === 'baseline' || podSecurityLevel === 'restricted')
     return {
       reason: 'PodSecurity',
       message:
-        `namespace ${observed.resource.metadata.namespace} enforces Pod Security "${podSecurity}", which forbids host networking: ` +
+        `namespace ${observed.resource.metadata.namespace} enforces Pod Security "${podSecurityLevel}", which forbids host networking: ` +
         'label it pod-security.kubernetes.io/enforce=privileged, or move the cluster to a dedicated namespace',
     }
   if (conflictingCluster !== '')
@@ -53,13 +53,15 @@ const findMulticastRejection = (
       message: `TrackerCluster ${conflictingCluster} already listens on ${spec.multicast.group}, so each request would get two responses: choose a different spec.multicast.group`,
     }
   const needed = nodesNeeded(spec, observed.statefulSet?.size ?? 0)
-  if (nodes === null || nodes >= needed) return null
+  if (eligibleNodeCount === null || eligibleNodeCount >= needed) return null
   const surge = spec.rollout.surge ? ' (including one for spec.rollout.surge)' : ''
   const held =
-    portUsers.length === 0 ? '' : `; ${portUsers.join(', ')} uses the same host ports on other nodes`
+    clustersUsingHostPorts.length === 0
+      ? ''
+      : `; ${clustersUsingHostPorts.join(', ')} uses the same host ports on other nodes`
   return {
     reason: 'TooFewNodes',
-    message: `multicast requires one node per replica: ${needed} needed${surge}, ${nodes} available${held}`,
+    message: `multicast requires one node per replica: ${needed} needed${surge}, ${eligibleNodeCount} available${held}`,
   }
 }
 
@@ -71,7 +73,7 @@ const nodesNeeded = (spec: ResolvedSpec, size: number): number =>
  * Returns Infinity if it is unknown or multicast is off.
  */
 export const maxSchedulableReplicas = (observed: DecisionInput, spec: ResolvedSpec): number => {
-  const nodes = observed.multicast?.nodes ?? null
+  const nodes = observed.multicast?.eligibleNodeCount ?? null
   if (nodes === null || observed.statefulSet?.multicast !== true) return Number.POSITIVE_INFINITY
   return Math.max(observed.statefulSet.size, nodes - (spec.rollout.surge ? 1 : 0))
 }
@@ -86,7 +88,7 @@ const condition = (status: ConditionState['status'], reason: string, message: st
  * Returns the MulticastReady condition, or null if multicast is disabled. Only the leader's sidecar responds
  * to requests.
  */
-export const multicastReadyCondition = (v: View): ConditionState | null => {
+export const multicastReadyCondition = (v: PlannerView): ConditionState | null => {
   const { multicast: environment, statefulSet } = v.observed
   if (environment === null) return null
   const rejected = findMulticastRejection(v.observed, environment)

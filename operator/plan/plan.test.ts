@@ -13,7 +13,7 @@ import { plan } from './plan.ts'
 const TESTDATA_FOLDER = join(import.meta.dirname, 'testdata')
 
 for (const file of readdirSync(TESTDATA_FOLDER).filter((f) => f.endsWith('.txt')))
-  test(file, async () => {
+  test(`the planner produces the plans in testdata/${file}`, async () => {
     let lines = new Map<string, string>()
     let nowMs = START_MS
     let status: TrackerClusterStatus | null = null

@@ -4,7 +4,7 @@
 
 import { formatCount } from '@skep/wire/format.ts'
 import { deprecationWarnings } from '../api/aliases.ts'
-import type { Observed } from '../api/observed.ts'
+import type { ObservedCluster } from '../api/observed.ts'
 import type { Plan, PlanEvent } from '../api/steps.ts'
 import type { Condition, LastStep } from '../api/types.ts'
 import { epochMs, fingerprint, rfc3339 } from '../api/units.ts'
@@ -20,50 +20,53 @@ import {
   type Decision,
   desiredPodCount,
   memberAt,
+  type PlannerView,
   podNameAt,
-  type View,
   viewOf,
   waitDecision,
 } from './view.ts'
 
-export type Check = { readonly name: string; readonly find: (v: View) => Decision | null }
+export type PlannerCheck = {
+  readonly name: string
+  readonly findDecision: (v: PlannerView) => Decision | null
+}
 
 /**
  * The checks in priority order. Those after "leader" can assume that there is a leader with an authoritative
  * member list.
  */
-const CHECKS: readonly Check[] = [
-  { name: 'cache', find: lifecycle.waitForFreshCache },
-  { name: 'deletion', find: lifecycle.handleDeletion },
-  { name: 'paused', find: lifecycle.waitWhilePaused },
-  { name: 'specification', find: lifecycle.rejectInvalidSpec },
-  { name: 'version skew', find: checkVersionSkew },
-  { name: 'finalizer', find: lifecycle.syncFinalizer },
-  { name: 'network key', find: waitForMissingKey },
-  { name: 'service failover', find: planServiceFailover },
-  { name: 'objects', find: lifecycle.applyDriftedObjects },
-  { name: 'certificates', find: waitForCertificate },
-  { name: 'addresses', find: deleteLeftoverServices },
-  { name: 'foreign cluster', find: lifecycle.detectForeignCluster },
-  { name: 'recovery', find: continueRecovery },
-  { name: 'sleep', find: lifecycle.planHibernation },
-  { name: 'cannot start', find: replaceUnstartablePod },
-  { name: 'recovery requested', find: startRecovery },
-  { name: 'bootstrap', find: lifecycle.planBootstrap },
-  { name: 'leader', find: membership.waitForLeader },
-  { name: 'membership change', find: membership.waitForMembershipChange },
-  { name: 'expelled', find: membership.replaceRemovedMember },
-  { name: 'replacement', find: membership.waitForReplacement },
-  { name: 'lost', find: membership.replaceLostMember },
-  { name: 'ghosts', find: membership.removeOrphanedMember },
-  { name: 'ballot', find: membership.adjustVoters },
-  { name: 'grow', find: membership.scaleUp },
-  { name: 'shrink', find: membership.scaleDown },
-  { name: 'drained', find: membership.undoDrain },
-  { name: 'key rotation', find: advanceKeyRotation },
-  { name: 'rollout', find: planRollout },
-  { name: 'volumes', find: (v) => lifecycle.deleteLeftoverClaims(v) ?? lifecycle.expandClaims(v) },
-  { name: 'progress', find: (v) => waitForProgress(v) },
+const CHECKS: readonly PlannerCheck[] = [
+  { name: 'cache', findDecision: lifecycle.waitForFreshCache },
+  { name: 'deletion', findDecision: lifecycle.handleDeletion },
+  { name: 'paused', findDecision: lifecycle.waitWhilePaused },
+  { name: 'specification', findDecision: lifecycle.rejectInvalidSpec },
+  { name: 'version skew', findDecision: checkVersionSkew },
+  { name: 'finalizer', findDecision: lifecycle.syncFinalizer },
+  { name: 'network key', findDecision: waitForMissingKey },
+  { name: 'service failover', findDecision: planServiceFailover },
+  { name: 'objects', findDecision: lifecycle.applyDriftedObjects },
+  { name: 'certificates', findDecision: waitForCertificate },
+  { name: 'leftover services', findDecision: deleteLeftoverServices },
+  { name: 'foreign cluster', findDecision: lifecycle.detectForeignCluster },
+  { name: 'recovery', findDecision: continueRecovery },
+  { name: 'hibernation', findDecision: lifecycle.planHibernation },
+  { name: 'cannot start', findDecision: replaceUnstartablePod },
+  { name: 'recovery requested', findDecision: startRecovery },
+  { name: 'bootstrap', findDecision: lifecycle.planBootstrap },
+  { name: 'leader', findDecision: membership.waitForLeader },
+  { name: 'membership change', findDecision: membership.waitForMembershipChange },
+  { name: 'removed members', findDecision: membership.replaceRemovedMember },
+  { name: 'replacement', findDecision: membership.waitForReplacement },
+  { name: 'lost members', findDecision: membership.replaceLostMember },
+  { name: 'orphaned members', findDecision: membership.removeOrphanedMember },
+  { name: 'voter count', findDecision: membership.adjustVoters },
+  { name: 'scale up', findDecision: membership.scaleUp },
+  { name: 'scale down', findDecision: membership.scaleDown },
+  { name: 'canceled drain', findDecision: membership.undoDrain },
+  { name: 'key rotation', findDecision: advanceKeyRotation },
+  { name: 'rollout', findDecision: planRollout },
+  { name: 'volumes', findDecision: (v) => lifecycle.deleteLeftoverClaims(v) ?? lifecycle.expandClaims(v) },
+  { name: 'progress', findDecision: (v) => waitForProgress(v) },
 ]
 
 /** Base delay before retrying a step that had no effect. It doubles with each repetition. */
@@ -76,7 +79,7 @@ const REQUEUE_WAITING_MS = 2000
 const REQUEUE_IDLE_MS = 10_000
 
 /** Returns the plan for a cluster. `nowMs` is in milliseconds since the epoch. */
-export const plan = (observed: Observed, nowMs: number): Plan => {
+export const plan = (observed: ObservedCluster, nowMs: number): Plan => {
   const v = viewOf(observed, nowMs)
   const found = firstDecision(v)
   const settled = found === null
@@ -86,34 +89,39 @@ export const plan = (observed: Observed, nowMs: number): Plan => {
     v,
     decision,
     settled,
-    decision.step.kind === 'none' ? 0 : (backoff.last?.count ?? 0),
+    decision.step.kind === 'none' ? 0 : (backoff.lastStep?.count ?? 0),
   )
   const status = statusOf(v, decision, settled, conditions)
   const watched = v.decisions.targets.length > 0 ? FAILOVER_POLL_MS : Number.POSITIVE_INFINITY
-  const due = Math.min(watched, Math.max(100, v.scale.dueMs))
+  const due = Math.min(watched, Math.max(100, v.desiredScale.nextDecisionInMs))
   const defaultDelayMs =
     decision.requeueMs ?? (decision.step.kind === 'none' ? REQUEUE_WAITING_MS : REQUEUE_AFTER_STEP_MS)
   return {
-    step: backoff.forMs > 0 ? { kind: 'none' } : decision.step,
+    step: backoff.remainingDelayMs > 0 ? { kind: 'none' } : decision.step,
     reason: decision.reason,
     message: decision.message,
     conditions,
-    events: eventsOf(v, decision, backoff.forMs > 0 || (backoff.last?.count ?? 1) > 1, conditions),
-    requeueAfterMs: Math.min(backoff.forMs > 0 ? backoff.forMs : defaultDelayMs, due),
-    status: backoff.last === null ? status : { ...status, lastStep: backoff.last },
+    events: eventsOf(
+      v,
+      decision,
+      backoff.remainingDelayMs > 0 || (backoff.lastStep?.count ?? 1) > 1,
+      conditions,
+    ),
+    requeueAfterMs: Math.min(backoff.remainingDelayMs > 0 ? backoff.remainingDelayMs : defaultDelayMs, due),
+    status: backoff.lastStep === null ? status : { ...status, lastStep: backoff.lastStep },
   }
 }
 
-const firstDecision = (v: View): Decision | null => {
+const firstDecision = (v: PlannerView): Decision | null => {
   for (const check of CHECKS) {
-    const decision = check.find(v)
+    const decision = check.findDecision(v)
     if (decision !== null) return decision
   }
   return null
 }
 
 /** Waits for pods, members or a key rotation when there is no step to take. */
-const waitForProgress = (v: View): Decision | null => {
+const waitForProgress = (v: PlannerView): Decision | null => {
   if (v.observed.statefulSet?.revision === '')
     return waitDecision(
       'RollingOut',
@@ -125,7 +133,7 @@ const waitForProgress = (v: View): Decision | null => {
     if (why !== null) return waitDecision('Starting', why)
     const member = memberAt(v, i)
     if (v.pods.get(i)?.ready === true && member?.caughtUp === true) continue
-    const report = v.reports.get(i)
+    const report = v.reportsByOrdinal.get(i)
     if (member !== null && !member.alive)
       return report === undefined
         ? waitDecision(
@@ -147,12 +155,12 @@ const waitForProgress = (v: View): Decision | null => {
   return key === null ? null : waitDecision('RotatingKey', key)
 }
 
-type StepBackoff = { readonly forMs: number; readonly last: LastStep | null }
+type StepBackoff = { readonly remainingDelayMs: number; readonly lastStep: LastStep | null }
 
 /** Applies exponential backoff if the same step is chosen again for the same observed state. */
-const repeatedStepBackoff = (v: View, decision: Decision): StepBackoff => {
+const repeatedStepBackoff = (v: PlannerView, decision: Decision): StepBackoff => {
   const before = v.status.lastStep ?? null
-  if (decision.step.kind === 'none') return { forMs: 0, last: before }
+  if (decision.step.kind === 'none') return { remainingDelayMs: 0, lastStep: before }
   const stepFingerprint = fingerprint(JSON.stringify([decision.step, stableState(v)]))
   const { reason, message } = decision
   const fresh = {
@@ -165,18 +173,18 @@ const repeatedStepBackoff = (v: View, decision: Decision): StepBackoff => {
   }
   const agoMs = v.nowMs - epochMs(before?.at)
   if (before === null || before.fingerprint !== stepFingerprint || agoMs > BACKOFF_RESET_MS)
-    return { forMs: 0, last: fresh }
+    return { remainingDelayMs: 0, lastStep: fresh }
   const delay = Math.min(MAX_BACKOFF_MS, INITIAL_BACKOFF_MS * 2 ** Math.min(before.count, 20))
   const dueMs = delay - agoMs
-  if (dueMs > 0) return { forMs: dueMs, last: before }
-  return { forMs: 0, last: { ...fresh, count: before.count + 1 } }
+  if (dueMs > 0) return { remainingDelayMs: dueMs, lastStep: before }
+  return { remainingDelayMs: 0, lastStep: { ...fresh, count: before.count + 1 } }
 }
 
 /**
- * Returns the parts of the observed state that identify a repetition. Constantly changing values are
- * excluded.
+ * Returns the parts of the observed state that are hashed to detect a step that repeats without effect.
+ * Constantly changing values are excluded.
  */
-const stableState = (v: View): unknown => [
+const stableState = (v: PlannerView): unknown => [
   v.observed.resource.metadata.generation,
   v.observed.statefulSet,
   v.observed.config,
@@ -184,7 +192,7 @@ const stableState = (v: View): unknown => [
   v.observed.drift,
   v.observed.jobs.map((j) => [j.name, j.state]),
   v.observed.replicaServices,
-  v.observed.pods.map((p) => [p.uid, p.ready, p.deleting, p.revision, p.waiting]),
+  v.observed.pods.map((p) => [p.uid, p.ready, p.deleting, p.revision, p.waitingReason]),
   v.observed.claims.map((c) => [c.uid, c.deleting]),
   v.leader?.id,
   v.members.map((m) => [m.id, m.voter, m.alive, m.caughtUp]),
@@ -193,7 +201,7 @@ const stableState = (v: View): unknown => [
 const POSITIVE_CONDITIONS = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
 
 const eventsOf = (
-  v: View,
+  v: PlannerView,
   decision: Decision,
   again: boolean,
   conditions: readonly Condition[],
@@ -209,11 +217,11 @@ const eventsOf = (
   )
     for (const message of deprecationWarnings(spec))
       events.push({ type: 'Warning', reason: 'DeprecatedField', message })
-  if (v.scale.changeReason !== '')
+  if (v.desiredScale.changeReason !== '')
     events.push({
       type: 'Normal',
       reason: 'Scaling',
-      message: `scaling to ${formatCount(v.scale.replicas, 'replica')}: ${v.scale.changeReason}`,
+      message: `scaling to ${formatCount(v.desiredScale.replicas, 'replica')}: ${v.desiredScale.changeReason}`,
     })
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)

@@ -11,10 +11,10 @@ import { replaceUnstartablePod } from './rollout.ts'
 import {
   countReadyPods,
   type Decision,
+  type PlannerView,
   plural,
   podNameAt,
-  resizeDecision,
-  type View,
+  resizeStep,
   waitDecision,
 } from './view.ts'
 
@@ -24,7 +24,7 @@ const UNREACHABLE_MS = 30_000
 const isRecoveryActive = (r: Recovery | undefined): r is Recovery =>
   r !== undefined && r.phase !== 'Done' && r.phase !== 'Refused'
 
-export const continueRecovery = (v: View): Decision | null => {
+export const continueRecovery = (v: PlannerView): Decision | null => {
   const r = v.status.recovery
   return isRecoveryActive(r) ? advanceRecovery(v, r) : null
 }
@@ -33,13 +33,13 @@ export const continueRecovery = (v: View): Decision | null => {
  * Starts a recovery if the annotation is set. This runs after the checks that start pods, because any pod may
  * hold the best log.
  */
-export const startRecovery = (v: View): Decision | null => {
+export const startRecovery = (v: PlannerView): Decision | null => {
   const annotation = v.observed.resource.metadata.annotations?.[ANNOTATIONS.recover]
   if (annotation === undefined || v.clusterID === null) return null
   return beginRecovery(v, annotation)
 }
 
-const beginRecovery = (v: View, annotation: string): Decision | null => {
+const beginRecovery = (v: PlannerView, annotation: string): Decision | null => {
   if (v.leader !== null)
     return {
       step: { kind: 'clear-recover', value: annotation },
@@ -60,7 +60,7 @@ const beginRecovery = (v: View, annotation: string): Decision | null => {
       'ControlAPIUnreachable',
       'not recovering: a replica is ready, so the cluster still has quorum',
     )
-  const tooEarly = [...v.silentSince.values()].some((since) => v.nowMs - since < UNREACHABLE_MS)
+  const tooEarly = [...v.unreachableSinceMs.values()].some((since) => v.nowMs - since < UNREACHABLE_MS)
   if (tooEarly)
     return waitDecision(
       'Recovering',
@@ -93,10 +93,13 @@ const beginRecovery = (v: View, annotation: string): Decision | null => {
   )
 }
 
-/** Chooses the survivor: highest commit index, then highest term, then longest log. */
-const survivorOf = (v: View): number | null => {
-  const candidates = [...v.reports].filter(
-    ([, r]) => r.clusterID === v.clusterID && r.removed === '' && r.bootstrapPendingReason === '',
+/**
+ * Returns the ordinal of the replica to recover the cluster from: highest commit index, then highest term,
+ * then longest log.
+ */
+const survivorOf = (v: PlannerView): number | null => {
+  const candidates = [...v.reportsByOrdinal].filter(
+    ([, r]) => r.clusterID === v.clusterID && r.removalReason === '' && r.bootstrapPendingReason === '',
   )
   candidates.sort(
     ([i, a], [j, b]) =>
@@ -105,7 +108,7 @@ const survivorOf = (v: View): number | null => {
   return candidates[0]?.[0] ?? null
 }
 
-const rejectRecovery = (v: View, accepted: string, message: string): Decision => {
+const rejectRecovery = (v: PlannerView, accepted: string, message: string): Decision => {
   const size = v.observed.statefulSet?.size ?? 0
   return {
     ...waitDecision('RecoverRefused', message),
@@ -120,7 +123,7 @@ const recordRecoveryPhase = (r: Recovery, message: string): Decision => ({
   recovery: { ...r, message },
 })
 
-const advanceRecovery = (v: View, r: Recovery): Decision => {
+const advanceRecovery = (v: PlannerView, r: Recovery): Decision => {
   const survivor = r.survivor ?? 0
   switch (r.phase) {
     case 'Stopping':
@@ -136,13 +139,13 @@ const advanceRecovery = (v: View, r: Recovery): Decision => {
   }
 }
 
-const planStoppingPhase = (v: View, r: Recovery, survivor: number): Decision => {
+const planStoppingPhase = (v: PlannerView, r: Recovery, survivor: number): Decision => {
   if ((v.observed.statefulSet?.replicas ?? 0) > 0)
-    return { step: resizeDecision(v, 0, 'recover'), reason: 'Recovering', message: 'stopping all replicas' }
+    return { step: resizeStep(v, 0, 'recover'), reason: 'Recovering', message: 'stopping all replicas' }
   // Never force-delete the survivor's pod, because its process could keep writing. The user has accepted the
   // loss of the others.
   const stuck = [...v.pods.values()].find(
-    (p) => p.deleting && p.ordinal !== survivor && !v.reports.has(p.ordinal),
+    (p) => p.deleting && p.ordinal !== survivor && !v.reportsByOrdinal.has(p.ordinal),
   )
   if (stuck !== undefined)
     return {
@@ -158,7 +161,7 @@ const planStoppingPhase = (v: View, r: Recovery, survivor: number): Decision => 
   )
 }
 
-const planRewritingPhase = (v: View, r: Recovery, survivor: number): Decision => {
+const planRewritingPhase = (v: PlannerView, r: Recovery, survivor: number): Decision => {
   const job = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (job === undefined)
     return {
@@ -178,7 +181,7 @@ const planRewritingPhase = (v: View, r: Recovery, survivor: number): Decision =>
   )
 }
 
-const planWipingPhase = (v: View, r: Recovery, survivor: number): Decision => {
+const planWipingPhase = (v: PlannerView, r: Recovery, survivor: number): Decision => {
   const job = v.observed.jobs.find((j) => j.purpose === 'recover')
   if (job !== undefined)
     return {
@@ -202,10 +205,10 @@ const planWipingPhase = (v: View, r: Recovery, survivor: number): Decision => {
   )
 }
 
-const planStartingPhase = (v: View, r: Recovery): Decision => {
+const planStartingPhase = (v: PlannerView, r: Recovery): Decision => {
   if ((v.observed.statefulSet?.replicas ?? 0) === 0)
     return {
-      step: resizeDecision(v, r.size, 'recover'),
+      step: resizeStep(v, r.size, 'recover'),
       reason: 'Recovering',
       message: `starting ${plural(r.size, 'replica')}`,
     }

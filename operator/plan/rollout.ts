@@ -9,9 +9,9 @@ import {
   desiredPodCount,
   faultTolerance,
   memberAt,
+  type PlannerView,
   podNameAt,
   transferTarget,
-  type View,
   voters,
   waitDecision,
 } from './view.ts'
@@ -22,7 +22,7 @@ const NO_PROCESS_REASONS = /Image|Config|CrashLoop|RunContainer|CreateContainer|
 /** An unreachable pod with an outdated template is replaced ahead of the healthy ones once it is this old. */
 const STUCK_AFTER_MS = 60_000
 
-const outdatedPods = (v: View): ObservedPod[] => {
+const outdatedPods = (v: PlannerView): ObservedPod[] => {
   const revision = v.observed.statefulSet?.revision ?? ''
   return revision === '' ? [] : [...v.pods.values()].filter((p) => p.revision !== revision)
 }
@@ -31,19 +31,23 @@ const outdatedPods = (v: View): ObservedPod[] => {
  * Recreates an outdated pod that cannot start, which would otherwise block the template that fixes it. This
  * needs no leader and keeps the volume.
  */
-export const replaceUnstartablePod = (v: View): Decision | null => {
+export const replaceUnstartablePod = (v: PlannerView): Decision | null => {
   const pod = outdatedPods(v).find(
-    (p) => !p.deleting && !p.ready && NO_PROCESS_REASONS.test(p.waiting) && !v.reports.has(p.ordinal),
+    (p) =>
+      !p.deleting &&
+      !p.ready &&
+      NO_PROCESS_REASONS.test(p.waitingReason) &&
+      !v.reportsByOrdinal.has(p.ordinal),
   )
   if (pod === undefined) return null
   return {
     step: { kind: 'delete-pod', pod: pod.name, uid: pod.uid, force: false, why: 'cannot start' },
     reason: 'RollingOut',
-    message: `${pod.name} is not running (${pod.waiting}) and has an outdated template: recreating the pod and keeping its volume`,
+    message: `${pod.name} is not running (${pod.waitingReason}) and has an outdated template: recreating the pod and keeping its volume`,
   }
 }
 
-export const planRollout = (v: View): Decision | null => {
+export const planRollout = (v: PlannerView): Decision | null => {
   const old = outdatedPods(v).filter((p) => p.ordinal < desiredPodCount(v))
   if (old.length === 0) return null
   const stuck = old.find(
@@ -74,10 +78,11 @@ export const planRollout = (v: View): Decision | null => {
 }
 
 /** True if the pod is old enough to have responded but has not. */
-const isOverdueToRespond = (v: View, pod: ObservedPod): boolean =>
-  v.nowMs - pod.createdMs >= STUCK_AFTER_MS && !v.reports.has(pod.ordinal)
+const isOverdueToRespond = (v: PlannerView, pod: ObservedPod): boolean =>
+  v.nowMs - pod.createdAtMs >= STUCK_AFTER_MS && !v.reportsByOrdinal.has(pod.ordinal)
 
-const voteCountOf = (v: View, pod: ObservedPod): number => (memberAt(v, pod.ordinal)?.voter === true ? 1 : 0)
+const voteCountOf = (v: PlannerView, pod: ObservedPod): number =>
+  memberAt(v, pod.ordinal)?.voter === true ? 1 : 0
 
 const replacePodDecision = (pod: ObservedPod, left: number, what: string): Decision => ({
   step: { kind: 'delete-pod', pod: pod.name, uid: pod.uid, force: false, why: 'rollout' },
@@ -86,7 +91,7 @@ const replacePodDecision = (pod: ObservedPod, left: number, what: string): Decis
 })
 
 /** Returns why no pod may be taken down now, or null if one may. */
-const rolloutBlocker = (v: View): string | null => {
+const rolloutBlocker = (v: PlannerView): string | null => {
   const { statefulSet } = v.observed
   for (let i = 0; i < (statefulSet?.replicas ?? 0); i++) {
     const pod = v.pods.get(i)
@@ -103,7 +108,7 @@ const rolloutBlocker = (v: View): string | null => {
   const all = voters(v)
   const silent = all.find((m) => !m.alive)
   if (silent !== undefined) return `voter ${silent.name} is unreachable`
-  // There must be a spare voter, except in a single-voter cluster, which can never have one.
+  // The quorum must survive the restart of one voter. A single-voter cluster is exempt, because it never can.
   return all.length > 1 && faultTolerance(all) < 1 ? 'restarting a voter would lose quorum' : null
 }
 
@@ -117,11 +122,11 @@ const parseSemver = (text: string): Semver | null => {
  * Allows upgrades and downgrades of one minor version at a time. Tags that are not versions are not checked.
  * This runs before the template is updated, because any recreated pod would use the new template.
  */
-export const checkVersionSkew = (v: View): Decision | null => {
+export const checkVersionSkew = (v: PlannerView): Decision | null => {
   const to = parseSemver(v.spec.image.tag)
   const passed = v.observed.resource.metadata.annotations?.[ANNOTATIONS.allowSkew] === v.spec.image.tag
   if (to === null || passed) return null
-  for (const [ordinal, r] of v.reports) {
+  for (const [ordinal, r] of v.reportsByOrdinal) {
     const from = parseSemver(r.version)
     if (from === null || (from[0] === to[0] && Math.abs(from[1] - to[1]) <= 1)) continue
     return waitDecision(

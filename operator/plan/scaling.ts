@@ -19,7 +19,7 @@ export type DesiredScale = {
   /** A warning that the swarm table is nearly full, which more replicas cannot fix. Empty otherwise. */
   readonly memoryWarning: string
   /** Milliseconds until the next scaling decision is due, or Infinity if none is pending. */
-  readonly dueMs: number
+  readonly nextDecisionInMs: number
 }
 
 export const desiredScale = (
@@ -35,13 +35,13 @@ export const desiredScale = (
     autoscalingState: null,
     changeReason: '',
     memoryWarning: '',
-    dueMs: Number.POSITIVE_INFINITY,
+    nextDecisionInMs: Number.POSITIVE_INFINITY,
   }
   if (a === undefined) return { ...fixed, replicas: spec.replicas }
   const clamp = (n: number): number => Math.min(a.max, Math.max(a.min, n))
   // Start from the current size if the status was lost or autoscaling was just enabled.
   const before = clamp((status.autoscaling === undefined ? size : status.desiredReplicas) ?? spec.replicas)
-  const share = Math.max(0, ...reports.map((r) => r.tableUsage))
+  const share = Math.max(0, ...reports.map((r) => r.swarmTableUsage))
   const memoryWarning =
     share * 100 > a.memoryPercent
       ? `the swarm table is ${Math.round(share * 20) * 5}% full: every replica holds the whole table, so add memory instead of replicas`
@@ -78,7 +78,7 @@ export const desiredScale = (
     replicas: before,
     changeReason: '',
     memoryWarning,
-    dueMs: Math.min(up, down),
+    nextDecisionInMs: Math.min(up, down),
     autoscalingState: {
       ...(highFrom === null ? {} : { highSince: highFrom }),
       ...(lowFrom === null ? {} : { lowSince: lowFrom }),
@@ -87,11 +87,14 @@ export const desiredScale = (
   }
 }
 
-/** Returns a changed count and resets the window, so that the effect is observed before the next change. */
+/**
+ * Returns a new replica count and restarts the timers for high and low load, so that the effect is observed
+ * before the next change.
+ */
 const changedScale = (replicas: number, memoryWarning: string, nowMs: number, why: string): DesiredScale => ({
   replicas,
   memoryWarning,
-  dueMs: Number.POSITIVE_INFINITY,
+  nextDecisionInMs: Number.POSITIVE_INFINITY,
   autoscalingState: { lastChange: rfc3339(nowMs) },
   changeReason: why,
 })

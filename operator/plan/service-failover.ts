@@ -6,14 +6,14 @@
 // reach it. Failback is delayed to prevent flapping.
 
 import { perReplicaServiceCount } from './decisions.ts'
-import { type Decision, joinNames, memberAt, podNameAt, type View } from './view.ts'
+import { type Decision, joinNames, memberAt, type PlannerView, podNameAt } from './view.ts'
 
 /** Polling interval for replica status when per-replica Services are enabled. */
 export const FAILOVER_POLL_MS = 2000
 /** How long a recovered replica must be ready before its Services fail back. */
 const FAILBACK_DELAY_MS = 5000
 
-export const planServiceFailover = (v: View): Decision | null => {
+export const planServiceFailover = (v: PlannerView): Decision | null => {
   const desired = currentServiceTargets(v)
   const changed = v.observed.replicaServices.filter(
     (s) => s.ordinal < desired.length && s.target !== desired[s.ordinal],
@@ -42,18 +42,18 @@ export const planServiceFailover = (v: View): Decision | null => {
   }
 }
 
-const currentServiceTargets = (v: View): number[] => {
+const currentServiceTargets = (v: PlannerView): number[] => {
   const { targets } = v.decisions
   const healthy = [...v.pods.keys()].filter((i) => isServing(v, i)).sort((a, b) => a - b)
   return targets.map((now, i) => {
-    // Keep the current failover target until the Service's own replica is stable, unless that target fails
-    // too.
+    // Keep routing to the substitute replica until the Service's own replica has been ready for
+    // FAILBACK_DELAY_MS, unless the substitute fails too.
     if (healthy.includes(i) && (now === i || isStable(v, i) || !healthy.includes(now))) return i
     return healthy.includes(now) ? now : (healthy.find((other) => other > i) ?? healthy[0] ?? now)
   })
 }
 
-const isStable = (v: View, ordinal: number): boolean => {
+const isStable = (v: PlannerView, ordinal: number): boolean => {
   const since = v.pods.get(ordinal)?.readySinceMs ?? null
   return since === null || v.nowMs - since >= FAILBACK_DELAY_MS
 }
@@ -62,10 +62,10 @@ const isStable = (v: View, ordinal: number): boolean => {
  * True if the replica can serve clients. The leader's view is used because it detects a lost node within
  * seconds from missed heartbeats, while Kubernetes takes most of a minute.
  */
-const isServing = (v: View, ordinal: number): boolean => {
+const isServing = (v: PlannerView, ordinal: number): boolean => {
   const pod = v.pods.get(ordinal)
   if (pod === undefined || !pod.ready || pod.deleting) return false
-  if (v.reports.get(ordinal)?.draining === true) return false
+  if (v.reportsByOrdinal.get(ordinal)?.draining === true) return false
   const observed = v.observed.members.find((m) => m.ordinal === ordinal)
   return (
     observed === undefined ||
@@ -79,7 +79,7 @@ const isServing = (v: View, ordinal: number): boolean => {
  * Deletes per-replica Services that are no longer desired, after a scale-down or when the feature is
  * disabled.
  */
-export const deleteLeftoverServices = (v: View): Decision | null => {
+export const deleteLeftoverServices = (v: PlannerView): Decision | null => {
   const last = perReplicaServiceCount(v.observed.resource.spec)
   const left = v.observed.replicaServices.find((s) => s.ordinal >= last)
   if (left === undefined) return null

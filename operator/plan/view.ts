@@ -5,8 +5,14 @@
 import { upgradeStatus } from '../api/aliases.ts'
 import { type ResolvedSpec, withDefaults } from '../api/defaults.ts'
 import { claimName, ordinalOf, podName } from '../api/names.ts'
-import type { MemberReport, Observed, ObservedClaim, ObservedPod, RaftMember } from '../api/observed.ts'
-import type { Decisions, Step } from '../api/steps.ts'
+import type {
+  MemberReport,
+  ObservedClaim,
+  ObservedCluster,
+  ObservedPod,
+  RaftMember,
+} from '../api/observed.ts'
+import type { OwnedObjectDecisions, Step } from '../api/steps.ts'
 import type { Recovery, TrackerClusterStatus } from '../api/types.ts'
 import { durationMs, epochMs, largestOddAtMost, majority } from '../api/units.ts'
 import { decide, recordedClusterId } from './decisions.ts'
@@ -51,20 +57,20 @@ export type Leader = {
   readonly report: MemberReport
 }
 
-export type View = {
-  readonly observed: Observed
+export type PlannerView = {
+  readonly observed: ObservedCluster
   readonly nowMs: number
   readonly name: string
   readonly namespace: string
   readonly spec: ResolvedSpec
   readonly status: TrackerClusterStatus
-  readonly decisions: Decisions
+  readonly decisions: OwnedObjectDecisions
   readonly clusterID: string | null
-  readonly scale: DesiredScale
+  readonly desiredScale: DesiredScale
   /** Desired number of voters. */
   readonly desiredVoters: number
   /** Recent status reports of the current pods, by ordinal. */
-  readonly reports: ReadonlyMap<number, MemberReport>
+  readonly reportsByOrdinal: ReadonlyMap<number, MemberReport>
   readonly pods: ReadonlyMap<number, ObservedPod>
   readonly claims: ReadonlyMap<number, ObservedClaim>
   /** Null if no recent report shows a current leader. */
@@ -75,20 +81,20 @@ export type View = {
    * By ordinal, the time since which neither the operator nor the leader has heard from the replica, in
    * milliseconds since the epoch.
    */
-  readonly silentSince: ReadonlyMap<number, number>
+  readonly unreachableSinceMs: ReadonlyMap<number, number>
 }
 
-export const viewOf = (observed: Observed, nowMs: number): View => {
+export const viewOf = (observed: ObservedCluster, nowMs: number): PlannerView => {
   const { metadata } = observed.resource
   const status = upgradeStatus(observed.resource.status ?? {})
   const spec = withDefaults(observed.resource.spec, observed.version)
   const pods = new Map(observed.pods.map((p) => [p.ordinal, p]))
-  const reports = freshReports(observed, pods)
+  const reportsByOrdinal = freshReports(observed, pods)
   const clusterID = recordedClusterId(observed)
-  const leader = leaderOf(observed, reports, clusterID)
+  const leader = leaderOf(observed, reportsByOrdinal, clusterID)
   const members = leader === null ? [] : membersOf(metadata.name, spec, leader)
   const desired = capScale(
-    desiredScale(spec, status, [...reports.values()], observed.statefulSet?.size ?? null, nowMs),
+    desiredScale(spec, status, [...reportsByOrdinal.values()], observed.statefulSet?.size ?? null, nowMs),
     maxSchedulableReplicas(observed, spec),
   )
   return {
@@ -100,14 +106,14 @@ export const viewOf = (observed: Observed, nowMs: number): View => {
     status,
     decisions: decide(observed),
     clusterID,
-    scale: desired,
+    desiredScale: desired,
     desiredVoters: largestOddAtMost(Math.min(desired.replicas, spec.maxVoters)),
-    reports,
+    reportsByOrdinal,
     pods,
     claims: new Map(observed.claims.map((c) => [c.ordinal, c])),
     leader,
     members,
-    silentSince: unreachableSince(observed, reports, members, nowMs),
+    unreachableSinceMs: unreachableSince(observed, reportsByOrdinal, members, nowMs),
   }
 }
 
@@ -116,7 +122,7 @@ const capScale = (w: DesiredScale, limit: number): DesiredScale =>
   w.replicas <= limit ? w : { ...w, replicas: limit, changeReason: '' }
 
 const freshReports = (
-  observed: Observed,
+  observed: ObservedCluster,
   pods: ReadonlyMap<number, ObservedPod>,
 ): Map<number, MemberReport> => {
   const reports = new Map<number, MemberReport>()
@@ -131,14 +137,14 @@ const freshReports = (
  * term is stale.
  */
 const leaderOf = (
-  observed: Observed,
+  observed: ObservedCluster,
   reports: ReadonlyMap<number, MemberReport>,
   clusterID: string | null,
 ): Leader | null => {
   const ours = [...reports].filter(
     ([, r]) => r.clusterID !== '' && (clusterID ?? r.clusterID) === r.clusterID,
   )
-  const term = Math.max(0, ...ours.filter(([, r]) => r.removed === '').map(([, r]) => r.term))
+  const term = Math.max(0, ...ours.filter(([, r]) => r.removalReason === '').map(([, r]) => r.term))
   const found = ours.find(
     ([i, r]) => r.isLeader && r.term === term && reportAgeMs(observed, i) <= MAX_LEADER_REPORT_AGE_MS,
   )
@@ -153,7 +159,7 @@ const leaderOf = (
   }
 }
 
-const reportAgeMs = (observed: Observed, ordinal: number): number =>
+const reportAgeMs = (observed: ObservedCluster, ordinal: number): number =>
   observed.members.find((m) => m.ordinal === ordinal)?.ageMs ?? Number.POSITIVE_INFINITY
 
 const membersOf = (cluster: string, spec: ResolvedSpec, { id, report }: Leader): Member[] => {
@@ -161,13 +167,13 @@ const membersOf = (cluster: string, spec: ResolvedSpec, { id, report }: Leader):
   return report.members.map((m) => {
     const isLeader = m.id === id
     const alive = isLeader || (m.lastContactMsAgo !== null && m.lastContactMsAgo <= deadAfterMs)
-    const caughtUp = isLeader || (alive && m.lag !== null && m.lag <= MAX_CAUGHT_UP_LAG_ENTRIES)
+    const caughtUp = isLeader || (alive && m.lagEntries !== null && m.lagEntries <= MAX_CAUGHT_UP_LAG_ENTRIES)
     return { ...m, ordinal: ordinalOf(cluster, m.name), alive, caughtUp, isLeader }
   })
 }
 
 const unreachableSince = (
-  observed: Observed,
+  observed: ObservedCluster,
   reports: ReadonlyMap<number, MemberReport>,
   members: readonly Member[],
   nowMs: number,
@@ -185,38 +191,47 @@ const unreachableSince = (
   return silent
 }
 
-export const voters = (v: View): Member[] => v.members.filter((m) => m.voter)
+export const voters = (v: PlannerView): Member[] => v.members.filter((m) => m.voter)
 
 /** Returns the member for an ordinal. If two members share the name, the live one is preferred. */
-export const memberAt = (v: View, ordinal: number): Member | null => {
+export const memberAt = (v: PlannerView, ordinal: number): Member | null => {
   const named = v.members.filter((m) => m.ordinal === ordinal)
   return named.find((m) => m.alive) ?? named[0] ?? null
 }
 
-export const countReadyPods = (v: View): number =>
+export const countReadyPods = (v: PlannerView): number =>
   v.observed.pods.filter((p) => p.ready && !p.deleting).length
 
 /** Returns how many more of these voters can fail. A negative value means that there is no quorum. */
 export const faultTolerance = (vs: readonly Member[]): number =>
   vs.filter((m) => m.alive).length - majority(vs.length)
 
-/** Returns the desired number of pods, including the surge replica. */
-export const desiredPodCount = (v: View): number => v.scale.replicas + (needsSurgePod(v) ? 1 : 0)
+/**
+ * Returns the desired number of pods, including the extra pod that spec.rollout.surge adds during a rolling
+ * update.
+ */
+export const desiredPodCount = (v: PlannerView): number =>
+  v.desiredScale.replicas + (needsSurgePod(v) ? 1 : 0)
 
-/** True if a surge replica is needed because some pods still have an outdated template. */
-export const needsSurgePod = (v: View): boolean => {
+/** True if spec.rollout.surge requires an extra pod because some pods still have an outdated template. */
+export const needsSurgePod = (v: PlannerView): boolean => {
   if (!v.spec.rollout.surge) return false
   const { statefulSet } = v.observed
   if (statefulSet === null) return false
   if (statefulSet.revision === '') return v.status.surge === true
-  return [...v.pods.values()].some((p) => p.ordinal < v.scale.replicas && p.revision !== statefulSet.revision)
+  return [...v.pods.values()].some(
+    (p) => p.ordinal < v.desiredScale.replicas && p.revision !== statefulSet.revision,
+  )
 }
 
 /**
  * Returns a voter to transfer leadership to: caught up, with a working disk and not draining. Prefers the
  * lowest ordinal, which is the last to be scaled away.
  */
-export const transferTarget = (v: View, fits: (m: Member, ordinal: number) => boolean): Member | null => {
+export const transferTarget = (
+  v: PlannerView,
+  fits: (m: Member, ordinal: number) => boolean,
+): Member | null => {
   const candidates = voters(v).filter(
     (m) =>
       !m.isLeader && m.caughtUp && !m.diskFailing && !m.draining && m.ordinal !== null && fits(m, m.ordinal),
@@ -224,8 +239,8 @@ export const transferTarget = (v: View, fits: (m: Member, ordinal: number) => bo
   return candidates.sort((a, b) => a.ordinal! - b.ordinal!)[0] ?? null
 }
 
-export const podNameAt = (v: View, ordinal: number): string => podName(v.name, ordinal)
-export const claimNameAt = (v: View, ordinal: number): string => claimName(v.name, ordinal)
+export const podNameAt = (v: PlannerView, ordinal: number): string => podName(v.name, ordinal)
+export const claimNameAt = (v: PlannerView, ordinal: number): string => claimName(v.name, ordinal)
 
 export const waitDecision = (reason: string, message: string, requeueMs?: number): Decision => ({
   step: { kind: 'none' },
@@ -235,8 +250,8 @@ export const waitDecision = (reason: string, message: string, requeueMs?: number
 })
 
 /** Returns a step that resizes the StatefulSet, with the decisions updated to match. */
-export const resizeDecision = (
-  v: View,
+export const resizeStep = (
+  v: PlannerView,
   to: number,
   why: Extract<Step, { kind: 'set-size' }>['why'],
 ): Extract<Step, { kind: 'set-size' }> => ({
@@ -244,7 +259,8 @@ export const resizeDecision = (
   from: v.observed.statefulSet?.replicas ?? 0,
   to,
   why,
-  // A hibernated or stopped cluster keeps its recorded size.
+  // Only scaling changes the skep.dev/size annotation. Stopping all pods leaves it, so that they can be
+  // restored.
   decisions: {
     ...v.decisions,
     replicas: to,

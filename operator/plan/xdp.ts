@@ -3,24 +3,24 @@
 // the spec.
 
 import { withDefaults } from '../api/defaults.ts'
-import type { Observed } from '../api/observed.ts'
+import type { ObservedCluster } from '../api/observed.ts'
 import type { Condition } from '../api/types.ts'
 import { FIRST_VERSION_WITH, lacksFeature } from '../api/versions.ts'
-import type { View } from './view.ts'
+import type { PlannerView } from './view.ts'
 
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 
 const FIREWALL_BYPASS_WARNING =
   "announces served by AF_XDP bypass the node's firewall, connection tracking and NetworkPolicies; spec.denyNetworks still applies"
 
-export const decideXdp = ({ resource, version }: Pick<Observed, 'resource' | 'version'>): boolean => {
+export const decideXdp = ({ resource, version }: Pick<ObservedCluster, 'resource' | 'version'>): boolean => {
   const { xdp, image } = withDefaults(resource.spec, version)
   return xdp.interface !== undefined && !lacksFeature('xdp', image.tag, version)
 }
 
 /** Returns the XdpReady condition, or null if AF_XDP is neither requested nor active. */
-export const xdpReadyCondition = (v: View): ConditionState | null => {
-  const reports = [...v.reports.values()]
+export const xdpReadyCondition = (v: PlannerView): ConditionState | null => {
+  const reports = [...v.reportsByOrdinal.values()]
   const active = reports.filter(({ xdpError }) => xdpError === '').length
   const message = `active on ${active} of ${v.pods.size} replicas: ${FIREWALL_BYPASS_WARNING}`
   if (!v.decisions.xdp) {

@@ -96,7 +96,7 @@ async function runPlugin(
   { seen = HEALTHY_OBJECTS, inPods = () => '[]' }: FakeCluster = {},
 ) {
   const asked: string[] = []
-  let [out, err] = ['', '']
+  let [writeStdout, writeStderr] = ['', '']
   const lists: Record<string, readonly KubeObject[] | null> = {
     services: seen.services,
     endpointslices: seen.slices,
@@ -125,15 +125,15 @@ async function runPlugin(
       if (list === null || list === undefined) throw new Error(`${rest[1]} is forbidden`)
       return JSON.stringify({ items: list })
     },
-    out: (text) => void (out += text),
-    err: (text) => void (err += text),
+    writeStdout: (text) => void (writeStdout += text),
+    writeStderr: (text) => void (writeStderr += text),
     nowMs: () => NOW,
   })
-  return { code, out, err, asked }
+  return { code, writeStdout, writeStderr, asked }
 }
 
 test('status prints the leader, conditions with reasons, members and announce URLs', async () => {
-  const { code, out } = await runPlugin(['status'])
+  const { code, writeStdout } = await runPlugin(['status'])
   assert.equal(code, 0)
   for (const text of [
     /2 of 2 replicas ready, 1 voter, leader hive-1 \(term 7\)/,
@@ -141,7 +141,7 @@ test('status prints the leader, conditions with reasons, members and announce UR
     /hive-0 +Learner +ready/,
     /udp:\/\/NODE:30069\/announce/,
   ])
-    assert.match(out, text)
+    assert.match(writeStdout, text)
   const unhealthy = { ...HEALTHY_OBJECTS, cluster: cluster({ conditions: [condition('Ready', 'False')] }) }
   assert.equal((await runPlugin(['status', 'hive'], { seen: unhealthy })).code, 1)
 })
@@ -150,10 +150,10 @@ test('status prints the multicast discovery hint when MulticastReady is True', a
   const multicast = {
     ...cluster({ conditions: [condition('Ready', 'True'), condition('MulticastReady', 'True')] }),
   }
-  const { out } = await runPlugin(['status'], { seen: { ...HEALTHY_OBJECTS, cluster: multicast } })
-  assert.match(out, /MulticastReady +True +Because/)
-  assert.match(out, /skep discover, or UDP to 239\.192\.69\.69:5556/)
-  assert.doesNotMatch((await runPlugin(['status'])).out, /discover/)
+  const { writeStdout } = await runPlugin(['status'], { seen: { ...HEALTHY_OBJECTS, cluster: multicast } })
+  assert.match(writeStdout, /MulticastReady +True +Because/)
+  assert.match(writeStdout, /skep discover, or UDP to 239\.192\.69\.69:5556/)
+  assert.doesNotMatch((await runPlugin(['status'])).writeStdout, /discover/)
 })
 
 test('status lists per-replica announce URLs as tiers, with the pod that serves each', async () => {
@@ -171,19 +171,22 @@ test('status lists per-replica announce URLs as tiers, with the pod that serves 
     }
   }
   const seen = { ...HEALTHY_OBJECTS, services: [service('udp'), own(1, 'hive-0'), own(0, 'hive-0')] }
-  const { out } = await runPlugin(['status'], { seen })
+  const { writeStdout } = await runPlugin(['status'], { seen })
   assert.match(
-    out,
+    writeStdout,
     /one tier per URL; each fails over to another replica\)\n +LoadBalancer +udp:\/\/192.0.2.0:6969\/announce +served by hive-0\n +LoadBalancer +udp:\/\/192.0.2.1:6969\/announce +served by hive-0\n/,
   )
 })
 
-test('transfer runs on the leader and passes the context and namespace to kubectl', async () => {
+test('the transfer command runs in the leader pod and passes --context and --namespace to kubectl', async () => {
   const inPods = (pod: string, args: readonly string[]): string => `${pod}: ${args.slice(0, 2).join(' ')}\n`
-  const { out, asked } = await runPlugin(['transfer', 'hive', 'hive-0', '--context', 'c', '-n', 'n'], {
-    inPods,
-  })
-  assert.equal(out, 'hive-1: transfer hive-0\n')
+  const { writeStdout, asked } = await runPlugin(
+    ['transfer', 'hive', 'hive-0', '--context', 'c', '-n', 'n'],
+    {
+      inPods,
+    },
+  )
+  assert.equal(writeStdout, 'hive-1: transfer hive-0\n')
   assert.ok(
     asked.every((a) => a.startsWith('--namespace n --context c ')),
     asked.join('\n'),
@@ -194,29 +197,32 @@ test('transfer runs on the leader and passes the context and namespace to kubect
 
 test('events merges Kubernetes and Raft events by time and omits unrelated objects', async () => {
   const inPods = (): string => '{"at":"2026-01-01T12:00:00.5Z","kind":"elected","memberName":"hive-1"}\n'
-  const { out } = await runPlugin(['events'], { inPods })
-  assert.match(out, /^2026-01-01T12:00:00 +hive-1 +elected\n.*TrackerCluster\/hive +Grown +hive-1 joins\n$/s)
+  const { writeStdout } = await runPlugin(['events'], { inPods })
+  assert.match(
+    writeStdout,
+    /^2026-01-01T12:00:00 +hive-1 +elected\n.*TrackerCluster\/hive +Grown +hive-1 joins\n$/s,
+  )
   const silent = await runPlugin(['events'], {
     inPods: () => {
       throw new Error('pod not found')
     },
   })
   assert.equal(silent.code, 1)
-  assert.match(silent.out, /Grown/)
+  assert.match(silent.writeStdout, /Grown/)
 })
 
-test('doctor reads the findings of a 0.4.0 replica', async () => {
+test('the doctor command understands the old JSON keys that a version 0.4.0 replica prints', async () => {
   const inPods = (): string => '[{"verdict":"fair","what":"small buffers","mend":"sysctl"}]'
-  assert.match((await runPlugin(['doctor'], { inPods })).out, /hive-0: small buffers\n {6}-> sysctl/)
+  assert.match((await runPlugin(['doctor'], { inPods })).writeStdout, /hive-0: small buffers\n {6}-> sysctl/)
 })
 
 test('doctor passes for a healthy cluster and includes the findings of each pod', async () => {
   const inPods = (pod: string): string =>
     JSON.stringify([{ verdict: 'fair', message: `buffers of ${pod}`, fix: 'sysctl' }])
-  const { code, out } = await runPlugin(['doctor'], { inPods })
-  assert.equal(code, 0, out)
-  assert.match(out, /fair {2}hive-0: buffers of hive-0\n {6}-> sysctl/)
-  assert.match(out, /9 ok, 2 fair, 0 bad/)
+  const { code, writeStdout } = await runPlugin(['doctor'], { inPods })
+  assert.equal(code, 0, writeStdout)
+  assert.match(writeStdout, /fair {2}hive-0: buffers of hive-0\n {6}-> sysctl/)
+  assert.match(writeStdout, /9 ok, 2 fair, 0 bad/)
   assert.equal(
     (await runPlugin(['doctor'], { inPods: () => '[{"verdict":"bad","message":"m","fix":""}]' })).code,
     1,

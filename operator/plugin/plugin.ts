@@ -44,8 +44,8 @@ Exit codes: 0 success; 1 a problem was found or kubectl failed; 64 usage error
 export type PluginDependencies = {
   /** Runs kubectl and returns its standard output. Rejects with its error message. */
   readonly kubectl: (args: readonly string[]) => Promise<string>
-  readonly out: (text: string) => void
-  readonly err: (text: string) => void
+  readonly writeStdout: (text: string) => void
+  readonly writeStderr: (text: string) => void
   readonly nowMs: () => number
 }
 
@@ -69,7 +69,7 @@ export async function runKubectlPlugin(
   }
   const [name, ...operands] = positionals
   if (values.help === true || name === undefined) {
-    dependencies.out(HELP)
+    dependencies.writeStdout(HELP)
     return OK
   }
   const command = COMMANDS[name]
@@ -88,15 +88,15 @@ export async function runKubectlPlugin(
   try {
     return await command({ ...dependencies, kubectl, json: values.json === true, args: operands })
   } catch (error) {
-    printErrorLines((error as Error).message.trim(), dependencies.err, PROGRAM_NAME)
+    printErrorLines((error as Error).message.trim(), dependencies.writeStderr, PROGRAM_NAME)
     return FAILURE
   }
 }
 
 const PROGRAM_NAME = 'kubectl skep'
 
-function usageError({ err }: PluginDependencies, text: string): number {
-  printErrorLines(`${text}; see ${PROGRAM_NAME} --help`, err, PROGRAM_NAME)
+function usageError({ writeStderr }: PluginDependencies, text: string): number {
+  printErrorLines(`${text}; see ${PROGRAM_NAME} --help`, writeStderr, PROGRAM_NAME)
   return USAGE
 }
 
@@ -118,15 +118,16 @@ function parsePluginArgs(args: readonly string[]) {
 
 async function statusCommand(call: CommandContext): Promise<number> {
   const cluster = await resolveCluster(call)
-  if (call.json) call.out(`${JSON.stringify(cluster, null, 2)}\n`)
-  else call.out(formatClusterStatus(cluster, await listObjects(call, cluster, 'services'), call.nowMs()))
+  if (call.json) call.writeStdout(`${JSON.stringify(cluster, null, 2)}\n`)
+  else
+    call.writeStdout(formatClusterStatus(cluster, await listObjects(call, cluster, 'services'), call.nowMs()))
   const ready = cluster.status?.conditions?.find((c) => c.type === 'Ready')
   return ready?.status === 'True' ? OK : FAILURE
 }
 
 async function membersCommand(call: CommandContext): Promise<number> {
   const cluster = await resolveCluster(call)
-  call.out(await execInPod(call, leaderOf(cluster), ['members', ...(call.json ? ['--json'] : [])]))
+  call.writeStdout(await execInPod(call, leaderOf(cluster), ['members', ...(call.json ? ['--json'] : [])]))
   return OK
 }
 
@@ -136,10 +137,10 @@ async function eventsCommand(call: CommandContext): Promise<number> {
   const lists = await Promise.allSettled([fetchKubeEvents(call, cluster), fetchRaftEvents(call, cluster)])
   for (const list of lists)
     if (list.status === 'fulfilled') entries.push(...list.value)
-    else printErrorLines((list.reason as Error).message.trim(), call.err, PROGRAM_NAME)
+    else printErrorLines((list.reason as Error).message.trim(), call.writeStderr, PROGRAM_NAME)
   entries.sort((a, b) => Date.parse(a.at) - Date.parse(b.at))
-  if (call.json) call.out(entries.map((t) => `${JSON.stringify(t)}\n`).join(''))
-  else call.out(formatEvents(entries))
+  if (call.json) call.writeStdout(entries.map((t) => `${JSON.stringify(t)}\n`).join(''))
+  else call.writeStdout(formatEvents(entries))
   return lists.every((list) => list.status === 'fulfilled') ? OK : FAILURE
 }
 
@@ -184,7 +185,9 @@ async function transferCommand(call: CommandContext): Promise<number> {
   if (call.args.length === 0) return usageError(call, 'transfer requires a cluster name')
   const cluster = await resolveCluster(call)
   const to = call.args[1] === undefined ? [] : [call.args[1]]
-  call.out(await execInPod(call, leaderOf(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]))
+  call.writeStdout(
+    await execInPod(call, leaderOf(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]),
+  )
   return OK
 }
 
@@ -223,7 +226,7 @@ async function doctorCommand(call: CommandContext): Promise<number> {
     }),
   )
   const all = [...found, ...inside.flat()]
-  call.out(call.json ? `${JSON.stringify(all, null, 2)}\n` : formatFindings(all))
+  call.writeStdout(call.json ? `${JSON.stringify(all, null, 2)}\n` : formatFindings(all))
   return all.some((f) => f.verdict === 'bad') ? FAILURE : OK
 }
 
@@ -327,7 +330,7 @@ const runKubectl = (args: readonly string[]): Promise<string> =>
 if (import.meta.main)
   process.exitCode = await runKubectlPlugin(process.argv.slice(2), {
     kubectl: runKubectl,
-    out: (text) => void process.stdout.write(text),
-    err: (text) => void process.stderr.write(text),
+    writeStdout: (text) => void process.stdout.write(text),
+    writeStderr: (text) => void process.stderr.write(text),
     nowMs: () => Date.now(),
   })

@@ -11,7 +11,7 @@ import { applyDefaults } from '../api/schema.ts'
 import { BACKUP_SPEC, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
 import { PUBLIC_CERTIFICATE, publicCertificate } from './certificates.ts'
 import { KEY_FOLDER } from './config.ts'
-import { BACKUP_FOLDER, jobPod, keySource } from './jobs.ts'
+import { BACKUP_FOLDER, jobPod, networkKeySourceOf } from './jobs.ts'
 
 /** Time limit for a backup Job. */
 const DEADLINE_SECONDS = 3600
@@ -65,9 +65,9 @@ export const backupJobOrCronJob = (
       metadata: { labels: backupLabels(backup) },
       spec: jobPod(s, {
         args: argsOf(backup, s, size),
-        account: s.pod.serviceAccountName ?? serviceAccountName(cluster.metadata.name),
+        serviceAccount: s.pod.serviceAccountName ?? serviceAccountName(cluster.metadata.name),
         claims: [{ name: 'backup', claim: backupClaimName(backup), path: BACKUP_FOLDER }],
-        secret: keySource(cluster.metadata.name, s),
+        secret: networkKeySourceOf(cluster.metadata.name, s),
         certificate: publicCertificate(cluster.metadata.name, s),
       }),
     },

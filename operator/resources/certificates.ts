@@ -18,7 +18,7 @@ export type IssuedCertificate = {
   readonly cert: string
   readonly key: string
   /** Renewal time, in milliseconds since the epoch. */
-  readonly renewMs: number
+  readonly renewAtMs: number
 }
 
 /** An existing operator-generated Secret and the CA it holds. */
@@ -42,8 +42,8 @@ const MOUNT_PATHS = { tls: '/etc/skep-tls', 'replica-tls': '/etc/skep-replica-tl
 const PURPOSES = ['tls', 'replica-tls'] as const
 
 /**
- * Returns the certificates that the spec requires, with their Secret names. `made` is true if the operator
- * generates the Secret.
+ * Returns the certificates that the spec requires, with their Secret names. `generated` is true if the
+ * operator generates the Secret.
  */
 export const requiredCertificates = (
   cluster: string,
@@ -105,11 +105,11 @@ export const certificateSecrets = (
       const existing = kept.get(secretName) ?? null
       if (existing !== null && isCertificateCurrent(existing.object, namesHash, nowMs))
         return secretOf(resource, secretName, existing.object.metadata.annotations!, existing.object.data!)
-      const { ca, caKey, cert, key, renewMs } = generate(purpose, names, existing)
+      const { ca, caKey, cert, key, renewAtMs } = generate(purpose, names, existing)
       return secretOf(
         resource,
         secretName,
-        { [CERTIFICATE_NAMES_ANNOTATION]: namesHash, [RENEW_ANNOTATION]: rfc3339(renewMs) },
+        { [CERTIFICATE_NAMES_ANNOTATION]: namesHash, [RENEW_ANNOTATION]: rfc3339(renewAtMs) },
         { 'ca.crt': btoa(ca), 'ca.key': btoa(caKey), 'tls.crt': btoa(cert), 'tls.key': btoa(key) },
       )
     })

@@ -15,8 +15,8 @@ import {
   REPLICA_PORT,
   replicaAddress,
 } from '../api/names.ts'
-import type { ObservedConfig } from '../api/observed.ts'
-import type { Decisions } from '../api/steps.ts'
+import type { ObservedBootstrapConfig } from '../api/observed.ts'
+import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { fingerprint } from '../api/units.ts'
 
@@ -38,7 +38,11 @@ export const containerPorts = (s: ResolvedSpec): { udp: number; http: number } =
     ? { udp: s.services.udp.port ?? UDP_PORT, http: s.services.http.port ?? HTTP_PORT }
     : { udp: UDP_PORT, http: HTTP_PORT }
 
-export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decisions: Decisions): KubeObject => {
+export const configMap = (
+  resource: TrackerCluster,
+  s: ResolvedSpec,
+  decisions: OwnedObjectDecisions,
+): KubeObject => {
   const { name, namespace } = resource.metadata
   const data: Record<string, string> = { [BOOTSTRAP_ENTRY]: decisions.bootstrap }
   if (decisions.clusterID !== null) data[CLUSTER_ID_ENTRY] = decisions.clusterID
@@ -59,7 +63,7 @@ export const configMap = (resource: TrackerCluster, s: ResolvedSpec, decisions: 
  * Reads the bootstrap mode and cluster ID from the ConfigMap. An unrecognized mode is treated as `join`, so
  * it never bootstraps a cluster.
  */
-export const readConfig = (object: KubeObject): ObservedConfig => ({
+export const readConfig = (object: KubeObject): ObservedBootstrapConfig => ({
   bootstrap: object.data?.[BOOTSTRAP_ENTRY] === 'create' ? 'create' : 'join',
   clusterID: object.data?.[CLUSTER_ID_ENTRY] ?? null,
 })
@@ -123,7 +127,8 @@ const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
   'data-dir': DATA_FOLDER,
   'network-key-file': `${KEY_FOLDER}/network.key`,
   memory: s.memory,
-  // These two use their deprecated names, like the user's options. The default is omitted to avoid a warning.
+  // `allow-private` and `tickets` are deprecated option names, which older images also accept. The default
+  // value is omitted to avoid a deprecation warning.
   ...(s.allowPrivate === 'auto' ? {} : { 'allow-private': s.allowPrivate }),
   // The passkey mode applies at bootstrap and is then stored in the log. It is omitted when off because older
   // versions reject the option.
@@ -137,7 +142,7 @@ const memberOptions = (
   cluster: string,
   namespace: string,
   ordinal: number,
-  decisions: Decisions,
+  decisions: OwnedObjectDecisions,
 ): object => ({
   name: podName(cluster, ordinal),
   'replica-address': replicaAddress(cluster, namespace, ordinal),

@@ -49,7 +49,7 @@ export const buildJob = (
         metadata: { labels: jobLabels },
         spec: jobPod(s, {
           args: argsOf(name, namespace, purpose, ordinal, source),
-          account: s.pod.serviceAccountName ?? serviceAccountName(name),
+          serviceAccount: s.pod.serviceAccountName ?? serviceAccountName(name),
           claims: [{ name: 'data', claim: claimName(name, ordinal), path: DATA_FOLDER }, ...backup],
           secret: null,
         }),
@@ -87,9 +87,9 @@ const argsOf = (
   }
 }
 
-type JobPod = {
+type JobPodOptions = {
   readonly args: readonly string[]
-  readonly account: string
+  readonly serviceAccount: string
   readonly claims: readonly { readonly name: string; readonly claim: string; readonly path: string }[]
   /** Secret name and entry of the network key, or null if the Job does not need it. */
   readonly secret: { readonly name: string; readonly key: string } | null
@@ -100,10 +100,10 @@ type JobPod = {
 /** Returns a Job's pod spec, with the same security restrictions as a replica. */
 export const jobPod = (
   s: ResolvedSpec,
-  { args, account, claims, secret, certificate = null }: JobPod,
+  { args, serviceAccount, claims, secret, certificate = null }: JobPodOptions,
 ): object => ({
   restartPolicy: 'Never',
-  serviceAccountName: account,
+  serviceAccountName: serviceAccount,
   automountServiceAccountToken: false,
   enableServiceLinks: false,
   securityContext: POD_SECURITY,
@@ -148,7 +148,7 @@ export const jobPod = (
   ],
 })
 
-export const keySource = (cluster: string, s: ResolvedSpec): { name: string; key: string } => ({
+export const networkKeySourceOf = (cluster: string, s: ResolvedSpec): { name: string; key: string } => ({
   name: s.networkKey.secretName ?? keySecretName(cluster),
   key: s.networkKey.key,
 })

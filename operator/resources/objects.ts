@@ -5,13 +5,13 @@
 import type { KubeObject } from '../api/clients.ts'
 import { effectiveSpec, type ResolvedSpec } from '../api/defaults.ts'
 import { HASH_ANNOTATION } from '../api/labels.ts'
-import type { Decisions } from '../api/steps.ts'
+import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { fingerprint } from '../api/units.ts'
 import { certificateSecrets, type IssueCertificate, type StoredCertificate } from './certificates.ts'
 import { configMap } from './config.ts'
 import { disruptionBudget } from './disruption-budget.ts'
-import { type Keys, keySecret } from './secret.ts'
+import { keySecret, type StoredNetworkKeys } from './secret.ts'
 import { serviceAccount } from './service-account.ts'
 import { httpService, perReplicaServices, replicasService, udpService } from './services.ts'
 import { statefulSet, type VolumeTemplate } from './statefulset.ts'
@@ -20,7 +20,7 @@ import { statefulSet, type VolumeTemplate } from './statefulset.ts'
 export type ExistingState = {
   readonly volumeTemplate: VolumeTemplate | null
   /** The operator-generated network keys, or null if there are none yet. */
-  readonly keys: Keys | null
+  readonly networkKeys: StoredNetworkKeys | null
   /** Operator-generated certificates by Secret name. */
   readonly certificates: ReadonlyMap<string, StoredCertificate>
 }
@@ -28,26 +28,33 @@ export type ExistingState = {
 /** Sources of randomness and time. */
 export type Generators = {
   /** Generates a network key. */
-  key(): string
-  readonly certificate: IssueCertificate
-  /** Milliseconds since the epoch. */
+  generateNetworkKey(): string
+  readonly issueCertificate: IssueCertificate
+  /** Returns the current time in milliseconds since the epoch. */
   nowMs(): number
 }
 
 export const desiredObjects = (
   resource: TrackerCluster,
   requested: ResolvedSpec,
-  decisions: Decisions,
+  decisions: OwnedObjectDecisions,
   existing: ExistingState,
   generate: Generators,
 ): readonly KubeObject[] => {
   const s = effectiveSpec(requested, decisions)
-  const keys = (): Keys => existing.keys ?? { lines: [generate.key()], rotation: '', phase: 'Done' }
+  const keys = (): StoredNetworkKeys =>
+    existing.networkKeys ?? { keyLines: [generate.generateNetworkKey()], rotationRequest: '', phase: 'Done' }
   return [
     configMap(resource, s, decisions),
     ...(s.networkKey.secretName === undefined ? [keySecret(resource, keys())] : []),
     // Uses the spec's TLS modes, not the current ones, because the rollout waits for these Secrets to exist.
-    ...certificateSecrets(resource, requested, existing.certificates, generate.nowMs(), generate.certificate),
+    ...certificateSecrets(
+      resource,
+      requested,
+      existing.certificates,
+      generate.nowMs(),
+      generate.issueCertificate,
+    ),
     ...(s.pod.serviceAccountName === undefined ? [serviceAccount(resource)] : []),
     replicasService(resource),
     udpService(resource, s),

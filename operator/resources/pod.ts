@@ -132,7 +132,7 @@ const trackerContainer = (s: ResolvedSpec): object => {
       { name: 'control', containerPort: CONTROL_PORT, protocol: 'TCP' },
     ],
     resources: containerResources(s),
-    securityContext: { ...CONTAINER_SECURITY, ...xdp.security },
+    securityContext: { ...CONTAINER_SECURITY, ...xdp.securityContext },
     // /livez succeeds while the replica waits to join, so that a waiting pod is not killed. The long startup
     // probe allows for log replay. Probes use a dedicated port, which an HTTP flood cannot delay.
     startupProbe: httpProbe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),

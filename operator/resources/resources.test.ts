@@ -7,7 +7,7 @@ import { type Case, runCases } from '@skep/testing/datadriven.ts'
 import type { KubeObject } from '../api/clients.ts'
 import { withDefaults, withRepository } from '../api/defaults.ts'
 import { HASH_ANNOTATION } from '../api/labels.ts'
-import type { Decisions } from '../api/steps.ts'
+import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerBackup, TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import { backupJobOrCronJob, backupVolume } from './backup.ts'
 import { readConfig } from './config.ts'
@@ -18,16 +18,16 @@ import { keysOf } from './secret.ts'
 import { volumeTemplateOf } from './statefulset.ts'
 
 const NOW_MS = Date.parse('2026-01-03T12:00:00Z')
-const NO_EXISTING_STATE: ExistingState = { volumeTemplate: null, keys: null, certificates: new Map() }
+const NO_EXISTING_STATE: ExistingState = { volumeTemplate: null, networkKeys: null, certificates: new Map() }
 /** Fake generators. The certificates contain the purpose and names they were issued for. */
 const GENERATORS: Generators = {
-  key: () => 'k'.repeat(64),
-  certificate: (purpose, names, stored) => ({
+  generateNetworkKey: () => 'k'.repeat(64),
+  issueCertificate: (purpose, names, stored) => ({
     ca: stored?.ca ?? `authority of ${purpose}`,
     caKey: stored?.caKey ?? 'its key',
     cert: names.join(' '),
     key: 'a key',
-    renewMs: NOW_MS + 60 * 86_400_000,
+    renewAtMs: NOW_MS + 60 * 86_400_000,
   }),
   nowMs: () => NOW_MS,
 }
@@ -41,7 +41,7 @@ const cluster = (spec: TrackerClusterSpec, annotations: Record<string, string> =
 
 const specOf = (c: Case): TrackerClusterSpec => JSON.parse(c.input === '' ? '{}' : c.input)
 
-const decisionsOf = (c: Case): Decisions => {
+const decisionsOf = (c: Case): OwnedObjectDecisions => {
   const size = Number(c.options.get('size') ?? 3)
   return {
     bootstrap: c.options.get('bootstrap') === 'create' ? 'create' : 'join',
@@ -124,7 +124,7 @@ test('specs produce the objects in testdata/objects.txt', async () => {
 })
 
 test('the pod template depends on the options, but not on cluster size or bootstrap mode', () => {
-  const of = (spec: TrackerClusterSpec, decisions: Partial<Decisions> = {}): string => {
+  const of = (spec: TrackerClusterSpec, decisions: Partial<OwnedObjectDecisions> = {}): string => {
     const all = {
       bootstrap: 'join',
       clusterID: 'c',
@@ -151,7 +151,7 @@ test('the pod template depends on the options, but not on cluster size or bootst
 
 test('an existing volume claim template is never changed', () => {
   const spec: TrackerClusterSpec = { storage: { size: '8Gi', className: 'fast' } }
-  const decisions: Decisions = {
+  const decisions: OwnedObjectDecisions = {
     bootstrap: 'join',
     clusterID: 'c',
     replicas: 3,
@@ -182,8 +182,10 @@ test('an existing volume claim template is never changed', () => {
 })
 
 test('network keys round-trip through a Secret and do not affect its hash annotation', () => {
-  const keys = { lines: ['a'.repeat(64), 'b'.repeat(64)], rotation: 'r1', phase: 'Adding' } as const
-  const objects = (k: typeof keys | { lines: string[]; rotation: string; phase: 'Adding' }): KubeObject =>
+  const keys = { keyLines: ['a'.repeat(64), 'b'.repeat(64)], rotationRequest: 'r1', phase: 'Adding' } as const
+  const objects = (
+    k: typeof keys | { keyLines: string[]; rotationRequest: string; phase: 'Adding' },
+  ): KubeObject =>
     desiredObjects(
       cluster({}),
       withDefaults({}, '1'),
@@ -200,17 +202,17 @@ test('network keys round-trip through a Secret and do not affect its hash annota
         replicaSecret: '',
         startPods: true,
       },
-      { ...NO_EXISTING_STATE, keys: k },
+      { ...NO_EXISTING_STATE, networkKeys: k },
       GENERATORS,
     ).find((o) => o.kind === 'Secret')!
   assert.deepEqual(keysOf(objects(keys), 'network.key'), keys)
   assert.equal(
     objects(keys).metadata.annotations?.[HASH_ANNOTATION],
-    objects({ ...keys, lines: ['c'.repeat(64)] }).metadata.annotations?.[HASH_ANNOTATION],
+    objects({ ...keys, keyLines: ['c'.repeat(64)] }).metadata.annotations?.[HASH_ANNOTATION],
   )
 })
 
-test('an unrecognized bootstrap mode is read as join', () => {
+test('an unrecognized bootstrap mode in the ConfigMap is read as join, so no new cluster is created', () => {
   const object = (data: Record<string, string>): KubeObject => ({
     apiVersion: 'v1',
     kind: 'ConfigMap',

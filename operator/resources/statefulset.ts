@@ -7,7 +7,7 @@ import type { KubeObject } from '../api/clients.ts'
 import type { ResolvedSpec } from '../api/defaults.ts'
 import { ownedMetadata, SIZE_ANNOTATION, selectorLabels, standardLabels } from '../api/labels.ts'
 import { replicasServiceName } from '../api/names.ts'
-import type { Decisions } from '../api/steps.ts'
+import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { podTemplate } from './pod.ts'
 import { sidecarContainer } from './sidecar.ts'
@@ -18,7 +18,7 @@ export type VolumeTemplate = { readonly size: string; readonly className?: strin
 export const statefulSet = (
   resource: TrackerCluster,
   s: ResolvedSpec,
-  decisions: Decisions,
+  decisions: OwnedObjectDecisions,
   existing: VolumeTemplate | null,
 ): KubeObject => {
   const { name } = resource.metadata

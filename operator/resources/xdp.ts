@@ -12,13 +12,21 @@ import type { ResolvedSpec } from '../api/defaults.ts'
  */
 const CAPABILITIES = ['BPF', 'NET_ADMIN', 'NET_RAW', 'IPC_LOCK', 'SETUID']
 
-type XdpContainerAdditions = { readonly flags: string[]; readonly env: object[]; readonly security: object }
+type XdpContainerAdditions = {
+  readonly flags: string[]
+  readonly env: object[]
+  readonly securityContext: object
+}
 
 export const xdpAdditions = ({ xdp }: ResolvedSpec, user: number): XdpContainerAdditions =>
   xdp.interface === undefined
-    ? { flags: [], env: [], security: {} }
+    ? { flags: [], env: [], securityContext: {} }
     : {
         flags: ['--udp-engine=xdp', `--udp-interface=${xdp.interface}`],
         env: [{ name: 'XDP_USER', value: String(user) }],
-        security: { runAsNonRoot: false, runAsUser: 0, capabilities: { drop: ['ALL'], add: CAPABILITIES } },
+        securityContext: {
+          runAsNonRoot: false,
+          runAsUser: 0,
+          capabilities: { drop: ['ALL'], add: CAPABILITIES },
+        },
       }

@@ -6,11 +6,11 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { ApiError, CONFLICT, type KubeObject, NOT_FOUND, type WatchedKind } from '../api/clients.ts'
 
 export type Json = Record<string, unknown>
-type Meta = { -readonly [K in keyof KubeObject['metadata']]: KubeObject['metadata'][K] }
+type MutableMetadata = { -readonly [K in keyof KubeObject['metadata']]: KubeObject['metadata'][K] }
 /** A stored object. It is replaced on update, never mutated. */
 export type StoredObject = KubeObject & { readonly kind: WatchedKind }
 
-export type Change = { readonly type: 'put' | 'gone'; readonly object: StoredObject }
+export type ChangeLogEntry = { readonly type: 'put' | 'gone'; readonly object: StoredObject }
 
 const keyOf = (kind: string, namespace: string, name: string): string => `${kind}/${namespace}/${name}`
 
@@ -19,13 +19,13 @@ const GRACEFULLY_DELETED_KINDS: readonly string[] = ['Pod', 'PersistentVolumeCla
 
 export class ApiServer {
   readonly objects = new Map<string, StoredObject>()
-  readonly log: Change[] = []
+  readonly changeLog: ChangeLogEntry[] = []
   private lastResourceVersion = 0
   private uidCount = 0
-  readonly nowText: () => string
+  readonly currentTimestamp: () => string
 
   constructor(nowText: () => string) {
-    this.nowText = nowText
+    this.currentTimestamp = nowText
   }
 
   get(kind: WatchedKind, namespace: string, name: string): StoredObject | null {
@@ -42,7 +42,12 @@ export class ApiServer {
       throw new ApiError(CONFLICT, `${object.kind} ${metadata.name} already exists`)
     return this.put({
       ...object,
-      metadata: { ...metadata, uid: `u${++this.uidCount}`, generation: 1, creationTimestamp: this.nowText() },
+      metadata: {
+        ...metadata,
+        uid: `u${++this.uidCount}`,
+        generation: 1,
+        creationTimestamp: this.currentTimestamp(),
+      },
     } as StoredObject)
   }
 
@@ -56,7 +61,7 @@ export class ApiServer {
     this.checkPreconditions(existing, object.metadata)
     const changed =
       JSON.stringify([object.spec, object.data]) !== JSON.stringify([existing.spec, existing.data])
-    const metadata: Meta = {
+    const metadata: MutableMetadata = {
       ...existing.metadata,
       ...(object.metadata.labels === undefined ? {} : { labels: object.metadata.labels }),
       ...(object.metadata.annotations === undefined ? {} : { annotations: object.metadata.annotations }),
@@ -76,7 +81,7 @@ export class ApiServer {
 
   update(
     object: StoredObject,
-    change: { status?: object; spec?: Json; metadata?: Partial<Meta> },
+    change: { status?: object; spec?: Json; metadata?: Partial<MutableMetadata> },
   ): StoredObject {
     const existing = this.get(object.kind, object.metadata.namespace!, object.metadata.name)
     if (existing === null) throw new ApiError(NOT_FOUND, `${object.kind} ${object.metadata.name} not found`)
@@ -110,7 +115,7 @@ export class ApiServer {
     const existing = this.get(kind, namespace, name)
     if (existing === null) throw new ApiError(NOT_FOUND, `${kind} ${name} not found`)
     const { resourceVersion, annotations, ...rest } = patch as Json & { annotations?: Json }
-    this.checkPreconditions(existing, { resourceVersion } as Meta)
+    this.checkPreconditions(existing, { resourceVersion } as MutableMetadata)
     const merged: Json = { ...existing.metadata.annotations, ...annotations }
     for (const [key, value] of Object.entries(merged)) if (value === null) delete merged[key]
     return this.update(existing, { metadata: { ...rest, annotations: merged as Record<string, string> } })
@@ -132,20 +137,25 @@ export class ApiServer {
   ): void {
     const existing = this.get(kind, namespace, name)
     if (existing === null) return
-    this.checkPreconditions(existing, { ...(options.uid === undefined ? {} : { uid: options.uid }) } as Meta)
+    this.checkPreconditions(existing, {
+      ...(options.uid === undefined ? {} : { uid: options.uid }),
+    } as MutableMetadata)
     const waits =
       (GRACEFULLY_DELETED_KINDS.includes(kind) && !(kind === 'Pod' && options.force === true)) ||
       (existing.metadata.finalizers ?? []).length > 0
     if (!waits) this.remove(existing)
     else if (existing.metadata.deletionTimestamp === undefined)
-      this.put({ ...existing, metadata: { ...existing.metadata, deletionTimestamp: this.nowText() } })
+      this.put({
+        ...existing,
+        metadata: { ...existing.metadata, deletionTimestamp: this.currentTimestamp() },
+      })
   }
 
   remove(object: StoredObject): void {
     const { namespace, name } = object.metadata
     this.objects.delete(keyOf(object.kind, namespace!, name))
     this.lastResourceVersion++
-    this.log.push({ type: 'gone', object })
+    this.changeLog.push({ type: 'gone', object })
   }
 
   private put(object: StoredObject): StoredObject {
@@ -154,11 +164,11 @@ export class ApiServer {
       metadata: { ...object.metadata, resourceVersion: String(++this.lastResourceVersion) },
     }
     this.objects.set(keyOf(object.kind, object.metadata.namespace!, object.metadata.name), next)
-    this.log.push({ type: 'put', object: next })
+    this.changeLog.push({ type: 'put', object: next })
     return next
   }
 
-  private checkPreconditions(existing: StoredObject, expected: Partial<Meta>): void {
+  private checkPreconditions(existing: StoredObject, expected: Partial<MutableMetadata>): void {
     const { uid, resourceVersion } = expected
     if (uid !== undefined && uid !== existing.metadata.uid)
       throw new ApiError(CONFLICT, `${existing.kind} ${existing.metadata.name} has a different UID`)
@@ -177,18 +187,18 @@ export class Cache {
     this.server = server
     // A new operator starts with a full list.
     for (const [key, object] of server.objects) this.objects.set(key, object)
-    this.logPosition = server.log.length
+    this.logPosition = server.changeLog.length
   }
 
   get unappliedChangeCount(): number {
-    return this.server.log.length - this.logPosition
+    return this.server.changeLog.length - this.logPosition
   }
 
   /** Applies up to `limit` changes from the log. */
-  applyChanges(limit: number, seen: (change: Change) => void): void {
-    const end = Math.min(this.server.log.length, this.logPosition + limit)
+  applyChanges(limit: number, seen: (change: ChangeLogEntry) => void): void {
+    const end = Math.min(this.server.changeLog.length, this.logPosition + limit)
     for (; this.logPosition < end; this.logPosition++) {
-      const change = this.server.log[this.logPosition]!
+      const change = this.server.changeLog[this.logPosition]!
       const { kind, metadata } = change.object
       const key = keyOf(kind, metadata.namespace!, metadata.name)
       if (change.type === 'put') this.objects.set(key, change.object)
@@ -214,13 +224,13 @@ export class Crash extends Error {
   override readonly name = 'Crash'
 }
 
-export type Faults = {
+export type FaultInjectionState = {
   readonly random: Random
   /** Probability that a request fails, before or after taking effect. */
-  failures: number
+  requestFailureProbability: number
   /**
    * Number of crash points until the operator crashes, or Infinity for never. Each write has one before and
    * one after it.
    */
-  crashAfter: number
+  crashPointsRemaining: number
 }

@@ -28,52 +28,53 @@ export const isReady = (pod: KubeObject): boolean =>
 
 export class Invariants {
   private readonly server: ApiServer
-  private readonly group: RaftGroup
-  private readonly now: () => number
+  private readonly raftGroup: RaftGroup
+  private readonly nowMs: () => number
   /** Time of the last external fault. */
-  faultMs = Number.NEGATIVE_INFINITY
+  lastFaultAtMs = Number.NEGATIVE_INFINITY
   /** Time since which no majority of voters has been alive, or null if there is a quorum. */
-  private lostSinceMs: number | null = null
+  private quorumLostSinceMs: number | null = null
   /**
    * True if the resource was deleted and immediately recreated. Terminating pods of the old one may then read
    * the new one's Secret.
    */
-  twoOwners = false
+  wasClusterDeleted = false
   /** By per-replica Service, the time since which its target has been unready. */
-  private readonly unreadySince = new Map<string, number>()
-  writes = 0
+  private readonly targetUnreadySinceMs = new Map<string, number>()
+  operatorWriteCount = 0
   readonly actionCounts = new Map<string, number>()
-  violation: string | null = null
+  firstViolation: string | null = null
 
   constructor(server: ApiServer, group: RaftGroup, now: () => number) {
     this.server = server
-    this.group = group
-    this.now = now
+    this.raftGroup = group
+    this.nowMs = now
   }
 
   reportViolation(message: string): void {
-    this.violation ??= message
+    this.firstViolation ??= message
   }
 
   tick(): void {
-    const { group } = this
-    const alive = group.aliveVoters(this.now()).length
-    const enough = alive >= majority(group.voters().length)
-    if (enough) this.lostSinceMs = null
-    else this.lostSinceMs ??= this.now()
-    if (group.violation !== null) this.reportViolation(group.violation)
-    if (this.twoOwners) return
-    // Removed, draining and unreachable replicas are exempt from the key checks.
-    const communicating = [...group.processes.values()].filter(
-      (p) => p.reachable && !p.draining && !group.removed.has(group.diskOf(p)?.memberID ?? ''),
+    const { raftGroup } = this
+    const alive = raftGroup.aliveVoters(this.nowMs()).length
+    const enough = alive >= majority(raftGroup.voters().length)
+    if (enough) this.quorumLostSinceMs = null
+    else this.quorumLostSinceMs ??= this.nowMs()
+    if (raftGroup.invariantViolation !== null) this.reportViolation(raftGroup.invariantViolation)
+    if (this.wasClusterDeleted) return
+    // Removed, draining and unreachable replicas are exempt from the network key and TLS compatibility checks
+    // below.
+    const communicating = [...raftGroup.processesByPodUid.values()].filter(
+      (p) => p.reachable && !p.draining && !raftGroup.removed.has(raftGroup.diskOf(p)?.memberID ?? ''),
     )
     const modes = new Map(communicating.map(({ pod }) => [this.tlsModeOf(pod), pod]))
     const [key, certificate] = [modes.get('off'), modes.get('required')]
     if (key !== undefined && certificate !== undefined)
       this.reportViolation(`${key} has only the network key, but ${certificate} accepts only certificates`)
-    for (const { pod, keys } of communicating)
+    for (const { pod, networkKeys } of communicating)
       for (const other of communicating)
-        if (keys.names[0] !== undefined && !other.keys.names.includes(keys.names[0]))
+        if (networkKeys.names[0] !== undefined && !other.networkKeys.names.includes(networkKeys.names[0]))
           this.reportViolation(`${other.pod} does not know the network key that ${pod} uses`)
   }
 
@@ -103,19 +104,19 @@ export class Invariants {
     )
   }
 
-  private count(what: string): void {
+  private countAction(what: string): void {
     this.actionCounts.set(what, (this.actionCounts.get(what) ?? 0) + 1)
   }
 
   /** Checks that a disruptive action is not taken without a quorum. */
   private checkQuorum(what: string): void {
     if (
-      this.lostSinceMs !== null &&
-      this.now() - this.lostSinceMs > DETECTION_MS &&
+      this.quorumLostSinceMs !== null &&
+      this.nowMs() - this.quorumLostSinceMs > DETECTION_MS &&
       !this.destructionAllowed &&
       !this.hibernated
     )
-      this.reportViolation(`${what} although there has been no majority since ${this.lostSinceMs}`)
+      this.reportViolation(`${what} although there has been no majority since ${this.quorumLostSinceMs}`)
   }
 
   /**
@@ -129,29 +130,29 @@ export class Invariants {
       const { [POD_LABEL]: target } = (service.spec as { selector: Record<string, string> }).selector
       const { name } = service.metadata
       if (exempt || target === undefined || ready.some((p) => p.metadata.name === target))
-        this.unreadySince.delete(name)
-      else if (this.now() - (this.unreadySince.get(name) ?? this.now()) > MAX_FAILOVER_MS)
+        this.targetUnreadySinceMs.delete(name)
+      else if (this.nowMs() - (this.targetUnreadySinceMs.get(name) ?? this.nowMs()) > MAX_FAILOVER_MS)
         this.reportViolation(
           `${name} selected the unready pod ${target} for ${MAX_FAILOVER_MS / 1000} seconds`,
         )
-      else if (!this.unreadySince.has(name)) this.unreadySince.set(name, this.now())
+      else if (!this.targetUnreadySinceMs.has(name)) this.targetUnreadySinceMs.set(name, this.nowMs())
     }
   }
 
   beforeApply(object: KubeObject): void {
-    this.count(`apply ${object.kind}`)
+    this.countAction(`apply ${object.kind}`)
     if (object.kind !== 'StatefulSet') return
     const before = this.server.get('StatefulSet', 'n', object.metadata.name)?.spec as
       | { replicas: number }
       | undefined
     const after = (object.spec as { replicas: number }).replicas
     if (before === undefined || after === before.replicas) return
-    this.count('set size')
+    this.countAction('set size')
     if (after > before.replicas || this.destructionAllowed || this.hibernated) return
     this.checkQuorum('the StatefulSet shrinks')
     if (after < before.replicas - 1)
       this.reportViolation(`the StatefulSet shrinks from ${before.replicas} to ${after} in one step`)
-    const gone = this.group.members.find(
+    const gone = this.raftGroup.members.find(
       (m) => (ordinalOf('t', m.name) ?? 0) >= after && ordinalOf('t', m.name)! < before.replicas,
     )
     if (gone !== undefined)
@@ -159,7 +160,7 @@ export class Invariants {
   }
 
   beforeDelete(kind: string, name: string, options: { uid?: string; force?: boolean }): void {
-    this.count(`delete ${kind}`)
+    this.countAction(`delete ${kind}`)
     if (kind === 'PersistentVolumeClaim') this.checkSurvivorKept(name, options.uid)
     if (this.destructionAllowed) return
     if (kind === 'Pod') this.checkPodDeletion(name, options.uid)
@@ -172,24 +173,30 @@ export class Invariants {
    */
   private checkSurvivorKept(name: string, uid: string | undefined): void {
     if (this.server.get('TrackerCluster', 'n', 't')?.metadata.deletionTimestamp !== undefined) return
-    const disk = uid === undefined ? null : (this.group.disks.get(uid) ?? null)
-    const voters = this.group.voters()
-    if (voters.length === 1 && disk?.memberID === voters[0]!.id && this.now() - this.faultMs > DETECTION_MS)
+    const disk = uid === undefined ? null : (this.raftGroup.disksByClaimUid.get(uid) ?? null)
+    const voters = this.raftGroup.voters()
+    if (
+      voters.length === 1 &&
+      disk?.memberID === voters[0]!.id &&
+      this.nowMs() - this.lastFaultAtMs > DETECTION_MS
+    )
       this.reportViolation(`claim ${name} of the only voter is deleted`)
   }
 
   private checkPodDeletion(name: string, uid: string | undefined): void {
-    const { group } = this
-    const process = uid === undefined ? undefined : group.processes.get(uid)
-    const id = process === undefined ? undefined : group.diskOf(process)?.memberID
-    const voters = group.voters()
-    const alive = group.aliveVoters(this.now())
+    const { raftGroup } = this
+    const process = uid === undefined ? undefined : raftGroup.processesByPodUid.get(uid)
+    const id = process === undefined ? undefined : raftGroup.diskOf(process)?.memberID
+    const voters = raftGroup.voters()
+    const alive = raftGroup.aliveVoters(this.nowMs())
     if (!alive.some((m) => m.id === id)) return
     this.checkQuorum(`pod ${name} is deleted`)
-    if (voters.length === 1 || this.now() - this.faultMs < DETECTION_MS) return
+    if (voters.length === 1 || this.nowMs() - this.lastFaultAtMs < DETECTION_MS) return
     if (alive.length - 1 < majority(voters.length))
       this.reportViolation(`pod ${name} is deleted: ${alive.length - 1} of ${voters.length} voters are left`)
-    const lagging = alive.find((m) => m.id !== id && group.last - group.matchIndexOf(m.id, this.now()) > 2000)
+    const lagging = alive.find(
+      (m) => m.id !== id && raftGroup.lastLogIndex - raftGroup.matchIndexOf(m.id, this.nowMs()) > 2000,
+    )
     if (lagging !== undefined)
       this.reportViolation(`pod ${name} is deleted while voter ${lagging.name} lacks entries`)
   }
@@ -199,19 +206,21 @@ export class Invariants {
    * volumes.
    */
   private checkClaimDeletion(name: string, uid: string | undefined): void {
-    const { group } = this
-    const disk = uid === undefined ? null : (group.disks.get(uid) ?? null)
-    if (disk === null || !group.members.some((m) => m.id === disk.memberID)) return
+    const { raftGroup } = this
+    const disk = uid === undefined ? null : (raftGroup.disksByClaimUid.get(uid) ?? null)
+    if (disk === null || !raftGroup.members.some((m) => m.id === disk.memberID)) return
     this.checkQuorum(`claim ${name} is deleted`)
-    if (this.now() - this.faultMs < DETECTION_MS) return
-    const member = group.members.find((m) => m.id === disk.memberID)!
-    if (group.liveProcessOf(member.id, this.now()) !== null)
+    if (this.nowMs() - this.lastFaultAtMs < DETECTION_MS) return
+    const member = raftGroup.members.find((m) => m.id === disk.memberID)!
+    if (raftGroup.liveProcessOf(member.id, this.nowMs()) !== null)
       this.reportViolation(`claim ${name} of the live member ${member.id} is deleted`)
     if (!member.voter) return
-    const kept = group.voters().filter((m) => m.id !== member.id && this.anyVolumeHoldsMember(m.id)).length
-    if (kept < majority(group.voters().length))
+    const kept = raftGroup
+      .voters()
+      .filter((m) => m.id !== member.id && this.anyVolumeHoldsMember(m.id)).length
+    if (kept < majority(raftGroup.voters().length))
       this.reportViolation(
-        `claim ${name} is deleted: ${kept} of ${group.voters().length} voters still have a volume`,
+        `claim ${name} is deleted: ${kept} of ${raftGroup.voters().length} voters still have a volume`,
       )
   }
 
@@ -221,11 +230,11 @@ export class Invariants {
       .some(
         (c) =>
           c.metadata.deletionTimestamp === undefined &&
-          this.group.disks.get(c.metadata.uid!)?.memberID === id,
+          this.raftGroup.disksByClaimUid.get(c.metadata.uid!)?.memberID === id,
       )
   }
 
   beforeMemberRequest(kind: string, response: MemberResponse): void {
-    this.count(`${kind} ${response.kind}`)
+    this.countAction(`${kind} ${response.kind}`)
   }
 }

@@ -9,16 +9,15 @@ import { CLUSTER_LABEL, ORDINAL_LABEL, PART_LABEL, PURPOSE_LABEL } from '../api/
 import { claimName, ordinalOf, podName } from '../api/names.ts'
 import { fingerprint, rfc3339 } from '../api/units.ts'
 import type { ApiServer, Json, StoredObject } from './api-server.ts'
-import type { Process, RaftGroup } from './raft-group.ts'
+import type { RaftGroup, ReplicaProcess } from './raft-group.ts'
 
-type Node = { up: boolean; lostMs: number }
+type Node = { isUp: boolean; failedAtMs: number }
 type Container = {
   nextStartAtMs: number
   exitCode: number | null
   stopAtMs: number | null
   /** Time at which the container next reads the network keys from its mounted Secret. */
   nextKeyRefreshAtMs: number
-  readyMs: number
 }
 
 /** Time after a node failure until its pods become unready, and until they are evicted. */
@@ -28,23 +27,23 @@ const EVICT_AFTER_MS = 40_000
 export class Kubernetes {
   readonly nodes = new Map<string, Node>()
   private readonly server: ApiServer
-  private readonly group: RaftGroup
+  private readonly raftGroup: RaftGroup
   private readonly random: Random
   private readonly containers = new Map<string, Container>()
-  private readonly claimNodes = new Map<string, string>()
+  private readonly nodeNamesByClaimUid = new Map<string, string>()
   private readonly jobEndTimesMs = new Map<string, number>()
-  private readonly revisions = new WeakMap<Json, string>()
-  private readonly keyNames = new Map<string, string>()
+  private readonly revisionsByPodTemplate = new WeakMap<Json, string>()
+  private readonly keyIdsByNetworkKey = new Map<string, string>()
   /** True if a volume is bound to the node where it was first used. */
-  readonly localVolumes: boolean
+  readonly hasNodeLocalVolumes: boolean
   nowMs = 0
 
   constructor(server: ApiServer, group: RaftGroup, random: Random, nodes: number) {
     this.server = server
-    this.group = group
+    this.raftGroup = group
     this.random = random
-    this.localVolumes = random.chance(0.5)
-    for (let i = 0; i < nodes; i++) this.nodes.set(`node${i}`, { up: true, lostMs: 0 })
+    this.hasNodeLocalVolumes = random.chance(0.5)
+    for (let i = 0; i < nodes; i++) this.nodes.set(`node${i}`, { isUp: true, failedAtMs: 0 })
   }
 
   tick(nowMs: number): void {
@@ -64,8 +63,8 @@ export class Kubernetes {
     return this.server.list('Pod').filter((p) => p.metadata.labels?.[PART_LABEL] === 'replica')
   }
 
-  processOf(pod: string): Process | null {
-    for (const p of this.group.processes.values())
+  processOf(pod: string): ReplicaProcess | null {
+    for (const p of this.raftGroup.processesByPodUid.values())
       if (p.pod === pod && this.server.get('Pod', 'n', pod)?.metadata.uid === p.podUid) return p
     return null
   }
@@ -73,29 +72,29 @@ export class Kubernetes {
   /** Simulates a power or network failure that makes a node unreachable. */
   loseNode(node: string): void {
     const n = this.nodes.get(node)!
-    n.up = false
-    n.lostMs = this.nowMs
+    n.isUp = false
+    n.failedAtMs = this.nowMs
     for (const pod of this.pods()) if (nodeOf(pod) === node) this.setReachable(pod, false)
   }
 
   healNode(node: string): void {
-    this.nodes.get(node)!.up = true
-    for (const p of [...this.group.processes.values()]) {
+    this.nodes.get(node)!.isUp = true
+    for (const p of [...this.raftGroup.processesByPodUid.values()]) {
       const pod = this.server.get('Pod', 'n', p.pod)
       // If the pod was deleted in the meantime, the kubelet kills its process before it becomes reachable.
-      if (pod === null || pod.metadata.uid !== p.podUid) this.group.processes.delete(p.podUid)
+      if (pod === null || pod.metadata.uid !== p.podUid) this.raftGroup.processesByPodUid.delete(p.podUid)
       else if (nodeOf(pod) === node) p.reachable = true
     }
   }
 
   private setReachable(pod: StoredObject, is: boolean): void {
-    const p = this.group.processes.get(pod.metadata.uid!)
+    const p = this.raftGroup.processesByPodUid.get(pod.metadata.uid!)
     if (p !== undefined) p.reachable = is
   }
 
   /** Crashes the pod's process. The pod remains. */
-  kill(pod: StoredObject, exitCode: number): void {
-    this.group.processes.delete(pod.metadata.uid!)
+  killProcess(pod: StoredObject, exitCode: number): void {
+    this.raftGroup.processesByPodUid.delete(pod.metadata.uid!)
     const c = this.containers.get(pod.metadata.uid!)
     if (c !== undefined) Object.assign(c, { exitCode, nextStartAtMs: this.nowMs + 1000 })
   }
@@ -126,8 +125,8 @@ export class Kubernetes {
   }
 
   private revisionOf(template: Json): string {
-    const revision = this.revisions.get(template) ?? fingerprint(JSON.stringify(template))
-    this.revisions.set(template, revision)
+    const revision = this.revisionsByPodTemplate.get(template) ?? fingerprint(JSON.stringify(template))
+    this.revisionsByPodTemplate.set(template, revision)
     return revision
   }
 
@@ -174,9 +173,9 @@ export class Kubernetes {
     for (const pod of this.pods()) {
       if (nodeOf(pod) !== '' || pod.metadata.deletionTimestamp !== undefined) continue
       const claim = this.claimOf(pod)
-      const bound = claim === null ? undefined : this.claimNodes.get(claim.metadata.uid!)
-      const free = [...this.nodes].filter(([, n]) => n.up).map(([name]) => name)
-      const fits = free.filter((n) => !this.localVolumes || bound === undefined || bound === n)
+      const bound = claim === null ? undefined : this.nodeNamesByClaimUid.get(claim.metadata.uid!)
+      const free = [...this.nodes].filter(([, n]) => n.isUp).map(([name]) => name)
+      const fits = free.filter((n) => !this.hasNodeLocalVolumes || bound === undefined || bound === n)
       if (claim === null || claim.metadata.deletionTimestamp !== undefined || fits.length === 0) {
         const conditions = [
           { type: 'PodScheduled', status: 'False', reason: 'Unschedulable', message: 'no node fits' },
@@ -185,7 +184,7 @@ export class Kubernetes {
         continue
       }
       const node = this.random.pick(fits)
-      this.claimNodes.set(claim.metadata.uid!, bound ?? node)
+      this.nodeNamesByClaimUid.set(claim.metadata.uid!, bound ?? node)
       this.server.update(claim, { status: { phase: 'Bound' } })
       this.server.update(pod, { spec: { ...pod.spec, nodeName: node }, status: { phase: 'Pending' } })
       this.containers.set(pod.metadata.uid!, {
@@ -193,7 +192,6 @@ export class Kubernetes {
         exitCode: null,
         stopAtMs: null,
         nextKeyRefreshAtMs: 0,
-        readyMs: 0,
       })
     }
   }
@@ -201,14 +199,14 @@ export class Kubernetes {
   private runKubelets(): void {
     const uids = new Set(this.pods().map((p) => p.metadata.uid!))
     // The kubelet kills the process of a force-deleted pod once its node is reachable.
-    for (const p of [...this.group.processes.values()])
-      if (!uids.has(p.podUid) && p.reachable) this.group.processes.delete(p.podUid)
+    for (const p of [...this.raftGroup.processesByPodUid.values()])
+      if (!uids.has(p.podUid) && p.reachable) this.raftGroup.processesByPodUid.delete(p.podUid)
     for (const pod of this.pods()) {
       const node = this.nodes.get(nodeOf(pod))
       if (node === undefined) {
         if (pod.metadata.deletionTimestamp !== undefined) this.server.remove(pod)
-      } else if (node.up) this.runKubelet(pod)
-      else this.handleLostPod(pod, this.nowMs - node.lostMs)
+      } else if (node.isUp) this.runKubelet(pod)
+      else this.handleLostPod(pod, this.nowMs - node.failedAtMs)
     }
   }
 
@@ -231,7 +229,7 @@ export class Kubernetes {
   private runKubelet(pod: StoredObject): void {
     const uid = pod.metadata.uid!
     const c = this.containers.get(uid)!
-    const process = this.group.processes.get(uid)
+    const process = this.raftGroup.processesByPodUid.get(uid)
     if (pod.metadata.deletionTimestamp !== undefined) {
       this.stopContainer(pod, c, process)
       return
@@ -240,25 +238,29 @@ export class Kubernetes {
       if (this.nowMs >= c.nextStartAtMs) this.startContainer(pod, c)
       return
     }
-    if (this.nowMs >= c.nextKeyRefreshAtMs) this.readKeys(process, c)
-    this.setReadiness(pod, this.group.isReadyAt(process, this.nowMs))
+    if (this.nowMs >= c.nextKeyRefreshAtMs) this.refreshMountedKeys(process, c)
+    this.setReadiness(pod, this.raftGroup.isReadyAt(process, this.nowMs))
   }
 
   /** Models the preStop hook: transfers leadership and keeps serving for a while. */
-  private stopContainer(pod: StoredObject, c: Container, process: Process | undefined): void {
+  private stopContainer(pod: StoredObject, c: Container, process: ReplicaProcess | undefined): void {
     c.stopAtMs ??= this.nowMs + this.random.between(500, 4000)
     if (process !== undefined && !process.draining) {
       process.draining = true
-      const self = this.group.diskOf(process)?.memberID
-      const candidates = this.group
+      const self = this.raftGroup.diskOf(process)?.memberID
+      const candidates = this.raftGroup
         .voters()
-        .filter((m) => m.id !== self && this.group.liveProcessOf(m.id, this.nowMs)?.draining === false)
-      if (self === this.group.leader && candidates[0] !== undefined && this.group.pending === null)
-        this.group.handleRequest(process, this.nowMs, { kind: 'transfer', ids: [candidates[0].id] })
+        .filter((m) => m.id !== self && this.raftGroup.liveProcessOf(m.id, this.nowMs)?.draining === false)
+      if (
+        self === this.raftGroup.leaderId &&
+        candidates[0] !== undefined &&
+        this.raftGroup.pendingMembershipChange === null
+      )
+        this.raftGroup.handleRequest(process, this.nowMs, { kind: 'transfer', ids: [candidates[0].id] })
     }
     this.setReadiness(pod, false)
     if (this.nowMs < c.stopAtMs) return
-    this.group.processes.delete(pod.metadata.uid!)
+    this.raftGroup.processesByPodUid.delete(pod.metadata.uid!)
     this.server.remove(this.server.get('Pod', 'n', pod.metadata.name)!)
   }
 
@@ -285,7 +287,7 @@ export class Kubernetes {
     const set = pod.metadata.labels![CLUSTER_LABEL]!
     const config = this.server.get('ConfigMap', 'n', `${set}-config`)
     const claim = this.claimOf(pod)
-    if (config === null || this.keys().length === 0 || claim === null) {
+    if (config === null || this.networkKeyIdsInSecret().length === 0 || claim === null) {
       waiting('ContainerCreating')
       return
     }
@@ -295,14 +297,14 @@ export class Kubernetes {
       waiting('CrashLoopBackOff')
       return
     }
-    this.group.processes.set(uid!, {
+    this.raftGroup.processesByPodUid.set(uid!, {
       pod: name,
       podUid: uid!,
       claimUid: claim.metadata.uid!,
-      startedMs: this.nowMs,
+      startedAtMs: this.nowMs,
       reachable: true,
-      mayCreate: 'initial-members' in (JSON.parse(options) as Json),
-      keys: { names: this.keys() },
+      mayBootstrapCluster: 'initial-members' in (JSON.parse(options) as Json),
+      networkKeys: { names: this.networkKeyIdsInSecret() },
       version: image.split(':').at(-1)!,
       draining: false,
     })
@@ -314,22 +316,22 @@ export class Kubernetes {
   }
 
   /** Refreshes the mounted Secret, which the kubelet does within about a minute. */
-  private readKeys(process: Process, c: Container): void {
-    const names = this.keys()
+  private refreshMountedKeys(process: ReplicaProcess, c: Container): void {
+    const names = this.networkKeyIdsInSecret()
     // Mounted files remain after their Secret is deleted.
-    if (names.length > 0) process.keys.names = names
+    if (names.length > 0) process.networkKeys.names = names
     c.nextKeyRefreshAtMs = this.nowMs + this.random.between(1000, 60_000)
   }
 
-  private keys(): string[] {
+  private networkKeyIdsInSecret(): string[] {
     const secret = this.server.list('Secret')[0]
     const data = Object.values(secret?.data ?? {})[0] ?? ''
     return atob(data)
       .split('\n')
       .filter((line) => line !== '')
       .map((line) => {
-        const name = this.keyNames.get(line) ?? networkKeyId(line, hkdfSync)
-        this.keyNames.set(line, name)
+        const name = this.keyIdsByNetworkKey.get(line) ?? networkKeyId(line, hkdfSync)
+        this.keyIdsByNetworkKey.set(line, name)
         return name
       })
   }
@@ -342,7 +344,7 @@ export class Kubernetes {
       )
       if (used) continue
       this.server.remove(claim)
-      this.group.disks.delete(claim.metadata.uid!)
+      this.raftGroup.disksByClaimUid.delete(claim.metadata.uid!)
     }
   }
 
@@ -365,12 +367,12 @@ export class Kubernetes {
   }
 
   private runJob(purpose: string, claimUid: string): string {
-    if ([...this.group.processes.values()].some((p) => p.claimUid === claimUid && p.reachable)) {
-      this.group.violation = `a ${purpose} Job uses a volume while its replica is running`
+    if ([...this.raftGroup.processesByPodUid.values()].some((p) => p.claimUid === claimUid && p.reachable)) {
+      this.raftGroup.invariantViolation = `a ${purpose} Job uses a volume while its replica is running`
       return 'in use'
     }
-    if (purpose === 'purge') this.group.disks.delete(claimUid)
-    return purpose === 'recover' ? this.group.recover(claimUid) : ''
+    if (purpose === 'purge') this.raftGroup.disksByClaimUid.delete(claimUid)
+    return purpose === 'recover' ? this.raftGroup.recover(claimUid) : ''
   }
 
   /** Garbage collects objects whose owner no longer exists. */

@@ -1,15 +1,16 @@
 // One operator process in the simulation. It runs the production reconcile code with its own caches and
-// queue, against instrumented implementations of the ports. It may crash at any write and restarts with no
-// local state. Every write is checked against the simulation's ground truth.
+// queue, against instrumented implementations of the Kubernetes API and the replica control API. It may crash
+// at any write and restarts with no local state. Every write is checked against the simulation's ground
+// truth.
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import {
-  type Api,
   ApiError,
   type KubeObject,
+  type KubernetesApi,
   type MemberAddress,
   type MemberResponse,
-  type Members,
+  type ReplicaControlApi,
   TOO_MANY_REQUESTS,
 } from '../api/clients.ts'
 import type { Plan } from '../api/steps.ts'
@@ -17,16 +18,16 @@ import type { ReconcileContext } from '../controller/context.ts'
 import { reconcile } from '../controller/reconcile.ts'
 import { keysToReconcile } from '../controller/workers.ts'
 import { newQueue } from '../kube/queue.ts'
-import { type ApiServer, Cache, Crash, type Faults } from './api-server.ts'
+import { type ApiServer, Cache, Crash, type FaultInjectionState } from './api-server.ts'
 import { type Invariants, isReady } from './invariants.ts'
 import type { Kubernetes } from './kubernetes.ts'
-import type { Process, RaftGroup } from './raft-group.ts'
+import type { RaftGroup, ReplicaProcess } from './raft-group.ts'
 
 export type SimEnvironment = {
   readonly server: ApiServer
-  readonly group: RaftGroup
+  readonly raftGroup: RaftGroup
   readonly kubernetes: Kubernetes
-  readonly faults: Faults
+  readonly faults: FaultInjectionState
   readonly invariants: Invariants
   readonly random: Random
   nowMs(): number
@@ -39,29 +40,29 @@ export class Operator {
   readonly context: ReconcileContext
   private readonly environment: SimEnvironment
   private readonly cache: Cache
-  private readonly queue = newQueue({ firstMs: 500, maxMs: 10_000 })
-  private readonly fingerprints = new Map<string, string>()
+  private readonly queue = newQueue({ initialDelayMs: 500, maxDelayMs: 10_000 })
+  private readonly metadataFingerprints = new Map<string, string>()
   private generatedKeyCount = 0
-  last: Plan | null = null
-  reconciles = 0
+  lastPlan: Plan | null = null
+  reconcileCount = 0
 
   constructor(s: SimEnvironment) {
     this.environment = s
     this.cache = new Cache(s.server)
     this.context = {
       api: apiOf(s, this.cache),
-      members: membersOf(s),
+      replicaControl: membersOf(s),
       nowMs: s.nowMs,
-      generateKey: () =>
+      generateNetworkKey: () =>
         `${String(++this.generatedKeyCount).padStart(8, '0')}-${s.random.nextUint32()}-`.padEnd(40, 'k'),
       issueCertificate: (_purpose, names, kept) => ({
         ca: kept?.ca ?? 'authority',
         caKey: kept?.caKey ?? 'key',
         cert: names.join(),
         key: 'key',
-        renewMs: s.nowMs() + 86_400_000,
+        renewAtMs: s.nowMs() + 86_400_000,
       }),
-      repository: 'registry.example/skep',
+      defaultImageRepository: 'registry.example/skep',
       version: '1.2.0',
       clusterStates: new Map(),
     }
@@ -74,38 +75,42 @@ export class Operator {
     if (this.cache.unappliedChangeCount > 0 && !random.chance(lag)) {
       const maxChanges = random.chance(0.8) ? Number.POSITIVE_INFINITY : random.between(1, 4)
       this.cache.applyChanges(maxChanges, (change) => {
-        for (const key of keysToReconcile(change.object.kind, change, this.fingerprints))
+        for (const key of keysToReconcile(change.object.kind, change, this.metadataFingerprints))
           this.queue.add(key, this.environment.nowMs())
       })
     }
-    const key = this.queue.take(this.environment.nowMs())
+    const key = this.queue.takeDueKey(this.environment.nowMs())
     if (key === null) return
-    this.reconciles++
+    this.reconcileCount++
     try {
       const result = await reconcile(this.context, 'n', 't')
-      this.last = result?.plan ?? null
+      this.lastPlan = result?.plan ?? null
       if (result !== null && result.plan.step.kind !== 'none')
         this.environment.trace(`${result.plan.reason}: ${result.plan.message}`)
-      this.queue.done(key, result === null ? null : this.environment.nowMs() + result.plan.requeueAfterMs)
+      this.queue.markSucceeded(
+        key,
+        result === null ? null : this.environment.nowMs() + result.plan.requeueAfterMs,
+      )
     } catch (error) {
       if (error instanceof Crash) throw error
       this.environment.trace(`failed: ${(error as Error).message}`)
-      this.queue.failed(key, this.environment.nowMs(), random.nextFraction())
+      this.queue.markFailed(key, this.environment.nowMs(), random.nextFraction())
     }
   }
 }
 
-const apiOf = (s: SimEnvironment, cache: Cache): Api => {
+const apiOf = (s: SimEnvironment, cache: Cache): KubernetesApi => {
   /** Wraps a write with fault injection: it may fail or crash before or after taking effect. */
   const writing = async <T>(what: string, write: () => T): Promise<T> => {
     const { faults, random } = s
-    if (--faults.crashAfter === 0) throw new Crash(`before ${what}`)
-    if (random.chance(faults.failures)) throw new ApiError(0, `${what}: no response`)
-    s.invariants.writes++
+    if (--faults.crashPointsRemaining === 0) throw new Crash(`before ${what}`)
+    if (random.chance(faults.requestFailureProbability)) throw new ApiError(0, `${what}: no response`)
+    s.invariants.operatorWriteCount++
     const done = write()
     s.trace(`  ${what}`)
-    if (--faults.crashAfter === 0) throw new Crash(`after ${what}`)
-    if (random.chance(faults.failures)) throw new ApiError(0, `${what}: applied, but the response was lost`)
+    if (--faults.crashPointsRemaining === 0) throw new Crash(`after ${what}`)
+    if (random.chance(faults.requestFailureProbability))
+      throw new ApiError(0, `${what}: applied, but the response was lost`)
     return done
   }
   const { server, invariants } = s
@@ -139,43 +144,51 @@ const apiOf = (s: SimEnvironment, cache: Cache): Api => {
         invariants.beforeDelete('Pod', pod, { uid })
         server.delete('Pod', namespace, pod, { uid })
       }),
-    event: () => Promise.resolve(),
+    recordEvent: () => Promise.resolve(),
   }
 }
 
-const membersOf = (s: SimEnvironment): Members => {
-  const { group, faults, random } = s
-  const reached = (at: MemberAddress): Process => {
-    const p = group.processes.get(at.podUid)
-    if (p === undefined || !p.reachable || s.nowMs() - p.startedMs < 500 || random.chance(faults.failures))
+const membersOf = (s: SimEnvironment): ReplicaControlApi => {
+  const { raftGroup, faults, random } = s
+  const reached = (at: MemberAddress): ReplicaProcess => {
+    const p = raftGroup.processesByPodUid.get(at.podUid)
+    if (
+      p === undefined ||
+      !p.reachable ||
+      s.nowMs() - p.startedAtMs < 500 ||
+      random.chance(faults.requestFailureProbability)
+    )
       throw new Error('no response')
     return p
   }
   const change =
     (kind: 'promote' | 'demote' | 'remove' | 'transfer' | 'drain' | 'undrain') =>
     async (at: MemberAddress, who: string | readonly string[]): Promise<MemberResponse> => {
-      if (--faults.crashAfter === 0) throw new Crash(`before ${kind}`)
-      let p: Process
+      if (--faults.crashPointsRemaining === 0) throw new Crash(`before ${kind}`)
+      let p: ReplicaProcess
       try {
         p = reached(at)
       } catch {
         return { kind: 'unknown', message: 'no response' }
       }
-      const response = group.handleRequest(p, s.nowMs(), { kind, ids: typeof who === 'string' ? [who] : who })
+      const response = raftGroup.handleRequest(p, s.nowMs(), {
+        kind,
+        ids: typeof who === 'string' ? [who] : who,
+      })
       s.invariants.beforeMemberRequest(kind, response)
       s.trace(`  ${kind} ${String(who)}: ${response.kind} (${response.message})`)
-      if (--faults.crashAfter === 0) throw new Crash(`after ${kind}`)
-      return random.chance(faults.failures)
+      if (--faults.crashPointsRemaining === 0) throw new Crash(`after ${kind}`)
+      return random.chance(faults.requestFailureProbability)
         ? { kind: 'unknown', message: 'applied, but the response was lost' }
         : response
     }
   return {
-    status: async (at) => group.report(reached(at), s.nowMs()),
-    sidecar: () => Promise.resolve(''),
+    status: async (at) => raftGroup.statusReportOf(reached(at), s.nowMs()),
+    fetchSidecarError: () => Promise.resolve(''),
     promote: change('promote'),
     demote: change('demote'),
     remove: change('remove'),
-    transfer: change('transfer'),
+    transferLeadership: change('transfer'),
     drain: (at, undo) => change(undo ? 'undrain' : 'drain')(at, []),
   }
 }

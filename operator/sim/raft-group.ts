@@ -8,26 +8,26 @@ import type { MemberReport, RaftMember } from '../api/observed.ts'
 import { largestOddAtMost, majority } from '../api/units.ts'
 
 /** Contents of a volume, or null if it is empty. */
-export type Disk = { clusterID: string; memberID: string; match: number; term: number } | null
+export type Disk = { clusterID: string; memberID: string; lastLogIndex: number; term: number } | null
 
-export type Process = {
+export type ReplicaProcess = {
   readonly pod: string
   readonly podUid: string
   readonly claimUid: string
-  readonly startedMs: number
+  readonly startedAtMs: number
   /** True if the process can communicate with other replicas and the operator. */
   reachable: boolean
-  readonly mayCreate: boolean
-  readonly keys: { names: readonly string[] }
+  readonly mayBootstrapCluster: boolean
+  readonly networkKeys: { names: readonly string[] }
   readonly version: string
   draining: boolean
 }
 
 export type Member = { readonly id: string; readonly name: string; voter: boolean }
 type PendingMembershipChange = {
-  readonly doneMs: number
+  readonly earliestCommitAtMs: number
   /** The membership after the change, or null if the voters do not change. */
-  readonly next: readonly Member[] | null
+  readonly nextMembers: readonly Member[] | null
   readonly apply: (nowMs: number) => void
 }
 
@@ -40,41 +40,41 @@ const ELECTION_MS = 1500
 const PROCESS_STARTUP_MS = 1000
 
 export class RaftGroup {
-  readonly disks = new Map<string, Disk>()
-  readonly processes = new Map<string, Process>()
+  readonly disksByClaimUid = new Map<string, Disk>()
+  readonly processesByPodUid = new Map<string, ReplicaProcess>()
   members: Member[] = []
   readonly removed = new Set<string>()
   clusterID = ''
   term = 0
-  leader: string | null = null
+  leaderId: string | null = null
   /** Index of the last log entry. */
-  last = 0
+  lastLogIndex = 0
   /** Highest index acknowledged to clients. Entries up to it must never be lost. */
-  acked = 0
-  pending: PendingMembershipChange | null = null
-  violation: string | null = null
+  lastAcknowledgedIndex = 0
+  pendingMembershipChange: PendingMembershipChange | null = null
+  invariantViolation: string | null = null
   /** Number of clusters bootstrapped so far. More than one is a violation. */
-  bootstraps = 0
-  private readonly lastContact = new Map<string, number>()
-  private readonly lastFollowedMs = new Map<string, number>()
-  private silentSinceMs: number | null = null
-  private idCounter = 100
+  bootstrapCount = 0
+  private readonly lastContactAtMsByMember = new Map<string, number>()
+  private readonly lastCaughtUpAtMsByMember = new Map<string, number>()
+  private leaderlessSinceMs: number | null = null
+  private lastAssignedMemberId = 100
   private readonly random: Random
 
   constructor(random: Random) {
     this.random = random
   }
 
-  diskOf(p: Process): Disk {
-    return this.disks.get(p.claimUid) ?? null
+  diskOf(p: ReplicaProcess): Disk {
+    return this.disksByClaimUid.get(p.claimUid) ?? null
   }
 
   /** Returns the running, reachable process with this member ID, or null if there is none. */
-  liveProcessOf(id: string, nowMs: number): Process | null {
-    for (const p of this.processes.values())
+  liveProcessOf(id: string, nowMs: number): ReplicaProcess | null {
+    for (const p of this.processesByPodUid.values())
       if (
         p.reachable &&
-        nowMs - p.startedMs >= PROCESS_STARTUP_MS &&
+        nowMs - p.startedAtMs >= PROCESS_STARTUP_MS &&
         this.diskOf(p)?.memberID === id &&
         this.diskOf(p)?.clusterID === this.clusterID
       )
@@ -92,23 +92,27 @@ export class RaftGroup {
 
   matchIndexOf(id: string, nowMs: number): number {
     const p = this.liveProcessOf(id, nowMs)
-    return p === null ? 0 : (this.diskOf(p)?.match ?? 0)
+    return p === null ? 0 : (this.diskOf(p)?.lastLogIndex ?? 0)
   }
 
   /** Advances the group by one time step. */
   tick(nowMs: number): void {
     this.bootstrapOrJoin(nowMs)
     this.elect(nowMs)
-    if (this.leader === null) return
-    const leader = this.liveProcessOf(this.leader, nowMs)
+    if (this.leaderId === null) return
+    const leader = this.liveProcessOf(this.leaderId, nowMs)
     if (leader === null) return
     this.replicate(nowMs)
-    if (this.pending !== null && nowMs >= this.pending.doneMs && this.canCommit(this.pending, nowMs)) {
-      const { apply } = this.pending
-      this.pending = null
+    if (
+      this.pendingMembershipChange !== null &&
+      nowMs >= this.pendingMembershipChange.earliestCommitAtMs &&
+      this.canCommit(this.pendingMembershipChange, nowMs)
+    ) {
+      const { apply } = this.pendingMembershipChange
+      this.pendingMembershipChange = null
       apply(nowMs)
     }
-    if (this.pending === null) this.replaceLostMembers(nowMs)
+    if (this.pendingMembershipChange === null) this.replaceLostMembers(nowMs)
   }
 
   private hasQuorum(nowMs: number): boolean {
@@ -116,49 +120,59 @@ export class RaftGroup {
   }
 
   /** A joint consensus change needs a majority of both the old and the new voters. */
-  private canCommit({ next }: PendingMembershipChange, nowMs: number): boolean {
-    return this.hasQuorum(nowMs) && (next === null || this.quorumOf(next, nowMs))
+  private canCommit({ nextMembers }: PendingMembershipChange, nowMs: number): boolean {
+    return this.hasQuorum(nowMs) && (nextMembers === null || this.hasQuorumAmong(nextMembers, nowMs))
   }
 
   private bootstrapOrJoin(nowMs: number): void {
-    for (const p of this.processes.values()) {
-      if (this.diskOf(p) !== null || nowMs - p.startedMs < PROCESS_STARTUP_MS || !p.reachable) continue
-      if (p.mayCreate) this.createCluster(p)
+    for (const p of this.processesByPodUid.values()) {
+      if (this.diskOf(p) !== null || nowMs - p.startedAtMs < PROCESS_STARTUP_MS || !p.reachable) continue
+      if (p.mayBootstrapCluster) this.createCluster(p)
       else if (
-        this.leader !== null &&
-        this.liveProcessOf(this.leader, nowMs) !== null &&
-        this.pending === null
+        this.leaderId !== null &&
+        this.liveProcessOf(this.leaderId, nowMs) !== null &&
+        this.pendingMembershipChange === null
       )
         this.join(p, nowMs)
     }
   }
 
-  private createCluster(p: Process): void {
-    this.bootstraps++
-    if (this.bootstraps > 1) this.violation = `a second cluster was bootstrapped by ${p.pod}`
-    this.clusterID = `c${this.bootstraps}`
-    const id = String(++this.idCounter)
+  private createCluster(p: ReplicaProcess): void {
+    this.bootstrapCount++
+    if (this.bootstrapCount > 1) this.invariantViolation = `a second cluster was bootstrapped by ${p.pod}`
+    this.clusterID = `c${this.bootstrapCount}`
+    const id = String(++this.lastAssignedMemberId)
     this.members = [{ id, name: p.pod, voter: true }]
     this.term = 1
-    this.leader = id
-    this.last = this.acked = 1
-    this.disks.set(p.claimUid, { clusterID: this.clusterID, memberID: id, match: 1, term: 1 })
+    this.leaderId = id
+    this.lastLogIndex = this.lastAcknowledgedIndex = 1
+    this.disksByClaimUid.set(p.claimUid, {
+      clusterID: this.clusterID,
+      memberID: id,
+      lastLogIndex: 1,
+      term: 1,
+    })
   }
 
-  private join(p: Process, nowMs: number): void {
+  private join(p: ReplicaProcess, nowMs: number): void {
     const named = this.members.filter((m) => m.name === p.pod)
     if (named.some((m) => this.liveProcessOf(m.id, nowMs) !== null) || !this.hasQuorum(nowMs)) return
-    const id = String(++this.idCounter)
-    this.pending = {
-      doneMs: nowMs + this.random.between(50, 800),
-      next: null,
+    const id = String(++this.lastAssignedMemberId)
+    this.pendingMembershipChange = {
+      earliestCommitAtMs: nowMs + this.random.between(50, 800),
+      nextMembers: null,
       apply: () => {
         for (const m of named.filter((o) => !o.voter)) this.removed.add(m.id)
         this.members = this.members.filter((m) => m.voter || m.name !== p.pod)
         this.members.push({ id, name: p.pod, voter: false })
-        this.lastContact.set(id, nowMs)
-        if (this.disks.get(p.claimUid) == null)
-          this.disks.set(p.claimUid, { clusterID: this.clusterID, memberID: id, match: 0, term: this.term })
+        this.lastContactAtMsByMember.set(id, nowMs)
+        if (this.disksByClaimUid.get(p.claimUid) == null)
+          this.disksByClaimUid.set(p.claimUid, {
+            clusterID: this.clusterID,
+            memberID: id,
+            lastLogIndex: 0,
+            term: this.term,
+          })
       },
     }
   }
@@ -167,19 +181,19 @@ export class RaftGroup {
     if (this.members.length === 0) return
     const up = this.aliveVoters(nowMs)
     if (
-      this.leader !== null &&
-      this.liveProcessOf(this.leader, nowMs) !== null &&
+      this.leaderId !== null &&
+      this.liveProcessOf(this.leaderId, nowMs) !== null &&
       up.length >= majority(this.voters().length)
     ) {
-      this.silentSinceMs = null
+      this.leaderlessSinceMs = null
       return
     }
-    this.silentSinceMs ??= nowMs
-    if (nowMs - this.silentSinceMs < FAILURE_DETECTION_MS + ELECTION_MS) {
-      if (nowMs - this.silentSinceMs >= FAILURE_DETECTION_MS) this.leader = null
+    this.leaderlessSinceMs ??= nowMs
+    if (nowMs - this.leaderlessSinceMs < FAILURE_DETECTION_MS + ELECTION_MS) {
+      if (nowMs - this.leaderlessSinceMs >= FAILURE_DETECTION_MS) this.leaderId = null
       return
     }
-    this.leader = null
+    this.leaderId = null
     if (up.length < majority(this.voters().length)) return
     const best = up.sort(
       (a, b) => this.matchIndexOf(b.id, nowMs) - this.matchIndexOf(a.id, nowMs) || (a.name < b.name ? 1 : -1),
@@ -189,36 +203,36 @@ export class RaftGroup {
 
   private becomeLeader(id: string, nowMs: number): void {
     const match = this.matchIndexOf(id, nowMs)
-    if (match < this.acked)
-      this.violation = `${this.acked - match} acknowledged entries are lost: leader ${id} has ${match} of ${this.acked}`
-    this.leader = id
+    if (match < this.lastAcknowledgedIndex)
+      this.invariantViolation = `${this.lastAcknowledgedIndex - match} acknowledged entries are lost: leader ${id} has ${match} of ${this.lastAcknowledgedIndex}`
+    this.leaderId = id
     this.term++
-    this.last = match
-    this.silentSinceMs = null
-    for (const m of this.members) this.lastContact.set(m.id, nowMs)
+    this.lastLogIndex = match
+    this.leaderlessSinceMs = null
+    for (const m of this.members) this.lastContactAtMsByMember.set(m.id, nowMs)
   }
 
   private replicate(nowMs: number): void {
-    this.last += this.random.between(0, 20)
+    this.lastLogIndex += this.random.between(0, 20)
     for (const m of this.members) {
       const p = this.liveProcessOf(m.id, nowMs)
       if (p === null) continue
-      this.lastContact.set(m.id, nowMs)
+      this.lastContactAtMsByMember.set(m.id, nowMs)
       const disk = this.diskOf(p)!
       disk.term = this.term
-      const behind = this.last - disk.match
+      const behind = this.lastLogIndex - disk.lastLogIndex
       // A large backlog takes several ticks, while new entries replicate almost immediately.
-      disk.match = Math.min(
-        this.last,
-        disk.match +
-          Math.max(40, Math.ceil(behind * (m.id === this.leader ? 1 : this.random.nextFraction()))),
+      disk.lastLogIndex = Math.min(
+        this.lastLogIndex,
+        disk.lastLogIndex +
+          Math.max(40, Math.ceil(behind * (m.id === this.leaderId ? 1 : this.random.nextFraction()))),
       )
-      if (behind <= MAX_CAUGHT_UP_LAG_ENTRIES) this.lastFollowedMs.set(m.id, nowMs)
+      if (behind <= MAX_CAUGHT_UP_LAG_ENTRIES) this.lastCaughtUpAtMsByMember.set(m.id, nowMs)
     }
     const have = this.voters()
       .map((m) => this.matchIndexOf(m.id, nowMs))
       .sort((a, b) => b - a)
-    this.acked = Math.max(this.acked, have[majority(have.length) - 1] ?? 0)
+    this.lastAcknowledgedIndex = Math.max(this.lastAcknowledgedIndex, have[majority(have.length) - 1] ?? 0)
   }
 
   /**
@@ -232,33 +246,33 @@ export class RaftGroup {
       const next = this.members
         .filter((o) => o.id !== lost.id)
         .map((o) => (o.id === m.id ? { ...o, voter: lost.voter } : o))
-      if (this.quorumOf(next, nowMs)) this.beginMembershipChange(next, nowMs)
+      if (this.hasQuorumAmong(next, nowMs)) this.beginMembershipChange(next, nowMs)
       return
     }
   }
 
-  private quorumOf(members: readonly Member[], nowMs: number): boolean {
+  private hasQuorumAmong(members: readonly Member[], nowMs: number): boolean {
     const voters = members.filter((m) => m.voter)
     return voters.filter((m) => this.liveProcessOf(m.id, nowMs) !== null).length >= majority(voters.length)
   }
 
   private beginMembershipChange(members: readonly Member[], nowMs: number): void {
-    if (this.pending !== null) this.violation = 'two concurrent membership changes'
-    this.pending = {
-      doneMs: nowMs + this.random.between(50, 800),
-      next: members,
+    if (this.pendingMembershipChange !== null) this.invariantViolation = 'two concurrent membership changes'
+    this.pendingMembershipChange = {
+      earliestCommitAtMs: nowMs + this.random.between(50, 800),
+      nextMembers: members,
       apply: (now) => {
         // The change commits once the new voters have its entry, and therefore all earlier entries.
         for (const m of members.filter((o) => o.voter)) {
           const p = this.liveProcessOf(m.id, now)
-          if (p !== null) this.diskOf(p)!.match = this.last
+          if (p !== null) this.diskOf(p)!.lastLogIndex = this.lastLogIndex
         }
         const gone = this.members.filter((m) => !members.some((o) => o.id === m.id))
         for (const m of gone) this.removed.add(m.id)
         this.members = members.map((m) => ({ ...m }))
         const voters = this.voters().length
-        if (voters % 2 === 0) this.violation = `${voters} voters: an even number`
-        if (this.leader !== null && gone.some((m) => m.id === this.leader)) this.leader = null
+        if (voters % 2 === 0) this.invariantViolation = `${voters} voters: an even number`
+        if (this.leaderId !== null && gone.some((m) => m.id === this.leaderId)) this.leaderId = null
       },
     }
   }
@@ -266,13 +280,13 @@ export class RaftGroup {
   private isCaughtUp(m: Member, nowMs: number): boolean {
     return (
       this.liveProcessOf(m.id, nowMs) !== null &&
-      this.last - this.matchIndexOf(m.id, nowMs) <= MAX_CAUGHT_UP_LAG_ENTRIES
+      this.lastLogIndex - this.matchIndexOf(m.id, nowMs) <= MAX_CAUGHT_UP_LAG_ENTRIES
     )
   }
 
   /** Handles a control request to this process as the tracker would. */
   handleRequest(
-    p: Process,
+    p: ReplicaProcess,
     nowMs: number,
     request: {
       kind: 'promote' | 'demote' | 'remove' | 'transfer' | 'drain' | 'undrain'
@@ -287,8 +301,8 @@ export class RaftGroup {
       return done(p.draining ? 'draining' : 'ready again')
     }
     const self = this.diskOf(p)?.memberID
-    if (self === undefined || self !== this.leader) return retry('this replica is not the leader')
-    if (this.pending !== null) return retry('a membership change is in progress')
+    if (self === undefined || self !== this.leaderId) return retry('this replica is not the leader')
+    if (this.pendingMembershipChange !== null) return retry('a membership change is in progress')
     if (!this.hasQuorum(nowMs)) return rejected('no majority')
     const found = request.ids.map((id) => this.members.find((m) => m.id === id))
     if (found.some((m) => m === undefined)) return rejected('no such member')
@@ -312,7 +326,7 @@ export class RaftGroup {
         if (!to.voter || !this.isCaughtUp(to, nowMs)) return rejected('the target cannot become leader now')
         // The target catches up before it starts its election.
         const disk = this.diskOf(this.liveProcessOf(to.id, nowMs)!)!
-        disk.match = this.last
+        disk.lastLogIndex = this.lastLogIndex
         this.becomeLeader(to.id, nowMs)
         return done('leadership transferred')
       }
@@ -347,7 +361,7 @@ export class RaftGroup {
   private tryMembershipChange(members: readonly Member[], nowMs: number): MemberResponse {
     const voters = members.filter((m) => m.voter).length
     if (voters !== largestOddAtMost(voters)) return { kind: 'rejected', message: `${voters} voters` }
-    if (!this.quorumOf(members, nowMs))
+    if (!this.hasQuorumAmong(members, nowMs))
       return { kind: 'rejected', message: 'too few voters would remain alive' }
     this.beginMembershipChange(members, nowMs)
     return { kind: 'done', message: 'done' }
@@ -358,33 +372,33 @@ export class RaftGroup {
    * success.
    */
   recover(claimUid: string): string {
-    const disk = this.disks.get(claimUid)
+    const disk = this.disksByClaimUid.get(claimUid)
     if (disk == null || !this.members.some((m) => m.id === disk.memberID)) return 'not a member'
-    const better = this.voters().find((m) => this.matchOnDisk(m.id) > disk.match)
-    if (better !== undefined && disk.match < this.acked)
-      this.violation = `recovered from ${disk.match} of ${this.acked}, and ${better.name} had more`
+    const better = this.voters().find((m) => this.lastLogIndexOnDisk(m.id) > disk.lastLogIndex)
+    if (better !== undefined && disk.lastLogIndex < this.lastAcknowledgedIndex)
+      this.invariantViolation = `recovered from ${disk.lastLogIndex} of ${this.lastAcknowledgedIndex}, and ${better.name} had more`
     for (const m of this.members) if (m.id !== disk.memberID) this.removed.add(m.id)
     this.members = [{ ...this.members.find((m) => m.id === disk.memberID)!, voter: true }]
-    this.pending = null
-    this.leader = null
+    this.pendingMembershipChange = null
+    this.leaderId = null
     this.term++
-    this.last = disk.match
+    this.lastLogIndex = disk.lastLogIndex
     // The user has accepted the loss of later entries.
-    this.acked = disk.match
+    this.lastAcknowledgedIndex = disk.lastLogIndex
     return ''
   }
 
-  private matchOnDisk(id: string): number {
-    for (const disk of this.disks.values()) if (disk?.memberID === id) return disk.match
+  private lastLogIndexOnDisk(id: string): number {
+    for (const disk of this.disksByClaimUid.values()) if (disk?.memberID === id) return disk.lastLogIndex
     return 0
   }
 
   /** Returns a replica's status report. */
-  report(p: Process, nowMs: number): MemberReport {
+  statusReportOf(p: ReplicaProcess, nowMs: number): MemberReport {
     const disk = this.diskOf(p)
     const joined = disk !== null
-    const isLeader = joined && disk.memberID === this.leader
-    const led = this.leader !== null && this.liveProcessOf(this.leader, nowMs) !== null && p.reachable
+    const isLeader = joined && disk.memberID === this.leaderId
+    const led = this.leaderId !== null && this.liveProcessOf(this.leaderId, nowMs) !== null && p.reachable
     const removed = joined && this.removed.has(disk.memberID)
     const ready = this.isReadyAt(p, nowMs)
     return {
@@ -394,25 +408,25 @@ export class RaftGroup {
       notReadyReason: ready ? '' : 'not caught up',
       bootstrapPendingReason: joined ? '' : 'no cluster member has responded yet',
       draining: p.draining,
-      networkKeys: p.keys.names,
+      networkKeyIds: p.networkKeys.names,
       clusterID: disk?.clusterID ?? '',
       memberID: disk?.memberID ?? '0',
       isLeader,
-      leaderID: led ? this.leader! : '0',
+      leaderID: led ? this.leaderId! : '0',
       term: disk?.term ?? 0,
-      commitIndex: Math.min(this.acked, disk?.match ?? 0),
-      lastIndex: disk?.match ?? 0,
-      membershipChanging: isLeader && this.pending !== null,
-      pendingReason: '',
-      removed: removed ? 'removed' : '',
+      commitIndex: Math.min(this.lastAcknowledgedIndex, disk?.lastLogIndex ?? 0),
+      lastIndex: disk?.lastLogIndex ?? 0,
+      membershipChanging: isLeader && this.pendingMembershipChange !== null,
+      membershipPendingReason: '',
+      removalReason: removed ? 'removed' : '',
       members: joined && !removed ? this.members.map((m) => this.raftMemberOf(m, isLeader, nowMs)) : [],
       certificates: [],
       announcesPerSecond: 0,
-      announces: 0,
-      privateAnnounces: 0,
-      torrents: 0,
-      peers: 0,
-      tableUsage: 0,
+      announceCount: 0,
+      privateAnnounceCount: 0,
+      torrentCount: 0,
+      peerCount: 0,
+      swarmTableUsage: 0,
       diskFull: false,
       xdpError: null,
     }
@@ -424,12 +438,15 @@ export class RaftGroup {
       id: m.id,
       name: m.name,
       voter: m.voter,
-      lag:
+      lagEntries:
         isLeader && this.liveProcessOf(m.id, nowMs) !== null
-          ? Math.max(0, this.last - this.matchIndexOf(m.id, nowMs))
+          ? Math.max(0, this.lastLogIndex - this.matchIndexOf(m.id, nowMs))
           : null,
-      lastContactMsAgo: isLeader && this.lastContact.has(m.id) ? nowMs - this.lastContact.get(m.id)! : null,
-      replaces: lost !== undefined && this.liveProcessOf(lost.id, nowMs) === null ? lost.id : '0',
+      lastContactMsAgo:
+        isLeader && this.lastContactAtMsByMember.has(m.id)
+          ? nowMs - this.lastContactAtMsByMember.get(m.id)!
+          : null,
+      replacedMemberID: lost !== undefined && this.liveProcessOf(lost.id, nowMs) === null ? lost.id : '0',
       diskFailing: false,
       draining: this.liveProcessOf(m.id, nowMs)?.draining ?? false,
     }
@@ -439,9 +456,9 @@ export class RaftGroup {
    * Models GET /readyz: the replica was caught up within the last ten seconds and is neither removed nor
    * draining.
    */
-  isReadyAt(p: Process, nowMs: number): boolean {
+  isReadyAt(p: ReplicaProcess, nowMs: number): boolean {
     const disk = this.diskOf(p)
     if (disk === null || this.removed.has(disk.memberID) || p.draining) return false
-    return nowMs - (this.lastFollowedMs.get(disk.memberID) ?? Number.NEGATIVE_INFINITY) < 10_000
+    return nowMs - (this.lastCaughtUpAtMsByMember.get(disk.memberID) ?? Number.NEGATIVE_INFINITY) < 10_000
   }
 }

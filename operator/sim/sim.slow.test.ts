@@ -15,23 +15,23 @@ for (const [seed, what] of [
     assert.equal((await simulate({ seed })).violation, null, reproCommand(seed))
   })
 
-test('seeds 3 to 12 keep all invariants, converge and then stop writing', async () => {
+test('simulations with seeds 3 to 12 violate no invariant, reach the spec and then make no more API writes', async () => {
   for (let seed = 3; seed <= 12; seed++) {
     const { violation } = await simulate({ seed })
     assert.equal(violation, null, `seed ${seed}: ${violation}\n${reproCommand(seed)}`)
   }
 })
 
-test('the scripted lifecycle completes safely with a crash at every 41st crash point', async () => {
+test('scaling, upgrade, key rotation and hibernation survive an operator crash, tried at every 41st crash point', async () => {
   for (let at = 20; ; at += 41) {
     const o = await simulate({
       seed: 1,
       noFaults: true,
-      crashAt: at,
+      crashAtPoint: at,
       specChanges: LIFECYCLE_SCRIPT,
       faultSeconds: LIFECYCLE_SECONDS,
     })
     assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim -- operator --crashes`)
-    if (o.crashes === 0) break
+    if (o.operatorCrashCount === 0) break
   }
 })

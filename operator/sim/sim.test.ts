@@ -11,24 +11,24 @@ const SEED_COUNT = 2
 const CRASH_POINT_STRIDE = 200
 const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 
-test(`${SEED_COUNT} seeds keep all invariants, converge and then stop writing`, async () => {
+test(`${SEED_COUNT} random simulations violate no invariant, reach the spec and then make no more API writes`, async () => {
   for (let seed = 1; seed <= SEED_COUNT; seed++) {
     const { violation } = await simulate({ seed })
     assert.equal(violation, null, `seed ${seed}: ${violation}\n${reproCommand(seed)}`)
   }
 })
 
-test('the scripted lifecycle completes safely with a crash at sampled writes', async () => {
+test('scaling, upgrade, key rotation and hibernation survive an operator crash before or after sampled writes', async () => {
   for (let at = 1; ; at += CRASH_POINT_STRIDE) {
     const o = await simulate({
       seed: 1,
       noFaults: true,
-      crashAt: at,
+      crashAtPoint: at,
       specChanges: LIFECYCLE_SCRIPT,
       faultSeconds: LIFECYCLE_SECONDS,
     })
     assert.equal(o.violation, null, `crash at write ${at}: ${o.violation}\nnpm run sim -- operator --crashes`)
-    if (o.crashes === 0) break
+    if (o.operatorCrashCount === 0) break
   }
 })
 
@@ -76,40 +76,40 @@ const bugs: Record<string, { inject: (sim: Simulation) => void; expected: RegExp
   'a pod deletion that breaks the quorum': {
     inject: (sim) => {
       const [a, b] = sim.kubernetes.pods()
-      sim.kubernetes.kill(a!, 1)
+      sim.kubernetes.killProcess(a!, 1)
       sim.invariants.beforeDelete('Pod', b!.metadata.name, { uid: b!.metadata.uid! })
     },
     expected: /1 of 3 voters are left/,
   },
   'a second cluster': {
     inject: (sim) => {
-      const [process] = sim.group.processes.values()
-      sim.group.processes.set('x', {
+      const [process] = sim.raftGroup.processesByPodUid.values()
+      sim.raftGroup.processesByPodUid.set('x', {
         ...process!,
         pod: 't-9',
         podUid: 'x',
         claimUid: 'x',
-        mayCreate: true,
-        startedMs: 0,
+        mayBootstrapCluster: true,
+        startedAtMs: 0,
       })
-      sim.group.tick(Date.parse('2026-01-03T13:00:00Z'))
+      sim.raftGroup.tick(Date.parse('2026-01-03T13:00:00Z'))
       sim.invariants.tick()
     },
     expected: /a second cluster was bootstrapped/,
   },
   'the loss of acknowledged entries': {
     inject: (sim) => {
-      for (const disk of sim.group.disks.values()) if (disk !== null) disk.match = 1
-      sim.group.leader = null
-      for (let i = 0; i < 20; i++) sim.group.tick(Date.parse('2026-01-03T13:00:00Z') + i * 500)
+      for (const disk of sim.raftGroup.disksByClaimUid.values()) if (disk !== null) disk.lastLogIndex = 1
+      sim.raftGroup.leaderId = null
+      for (let i = 0; i < 20; i++) sim.raftGroup.tick(Date.parse('2026-01-03T13:00:00Z') + i * 500)
       sim.invariants.tick()
     },
     expected: /acknowledged entries are lost/,
   },
   'a network key that is dropped too early': {
     inject: (sim) => {
-      const [process] = sim.group.processes.values()
-      process!.keys.names = ['another']
+      const [process] = sim.raftGroup.processesByPodUid.values()
+      process!.networkKeys.names = ['another']
       sim.invariants.tick()
     },
     expected: /does not know the network key/,
@@ -123,6 +123,6 @@ for (const [what, { inject, expected }] of Object.entries(bugs)) {
   })
   test(`the invariants detect ${what}`, () => {
     inject(sim)
-    assert.match(sim.invariants.violation ?? '', expected)
+    assert.match(sim.invariants.firstViolation ?? '', expected)
   })
 }

@@ -2,7 +2,7 @@
 // command that reproduces each failing one.
 
 import { parseArgs } from 'node:util'
-import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, type Outcome, simulate } from './simulation.ts'
+import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, type SimulationOutcome, simulate } from './simulation.ts'
 
 const USAGE = `npm run sim -- operator [--seeds 1000] [--from 1] [--fault-seconds 180] [--trace]
 
@@ -36,7 +36,7 @@ const main = async (): Promise<number> => {
   const print = (text: string): void => void process.stdout.write(`${text}\n`)
   const startMs = performance.now()
   if (values.crashes) return runCrashPoints(print)
-  const all: Outcome[] = []
+  const all: SimulationOutcome[] = []
   for (let seed = from; seed < from + seeds; seed++) {
     const outcome = await simulate({
       seed,
@@ -66,7 +66,7 @@ const runCrashPoints = async (print: (text: string) => void): Promise<number> =>
     const o = await simulate({
       seed: 1,
       noFaults: true,
-      crashAt: at,
+      crashAtPoint: at,
       specChanges: LIFECYCLE_SCRIPT,
       faultSeconds: LIFECYCLE_SECONDS,
     })
@@ -74,15 +74,15 @@ const runCrashPoints = async (print: (text: string) => void): Promise<number> =>
       failed++
       print(`FAILED  crash at write ${at}: ${o.violation}`)
     }
-    if (o.crashes > 0) continue
+    if (o.operatorCrashCount > 0) continue
     print(`operator sim: crashed at each of ${at - 1} writes, ${failed} failed`)
     return failed === 0 ? 0 : 1
   }
 }
 
-const summarizeOutcomes = (all: readonly Outcome[]): string[] => {
-  const total = (of: (o: Outcome) => number): number => all.reduce((n, o) => n + of(o), 0)
-  const merged = (of: (o: Outcome) => ReadonlyMap<string, number>): string => {
+const summarizeOutcomes = (all: readonly SimulationOutcome[]): string[] => {
+  const total = (of: (o: SimulationOutcome) => number): number => all.reduce((n, o) => n + of(o), 0)
+  const merged = (of: (o: SimulationOutcome) => ReadonlyMap<string, number>): string => {
     const counts = new Map<string, number>()
     for (const o of all) for (const [what, n] of of(o)) counts.set(what, (counts.get(what) ?? 0) + n)
     return [...counts]
@@ -90,11 +90,11 @@ const summarizeOutcomes = (all: readonly Outcome[]): string[] => {
       .map(([what, n]) => `${what} ${n}`)
       .join(', ')
   }
-  const converged = all.map((o) => o.convergedSeconds ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
+  const converged = all.map((o) => o.secondsToConverge ?? Number.POSITIVE_INFINITY).sort((a, b) => a - b)
   return [
-    `faults    ${merged((o) => o.faults)}, crashes of the operator ${total((o) => o.crashes)}`,
+    `faults    ${merged((o) => o.faults)}, crashes of the operator ${total((o) => o.operatorCrashCount)}`,
     `actions   ${merged((o) => o.actionCounts)}`,
-    `reconciles ${total((o) => o.reconciles)}, writes ${total((o) => o.writes)}; converged after ${converged[Math.floor(converged.length / 2)]} s (median), ${converged.at(-1)} s (longest)`,
+    `reconciles ${total((o) => o.reconcileCount)}, writes ${total((o) => o.operatorWriteCount)}; converged after ${converged[Math.floor(converged.length / 2)]} s (median), ${converged.at(-1)} s (longest)`,
   ]
 }
 

@@ -6,11 +6,11 @@ import { Random } from '@skep/testing/sim/random.ts'
 import { ORDINAL_LABEL, POD_LABEL } from '../api/labels.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
 import { largestOddAtMost, rfc3339 } from '../api/units.ts'
-import { ApiServer, Crash, type Faults, type StoredObject } from './api-server.ts'
+import { ApiServer, Crash, type FaultInjectionState, type StoredObject } from './api-server.ts'
 import { Invariants } from './invariants.ts'
 import { Kubernetes, nodeOf } from './kubernetes.ts'
 import { Operator, type SimEnvironment } from './operator.ts'
-import { type Process, RaftGroup } from './raft-group.ts'
+import { RaftGroup, type ReplicaProcess } from './raft-group.ts'
 
 export type SimOptions = {
   readonly seed: number
@@ -26,24 +26,24 @@ export type SimOptions = {
    * Crash and restart the operator at this crash point (before or after a write). If absent, crashes are
    * random.
    */
-  readonly crashAt?: number
-  /** Inject no faults other than the `crashAt` crash. */
+  readonly crashAtPoint?: number
+  /** Inject no faults other than the `crashAtPoint` crash. */
   readonly noFaults?: boolean
   /** Receives the trace output, line by line. */
   readonly trace?: (line: string) => void
 }
 
-export type Outcome = {
+export type SimulationOutcome = {
   readonly seed: number
   readonly violation: string | null
   /**
    * Simulated seconds from the end of the fault phase until convergence, or null if the cluster never
    * converged.
    */
-  readonly convergedSeconds: number | null
-  readonly reconciles: number
-  readonly writes: number
-  readonly crashes: number
+  readonly secondsToConverge: number | null
+  readonly reconcileCount: number
+  readonly operatorWriteCount: number
+  readonly operatorCrashCount: number
   readonly actionCounts: ReadonlyMap<string, number>
   readonly faults: ReadonlyMap<string, number>
 }
@@ -75,36 +75,41 @@ export class Simulation {
   private readonly random: Random
   private nowMs = START_MS
   readonly server: ApiServer
-  readonly group: RaftGroup
+  readonly raftGroup: RaftGroup
   readonly kubernetes: Kubernetes
   readonly invariants: Invariants
-  private readonly faults: Faults
+  private readonly faults: FaultInjectionState
   private readonly environment: SimEnvironment
   private operator: Operator
   /** A previous operator that has lost its Lease but is still running. */
   private staleOperator: { operator: Operator; untilMs: number } | null = null
-  private reconciles = 0
-  private crashes = 0
-  private downUntilMs = 0
+  private reconcileCount = 0
+  private operatorCrashCount = 0
+  private operatorDownUntilMs = 0
   private readonly faultCounts = new Map<string, number>()
-  private scheduledHeals: { at: number; heal: () => void }[] = []
+  private scheduledNodeRecoveries: { at: number; heal: () => void }[] = []
 
   constructor(o: SimOptions) {
     this.options = o
     this.random = new Random(o.seed)
     this.server = new ApiServer(() => rfc3339(this.nowMs))
-    this.group = new RaftGroup(this.random.fork())
-    this.kubernetes = new Kubernetes(this.server, this.group, this.random.fork(), this.random.between(4, 7))
+    this.raftGroup = new RaftGroup(this.random.fork())
+    this.kubernetes = new Kubernetes(
+      this.server,
+      this.raftGroup,
+      this.random.fork(),
+      this.random.between(4, 7),
+    )
     const noFaults = o.noFaults === true
     this.faults = {
       random: this.random,
-      failures: noFaults ? 0 : this.random.pick([0, 0, 0.01, 0.05]),
-      crashAfter: o.crashAt ?? this.nextCrash(),
+      requestFailureProbability: noFaults ? 0 : this.random.pick([0, 0, 0.01, 0.05]),
+      crashPointsRemaining: o.crashAtPoint ?? this.chooseCrashPoint(),
     }
-    this.invariants = new Invariants(this.server, this.group, () => this.nowMs)
+    this.invariants = new Invariants(this.server, this.raftGroup, () => this.nowMs)
     this.environment = {
       server: this.server,
-      group: this.group,
+      raftGroup: this.raftGroup,
       kubernetes: this.kubernetes,
       faults: this.faults,
       invariants: this.invariants,
@@ -125,8 +130,9 @@ export class Simulation {
     this.options.trace?.(`${((this.nowMs - START_MS) / 1000).toFixed(2).padStart(8)} ${line}`)
   }
 
-  private nextCrash(): number {
-    if (this.options.noFaults === true || this.options.crashAt !== undefined) return Number.POSITIVE_INFINITY
+  private chooseCrashPoint(): number {
+    if (this.options.noFaults === true || this.options.crashAtPoint !== undefined)
+      return Number.POSITIVE_INFINITY
     return this.random.chance(0.6) ? this.random.between(1, 40) : Number.POSITIVE_INFINITY
   }
 
@@ -147,58 +153,63 @@ export class Simulation {
     return spec?.services?.perReplica?.enabled === true
   }
 
-  async run(): Promise<Outcome> {
+  async run(): Promise<SimulationOutcome> {
     const faultMs = (this.options.faultSeconds ?? 180) * 1000
     const faultsEndMs = START_MS + faultMs
     let convergedMs: number | null = null
-    while (this.nowMs < faultsEndMs && this.invariants.violation === null) {
+    while (this.nowMs < faultsEndMs && this.invariants.firstViolation === null) {
       this.injectFaults()
       await this.tick(0.3)
     }
     this.stopFaults()
-    while (this.nowMs < faultsEndMs + CONVERGENCE_TIMEOUT_MS && this.invariants.violation === null) {
+    while (this.nowMs < faultsEndMs + CONVERGENCE_TIMEOUT_MS && this.invariants.firstViolation === null) {
       this.requestRecovery()
       await this.tick(0.1)
       if (!this.hasConverged()) continue
       convergedMs = this.nowMs - faultsEndMs
       break
     }
-    if (this.invariants.violation === null && convergedMs === null)
+    if (this.invariants.firstViolation === null && convergedMs === null)
       this.invariants.reportViolation(
         `not converged ${CONVERGENCE_TIMEOUT_MS / 1000} seconds after the last fault: ${this.describeDivergence()}`,
       )
-    if (this.invariants.violation === null) await this.checkIdle()
-    if (this.invariants.violation === null && this.options.noFaults !== true && this.random.chance(0.3))
+    if (this.invariants.firstViolation === null) await this.checkIdle()
+    if (this.invariants.firstViolation === null && this.options.noFaults !== true && this.random.chance(0.3))
       await this.deleteAndRecreate()
     const seconds = (this.nowMs - START_MS) / 1000
-    if (this.invariants.violation === null && this.invariants.writes > seconds * MAX_WRITES_PER_SECOND)
-      this.invariants.reportViolation(`${this.invariants.writes} writes in ${seconds} seconds: a hot loop`)
+    if (
+      this.invariants.firstViolation === null &&
+      this.invariants.operatorWriteCount > seconds * MAX_WRITES_PER_SECOND
+    )
+      this.invariants.reportViolation(
+        `${this.invariants.operatorWriteCount} writes in ${seconds} seconds: a hot loop`,
+      )
     return {
       seed: this.options.seed,
-      violation: this.invariants.violation,
-      convergedSeconds: convergedMs === null ? null : convergedMs / 1000,
-      reconciles: this.reconciles + this.operator.reconciles,
-      writes: this.invariants.writes,
-      crashes: this.crashes,
+      violation: this.invariants.firstViolation,
+      secondsToConverge: convergedMs === null ? null : convergedMs / 1000,
+      reconcileCount: this.reconcileCount + this.operator.reconcileCount,
+      operatorWriteCount: this.invariants.operatorWriteCount,
+      operatorCrashCount: this.operatorCrashCount,
       actionCounts: this.invariants.actionCounts,
       faults: this.faultCounts,
     }
   }
 
-  /** Runs the idle phase: after convergence, the operator must not write for two minutes. */
+  /** Checks that the operator writes nothing for two minutes after the cluster has converged. */
   private async checkIdle(): Promise<void> {
     // Let late effects of the last fault play out first. An endless loop is caught below.
     for (let quiet = 0, i = 0; quiet < REQUIRED_QUIET_TICKS && i < MAX_SETTLE_TICKS; i++) {
-      const before = this.invariants.writes
+      const before = this.invariants.operatorWriteCount
       await this.tick(0)
-      quiet = this.invariants.writes === before ? quiet + 1 : 0
+      quiet = this.invariants.operatorWriteCount === before ? quiet + 1 : 0
     }
-    const [writes, passes] = [this.invariants.writes, this.operator.reconciles]
+    const [writes, passes] = [this.invariants.operatorWriteCount, this.operator.reconcileCount]
     const until = this.nowMs + IDLE_PHASE_MS
     while (this.nowMs < until) await this.tick(0)
-    const wrote = this.invariants.writes - writes
+    const wrote = this.invariants.operatorWriteCount - writes
     if (wrote > 0) this.invariants.reportViolation(`${wrote} writes although nothing has changed`)
-    const reconciles = this.operator.reconciles - passes
+    const reconciles = this.operator.reconcileCount - passes
     if (reconciles > maxIdleReconciles(this.hasPerReplicaServices()))
       this.invariants.reportViolation(
         `${reconciles} reconciles in ${IDLE_PHASE_MS / 1000} seconds although nothing has changed`,
@@ -212,11 +223,11 @@ export class Simulation {
    * must bring back the same cluster.
    */
   private async deleteAndRecreate(): Promise<void> {
-    const { server, group } = this
+    const { server, raftGroup } = this
     const before = server.get('TrackerCluster', 'n', 't')!
     const { storage } = before.spec as TrackerClusterSpec
     const claims = server.list('PersistentVolumeClaim').length
-    this.invariants.twoOwners = true
+    this.invariants.wasClusterDeleted = true
     this.log(`DELETED, retention ${storage?.retention}`)
     server.delete('TrackerCluster', 'n', 't', {})
     const overlap = this.random.chance(0.5)
@@ -230,18 +241,18 @@ export class Simulation {
       return
     }
     if (left !== claims) return this.invariants.reportViolation(`${left} of ${claims} volumes are left`)
-    const { id, bootstraps } = { id: group.clusterID, bootstraps: group.bootstraps }
+    const { id, bootstraps } = { id: raftGroup.clusterID, bootstraps: raftGroup.bootstrapCount }
     server.create({ ...before, metadata: { name: 't', namespace: 'n', annotations: {} } })
     this.log('RECREATED')
-    if (!(await this.runUntil(() => this.operator.last !== null && this.hasConverged())))
+    if (!(await this.runUntil(() => this.operator.lastPlan !== null && this.hasConverged())))
       this.invariants.reportViolation(`not converged after recreation: ${this.describeDivergence()}`)
-    if (group.clusterID !== id || group.bootstraps !== bootstraps)
+    if (raftGroup.clusterID !== id || raftGroup.bootstrapCount !== bootstraps)
       this.invariants.reportViolation('recreation produced a different cluster')
   }
 
   private async runUntil(is: () => boolean): Promise<boolean> {
     const end = this.nowMs + CONVERGENCE_TIMEOUT_MS
-    while (this.nowMs < end && this.invariants.violation === null) {
+    while (this.nowMs < end && this.invariants.firstViolation === null) {
       await this.tick(0.1)
       if (is()) return true
     }
@@ -251,19 +262,19 @@ export class Simulation {
   private async tick(lag: number): Promise<void> {
     this.nowMs += TICK_MS
     this.kubernetes.tick(this.nowMs)
-    this.group.tick(this.nowMs)
+    this.raftGroup.tick(this.nowMs)
     this.invariants.tick()
     this.invariants.checkServiceTargets(
       this.kubernetes.pods(),
-      this.nowMs >= this.downUntilMs ? this.operator.last : null,
+      this.nowMs >= this.operatorDownUntilMs ? this.operator.lastPlan : null,
     )
     await this.tickStaleOperator()
-    if (this.nowMs < this.downUntilMs) return
+    if (this.nowMs < this.operatorDownUntilMs) return
     try {
       await this.operator.tick(lag)
     } catch (error) {
       if (!(error instanceof Crash)) throw error
-      this.crash(error.message)
+      this.crashOperator(error.message)
     }
   }
 
@@ -279,12 +290,12 @@ export class Simulation {
     if (this.nowMs >= this.staleOperator.untilMs) this.staleOperator = null
   }
 
-  private crash(where: string): void {
+  private crashOperator(where: string): void {
     this.log(`CRASH ${where}`)
-    this.crashes++
-    this.reconciles += this.operator.reconciles
-    this.downUntilMs = this.nowMs + this.random.between(0, 8000)
-    this.faults.crashAfter = this.nextCrash()
+    this.operatorCrashCount++
+    this.reconcileCount += this.operator.reconcileCount
+    this.operatorDownUntilMs = this.nowMs + this.random.between(0, 8000)
+    this.faults.crashPointsRemaining = this.chooseCrashPoint()
     if (this.options.noFaults !== true && this.random.chance(0.3))
       this.staleOperator = {
         operator: this.operator,
@@ -300,8 +311,8 @@ export class Simulation {
     for (const w of this.options.specChanges ?? [])
       if (w.at > seconds - TICK_MS / 1000 && w.at <= seconds)
         this.updateSpec(w.spec ?? {}, w.annotations ?? {})
-    for (const h of this.scheduledHeals.filter((x) => x.at <= this.nowMs)) h.heal()
-    this.scheduledHeals = this.scheduledHeals.filter((x) => x.at > this.nowMs)
+    for (const h of this.scheduledNodeRecoveries.filter((x) => x.at <= this.nowMs)) h.heal()
+    this.scheduledNodeRecoveries = this.scheduledNodeRecoveries.filter((x) => x.at > this.nowMs)
     if (this.options.noFaults === true) return
     if (this.options.specChanges === undefined && this.random.chance(TICK_MS / 20_000))
       this.randomSpecChange()
@@ -345,7 +356,7 @@ export class Simulation {
     if (pods.length === 0) return
     const pod = random.pick(pods)
     const faults: [string, () => void][] = [
-      ['process killed', () => kubernetes.kill(pod, 137)],
+      ['process killed', () => kubernetes.killProcess(pod, 137)],
       ['pod deleted', () => server.delete('Pod', 'n', pod.metadata.name, {})],
       ['node lost', () => this.loseNode(nodeOf(pod), random.between(3000, 120_000))],
       ['node lost', () => this.loseNode(nodeOf(pod), random.between(3000, 20_000))],
@@ -356,14 +367,14 @@ export class Simulation {
     const [what, inject] = random.pick(faults)
     this.log(`FAULT ${what}: ${pod.metadata.name}`)
     this.faultCounts.set(what, (this.faultCounts.get(what) ?? 0) + 1)
-    this.invariants.faultMs = this.nowMs
+    this.invariants.lastFaultAtMs = this.nowMs
     inject()
   }
 
   private loseNode(node: string, forMs: number): void {
-    if (node === '' || !this.kubernetes.nodes.get(node)!.up) return
+    if (node === '' || !this.kubernetes.nodes.get(node)!.isUp) return
     this.kubernetes.loseNode(node)
-    this.scheduledHeals.push({
+    this.scheduledNodeRecoveries.push({
       at: this.nowMs + forMs,
       heal: () => {
         this.log(`HEAL ${node}`)
@@ -378,15 +389,17 @@ export class Simulation {
    * that time could leave no data to recover from.
    */
   private isFullyReplicated(): boolean {
-    const { group, server } = this
-    const stays = (p: Process): boolean => {
+    const { raftGroup, server } = this
+    const stays = (p: ReplicaProcess): boolean => {
       const claim = server.get('PersistentVolumeClaim', 'n', `data-${p.pod}`)
       return claim?.metadata.uid === p.claimUid && claim.metadata.deletionTimestamp === undefined
     }
-    if (group.pending !== null || group.voters().length < 3) return false
-    return group.voters().every(({ id }) => {
-      const p = group.liveProcessOf(id, this.nowMs)
-      return p !== null && stays(p) && group.matchIndexOf(id, this.nowMs) >= group.acked
+    if (raftGroup.pendingMembershipChange !== null || raftGroup.voters().length < 3) return false
+    return raftGroup.voters().every(({ id }) => {
+      const p = raftGroup.liveProcessOf(id, this.nowMs)
+      return (
+        p !== null && stays(p) && raftGroup.matchIndexOf(id, this.nowMs) >= raftGroup.lastAcknowledgedIndex
+      )
     })
   }
 
@@ -404,14 +417,14 @@ export class Simulation {
    * can be chosen.
    */
   private loseMajority(): void {
-    const { group, server } = this
+    const { raftGroup, server } = this
     if (!this.isFullyReplicated()) return
-    const voters = group.voters()
+    const voters = raftGroup.voters()
     for (const { name } of voters.slice(0, Math.floor(voters.length / 2) + 1)) {
       server.delete('PersistentVolumeClaim', 'n', `data-${name}`, {})
       server.delete('Pod', 'n', name, { force: true })
-      const p = [...group.processes.values()].find((x) => x.pod === name)
-      if (p !== undefined) group.processes.delete(p.podUid)
+      const p = [...raftGroup.processesByPodUid.values()].find((x) => x.pod === name)
+      if (p !== undefined) raftGroup.processesByPodUid.delete(p.podUid)
     }
   }
 
@@ -424,17 +437,17 @@ export class Simulation {
 
   /** If a majority of volumes is lost, sets the recover annotation as a user would. */
   private requestRecovery(): void {
-    const { group, server } = this
-    if (group.clusterID === '' || !this.random.chance(TICK_MS / 5000)) return
-    const intact = group
+    const { raftGroup, server } = this
+    if (raftGroup.clusterID === '' || !this.random.chance(TICK_MS / 5000)) return
+    const intact = raftGroup
       .voters()
       .filter((m) =>
-        [...group.disks].some(
+        [...raftGroup.disksByClaimUid].some(
           ([uid, d]) =>
             d?.memberID === m.id && server.list('PersistentVolumeClaim').some((c) => c.metadata.uid === uid),
         ),
       ).length
-    if (intact * 2 > group.voters().length) return
+    if (intact * 2 > raftGroup.voters().length) return
     const recorded = (server.get('TrackerCluster', 'n', 't')?.status as { clusterID?: string } | undefined)
       ?.clusterID
     if (recorded !== undefined)
@@ -444,9 +457,12 @@ export class Simulation {
   private stopFaults(): void {
     this.log('PEACE')
     this.staleOperator = null
-    for (const h of this.scheduledHeals) h.heal()
-    this.scheduledHeals = []
-    Object.assign(this.faults, { failures: 0, crashAfter: Number.POSITIVE_INFINITY })
+    for (const h of this.scheduledNodeRecoveries) h.heal()
+    this.scheduledNodeRecoveries = []
+    Object.assign(this.faults, {
+      requestFailureProbability: 0,
+      crashPointsRemaining: Number.POSITIVE_INFINITY,
+    })
     if (this.options.specChanges === undefined) {
       const spec = this.server.get('TrackerCluster', 'n', 't')!.spec as { image: { tag: string } }
       const tag = spec.image.tag === 'bad' ? '1.2.1' : spec.image.tag
@@ -465,12 +481,12 @@ export class Simulation {
    * the spec.
    */
   private describeDivergence(): string {
-    const { server, group } = this
+    const { server, raftGroup } = this
     const resource = server.get('TrackerCluster', 'n', 't')
     if (resource === null) return ''
     const { replicas = 3, maxVoters = 5, hibernated } = resource.spec as TrackerClusterSpec
     const pods = this.kubernetes.pods()
-    const plan = this.operator.last
+    const plan = this.operator.lastPlan
     if (plan === null) return 'no reconcile yet'
     if (hibernated === true) return pods.length === 0 ? '' : 'a hibernated cluster still has pods'
     if (plan.reason !== 'Reconciled') return `${plan.reason}: ${plan.message}`
@@ -485,15 +501,15 @@ export class Simulation {
       return 'the StatefulSet controller has not observed the template'
     if (pods.some((p) => p.metadata.labels!['controller-revision-hash'] !== revision))
       return 'pods of an older template'
-    if (group.members.length !== replicas) return `${group.members.length} members`
+    if (raftGroup.members.length !== replicas) return `${raftGroup.members.length} members`
     const own = server.list('Service').filter((s) => s.metadata.labels?.[ORDINAL_LABEL] !== undefined)
     if (own.length !== (this.hasPerReplicaServices() ? 2 * replicas : 0))
       return `${own.length} per-replica Services`
     const away = own.find((s) => !s.metadata.name.endsWith(targetOf(s).replace(/^t/, '')))
     if (away !== undefined) return `${away.metadata.name} selects ${targetOf(away)}`
     const voters = largestOddAtMost(Math.min(replicas, maxVoters))
-    if (group.voters().length !== voters) return `${group.voters().length} voters`
-    if (group.members.some((m) => group.liveProcessOf(m.id, this.nowMs) === null))
+    if (raftGroup.voters().length !== voters) return `${raftGroup.voters().length} voters`
+    if (raftGroup.members.some((m) => raftGroup.liveProcessOf(m.id, this.nowMs) === null))
       return 'members that are not alive'
     const ready = (resource.status as { conditions: { type: string; status: string }[] }).conditions.find(
       (c) => c.type === 'Ready',
@@ -526,4 +542,4 @@ export const LIFECYCLE_SCRIPT: NonNullable<SimOptions['specChanges']> = [
 ]
 export const LIFECYCLE_SECONDS = 190
 
-export const simulate = (o: SimOptions): Promise<Outcome> => new Simulation(o).run()
+export const simulate = (o: SimOptions): Promise<SimulationOutcome> => new Simulation(o).run()

@@ -19,22 +19,22 @@ export type ClientSetup = {
   readonly address: string
   readonly port: number
   /** Directory for the client's configuration and state. */
-  readonly home: string
+  readonly stateDir: string
   /** Directory that holds or receives the content. */
-  readonly folder: string
-  readonly seeding: boolean
+  readonly contentDir: string
+  readonly isSeeder: boolean
   /** Paths of .torrent files. Skep's agent also accepts magnet links. */
-  readonly torrents: readonly string[]
+  readonly torrentSources: readonly string[]
 }
 
 export type BenchClient = {
   readonly name: string
   readonly environment?: NodeJS.ProcessEnv
-  command(setup: ClientSetup): readonly string[]
+  buildCommandLine(setup: ClientSetup): readonly string[]
   /** Log text that signals completion, for clients that do not announce it to the tracker. */
-  readonly completionLog?: string
+  readonly completionLogText?: string
   /** Finishes the setup that the command line cannot express. Called after the process has started. */
-  begin?(setup: ClientSetup): Promise<void>
+  finishSetup?(setup: ClientSetup): Promise<void>
 }
 
 const siblingPath = (name: string): string => join(import.meta.dirname, name)
@@ -47,15 +47,15 @@ export const CONTROL_PORT_OFFSET = 10_000
  */
 const skepClientAt = (name: string, root: string): BenchClient => ({
   name,
-  command: ({ address, port, home, folder }) => [
+  buildCommandLine: ({ address, port, stateDir, contentDir }) => [
     ...[join(root, 'node_modules/.bin/node'), join(root, 'skep.ts'), 'agent', '--name', `bench-${port}`],
-    ...['--data-dir', join(home, 'data'), '--download-dir', folder, '--listen-port', String(port)],
+    ...['--data-dir', join(stateDir, 'data'), '--download-dir', contentDir, '--listen-port', String(port)],
     ...['--control-host', address, '--control-port', String(port + CONTROL_PORT_OFFSET)],
     ...['--dht', 'off', '--lsd', 'off'],
   ],
-  async begin({ address, port, home, torrents }) {
-    const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(home, 'data'))
-    for (const torrent of torrents) await remote.addSource(torrent)
+  async finishSetup({ address, port, stateDir, torrentSources }) {
+    const remote = await AgentClient.open(address, port + CONTROL_PORT_OFFSET, join(stateDir, 'data'))
+    for (const torrent of torrentSources) await remote.addSource(torrent)
     remote.close()
   },
 })
@@ -71,15 +71,15 @@ async function findLibtorrent(): Promise<BenchClient> {
   return {
     name: LIBTORRENT,
     environment: { ...process.env, PYTHONPATH: packages },
-    command: ({ folder, address, port, seeding, torrents }) => [
+    buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources }) => [
       ...[
         'python3',
         siblingPath('libtorrent-peer.py'),
-        folder,
+        contentDir,
         `${address}:${port}`,
-        seeding ? 'seed' : 'leech',
+        isSeeder ? 'seed' : 'leech',
       ],
-      ...torrents,
+      ...torrentSources,
     ],
   }
 }
@@ -89,15 +89,15 @@ async function findWebTorrent(): Promise<BenchClient> {
   return {
     name: 'webtorrent',
     environment: { ...process.env, WEBTORRENT: packages },
-    command: ({ folder, port, seeding, torrents }) => [
+    buildCommandLine: ({ contentDir, port, isSeeder, torrentSources }) => [
       ...[
         process.execPath,
         siblingPath('webtorrent-peer.ts'),
-        folder,
+        contentDir,
         String(port),
-        seeding ? 'seed' : 'leech',
+        isSeeder ? 'seed' : 'leech',
       ],
-      ...torrents,
+      ...torrentSources,
     ],
   }
 }
@@ -106,14 +106,14 @@ async function findAria2(): Promise<BenchClient> {
   if (!hasProgram('aria2c')) throw new Error('aria2c is not installed (Debian: apt-get install aria2)')
   return {
     name: 'aria2',
-    command: ({ folder, address, port, seeding, torrents }) => [
+    buildCommandLine: ({ contentDir, address, port, isSeeder, torrentSources }) => [
       ...['aria2c', '--no-conf', '--enable-dht=false', '--enable-dht6=false', '--bt-enable-lpd=false'],
       ...['--enable-peer-exchange=false', '--disable-ipv6', '--file-allocation=none', '--seed-ratio=0.0'],
       ...['--show-console-readout=false', '--summary-interval=0', '--console-log-level=warn'],
-      ...[`--listen-port=${port}`, `--interface=${address}`, `--dir=${folder}`],
+      ...[`--listen-port=${port}`, `--interface=${address}`, `--dir=${contentDir}`],
       ...['--max-concurrent-downloads=2000', '--max-overall-upload-limit=0'],
-      ...(seeding ? ['--bt-seed-unverified=true', '--check-integrity=false'] : []),
-      ...torrents,
+      ...(isSeeder ? ['--bt-seed-unverified=true', '--check-integrity=false'] : []),
+      ...torrentSources,
     ],
   }
 }
@@ -123,14 +123,14 @@ async function findAnacrolix(): Promise<BenchClient> {
   const program = await buildAnacrolix()
   return {
     name: 'anacrolix',
-    completionLog: 'downloaded ALL the torrents',
+    completionLogText: 'downloaded ALL the torrents',
     // This client stores files in its working directory.
-    command: ({ folder, address, port, torrents }) => [
-      ...['env', `--chdir=${folder}`, program, 'download', `--addr=${address}:${port}`, '--seed'],
+    buildCommandLine: ({ contentDir, address, port, torrentSources }) => [
+      ...['env', `--chdir=${contentDir}`, program, 'download', `--addr=${address}:${port}`, '--seed'],
       ...['--no-dht', '--no-pex', '--no-utp-peers', '--no-ipv6', '--no-webtorrent', '--no-port-forward'],
       // With the default limit, an anacrolix seeder rejects most requests from anacrolix leechers, and the
       // rate drops to about 0.2 MB/s.
-      ...['--no-progress', '--max-alloc-peer-request-data-per-conn=64MB', ...torrents],
+      ...['--no-progress', '--max-alloc-peer-request-data-per-conn=64MB', ...torrentSources],
     ],
   }
 }
@@ -140,11 +140,11 @@ async function findRqbit(): Promise<BenchClient> {
   const program = await buildRqbit()
   return {
     name: 'rqbit',
-    completionLog: 'torrent finished downloading',
-    command: ({ folder, address, port, torrents }) => [
+    completionLogText: 'torrent finished downloading',
+    buildCommandLine: ({ contentDir, address, port, torrentSources }) => [
       ...[program, '--disable-dht', '--disable-lsd', '--disable-upnp-port-forward', '--ipv4-only'],
       ...['--listen-ip', address, '--listen-port', String(port), '--peer-limit', '500'],
-      ...['download', '--disable-http-api', '--overwrite', '--output-folder', folder, ...torrents],
+      ...['download', '--disable-http-api', '--overwrite', '--output-folder', contentDir, ...torrentSources],
     ],
   }
 }
@@ -167,16 +167,16 @@ export const CLIENT_NAMES = CLIENT_FINDERS.map(([name]) => name)
 export async function findClients(
   only?: readonly string[],
   beside?: string,
-): Promise<{ clients: BenchClient[]; missing: string[] }> {
+): Promise<{ clients: BenchClient[]; skipReasons: string[] }> {
   const clients: BenchClient[] = []
-  const missing: string[] = []
+  const skipReasons: string[] = []
   const finders: typeof CLIENT_FINDERS =
     beside === undefined ? CLIENT_FINDERS : [...CLIENT_FINDERS, [SKEP, () => findOtherCheckout(beside)]]
   for (const [name, find] of finders)
     if (only?.includes(name) ?? true)
       await find().then(
         (client) => void clients.push(client),
-        (error: Error) => void missing.push(`${name}: ${error.message}`),
+        (error: Error) => void skipReasons.push(`${name}: ${error.message}`),
       )
-  return { clients, missing }
+  return { clients, skipReasons }
 }

@@ -6,44 +6,44 @@ import { join } from 'node:path'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 
 export type Content = {
-  readonly name: string
-  readonly bytes: number
+  readonly fileName: string
+  readonly fileBytes: number
   readonly pieceBytes: number
   readonly pieceHashes: Uint8Array
   /** 20 bytes. */
   readonly infoHash: Uint8Array
-  readonly torrent: string
+  readonly torrentFilePath: string
   /** If set, leechers get this magnet link instead of the .torrent file. */
-  readonly magnet?: string
+  readonly magnetLink?: string
   /** Directory that holds the complete file. */
-  readonly folder: string
+  readonly contentDir: string
 }
 
 /** Writes the file `folder/name` and the torrent `folder-name.torrent`. */
 export function makeContent(
-  folder: string,
-  name: string,
-  bytes: number,
+  contentDir: string,
+  fileName: string,
+  fileBytes: number,
   pieceBytes: number,
   announce: string,
 ): Content {
-  const file = openSync(join(folder, name), 'w')
+  const file = openSync(join(contentDir, fileName), 'w')
   const piece = new Uint8Array(pieceBytes)
-  const hashes = new Uint8Array(20 * Math.ceil(bytes / pieceBytes))
+  const hashes = new Uint8Array(20 * Math.ceil(fileBytes / pieceBytes))
   randomFillSync(piece)
-  for (let at = 0, number = 0; at < bytes; at += pieceBytes, number++) {
+  for (let at = 0, number = 0; at < fileBytes; at += pieceBytes, number++) {
     // Randomizing part of each piece makes all pieces distinct, and is ten times faster.
     randomFillSync(piece, 0, Math.min(4096, pieceBytes))
-    const part = piece.subarray(0, Math.min(pieceBytes, bytes - at))
+    const part = piece.subarray(0, Math.min(pieceBytes, fileBytes - at))
     writeSync(file, part)
     hashes.set(hashOnce('sha1', part, 'buffer'), 20 * number)
   }
   closeSync(file)
-  const info = { length: bytes, name, 'piece length': pieceBytes, pieces: hashes }
-  const torrent = `${folder}-${name}.torrent`
-  writeFileSync(torrent, encode({ announce, 'creation date': 1, info }))
+  const info = { length: fileBytes, fileName, 'piece length': pieceBytes, pieces: hashes }
+  const torrentFilePath = `${contentDir}-${fileName}.torrent`
+  writeFileSync(torrentFilePath, encode({ announce, 'creation date': 1, info }))
   const infoHash = new Uint8Array(createHash('sha1').update(encode(info)).digest())
-  return { name, bytes, pieceBytes, pieceHashes: hashes, infoHash, torrent, folder }
+  return { fileName, fileBytes, pieceBytes, pieceHashes: hashes, infoHash, torrentFilePath, contentDir }
 }
 
 /**

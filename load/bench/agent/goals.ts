@@ -5,19 +5,22 @@ import { median } from '../../stats/statistics.ts'
 import { type Goal, goalAtLeast, goalAtMost } from '../rivals/goals.ts'
 import { LIBTORRENT, SKEP } from './clients.ts'
 import type { ThroughputLimit } from './limits.ts'
-import type { ClientResult, IdleRow, ShapeRow } from './measurements.ts'
+import type { ClientResult, IdleTorrentCost, TransferScenarioResult } from './measurements.ts'
 import type { TransferResult } from './transfer.ts'
 
 export type Results = {
-  pair?: ShapeRow
-  two?: ShapeRow
-  three?: ShapeRow
-  memory?: ShapeRow
-  crowd?: { one: ShapeRow; crowd: ShapeRow }
-  idle?: IdleRow[]
+  /** Transfer from one seeder to one leecher. */
+  pair?: TransferScenarioResult
+  /** Transfer from two seeders to one leecher. */
+  two?: TransferScenarioResult
+  /** Transfer from one seeder to three leechers. */
+  three?: TransferScenarioResult
+  largeDownloadMemory?: TransferScenarioResult
+  slowPeerComparison?: { fromOneFastPeer: TransferScenarioResult; fromManySlowPeers: TransferScenarioResult }
+  idleTorrentCosts?: IdleTorrentCost[]
   /** The first row is the baseline without hostile peers. */
-  hostile?: ShapeRow[]
-  limits?: ThroughputLimit[]
+  hostilePeerDownloads?: TransferScenarioResult[]
+  machineLimits?: ThroughputLimit[]
 }
 
 const MAX_LEECHER_CPU_RATIO = 0.7
@@ -30,15 +33,15 @@ const MAX_IDLE_CPU_PERCENT = 0.5
 const MAX_CROWD_CPU_RATIO = 1.3
 const MIN_HOSTILE_SPEED_RATIO = 0.9
 
-const findClientResult = (row: ShapeRow | undefined, name: string): ClientResult | undefined =>
-  row?.results.find((result) => result.name === name && result.failed === undefined)
+const findClientResult = (row: TransferScenarioResult | undefined, name: string): ClientResult | undefined =>
+  row?.clientResults.find((result) => result.name === name && result.failureReason === undefined)
 
 /**
  * Returns the median of the per-round ratios ours / theirs. Background load affects both runs of a round
  * about equally.
  */
 export function medianRoundRatio(
-  row: ShapeRow | undefined,
+  row: TransferScenarioResult | undefined,
   ours: string,
   theirs: string,
   pick: (one: TransferResult) => number,
@@ -53,49 +56,65 @@ export function medianRoundRatio(
 
 export function agentGoals(results: Results): Goal[] {
   const list: Goal[] = []
-  const vsLibtorrent = (row: ShapeRow | undefined, pick: (one: TransferResult) => number): number =>
-    medianRoundRatio(row, SKEP, LIBTORRENT, pick)
+  const vsLibtorrent = (
+    row: TransferScenarioResult | undefined,
+    pick: (one: TransferResult) => number,
+  ): number => medianRoundRatio(row, SKEP, LIBTORRENT, pick)
   if (results.pair !== undefined)
     list.push(
       goalAtMost(
-        '1 to 1: CPU of the leecher',
-        vsLibtorrent(results.pair, (one) => one.leecherCpu),
+        '1 seeder to 1 leecher: CPU of the leecher',
+        vsLibtorrent(results.pair, (one) => one.leecherCpuSecondsPerGb),
         MAX_LEECHER_CPU_RATIO,
         LIBTORRENT_RATIO_UNIT,
       ),
       goalAtMost(
-        '1 to 1: CPU of the seeder',
-        vsLibtorrent(results.pair, (one) => one.seederCpu),
+        '1 seeder to 1 leecher: CPU of the seeder',
+        vsLibtorrent(results.pair, (one) => one.seederCpuSecondsPerGb),
         MAX_SEEDER_CPU_RATIO,
         LIBTORRENT_RATIO_UNIT,
       ),
     )
   for (const [key, name] of [
-    ['pair', '1 to 1'],
-    ['two', '2 to 1'],
-    ['three', '1 to 3'],
+    ['pair', '1 seeder to 1 leecher'],
+    ['two', '2 seeders to 1 leecher'],
+    ['three', '1 seeder to 3 leechers'],
   ] as const)
     if (results[key] !== undefined) {
       const speed = vsLibtorrent(results[key], (one) => one.megabytesPerSecond)
       list.push(goalAtLeast(`${name}: speed`, speed, MIN_SPEED_RATIO[key], LIBTORRENT_RATIO_UNIT))
     }
-  if (results.memory !== undefined) {
-    const bytes = findClientResult(results.memory, SKEP)?.medians.anonymousBytes ?? Number.NaN
-    list.push(goalAtMost('memory leeching 4 GiB', bytes / 1e6, MAX_MEMORY_MB, 'MB'))
+  if (results.largeDownloadMemory !== undefined) {
+    const bytes =
+      findClientResult(results.largeDownloadMemory, SKEP)?.medians.peakAnonymousMemoryBytes ?? Number.NaN
+    list.push(goalAtMost('memory while downloading 4 GiB', bytes / 1e6, MAX_MEMORY_MB, 'MB'))
   }
-  const idle = results.idle?.find(({ name }) => name === SKEP)
+  const idle = results.idleTorrentCosts?.find(({ name }) => name === SKEP)
   if (idle !== undefined)
     list.push(
-      goalAtMost('1,000 idle torrents: memory', idle.extraBytes / 1e6, MAX_IDLE_TORRENTS_EXTRA_MB, 'MB more'),
-      goalAtMost('1,000 idle torrents: CPU', idle.cores * 100, MAX_IDLE_CPU_PERCENT, '% of a core'),
+      goalAtMost(
+        '1,000 idle torrents: memory',
+        idle.extraMemoryBytes / 1e6,
+        MAX_IDLE_TORRENTS_EXTRA_MB,
+        'MB more',
+      ),
+      goalAtMost('1,000 idle torrents: CPU', idle.cpuCoresUsed * 100, MAX_IDLE_CPU_PERCENT, '% of a core'),
     )
-  if (results.crowd !== undefined) {
-    const cpu = (row: ShapeRow): number => findClientResult(row, SKEP)?.medians.leecherCpu ?? Number.NaN
-    const { crowd, one } = results.crowd
-    list.push(goalAtMost('200 slow peers: CPU', cpu(crowd) / cpu(one), MAX_CROWD_CPU_RATIO, 'x one peer'))
+  if (results.slowPeerComparison !== undefined) {
+    const cpu = (row: TransferScenarioResult): number =>
+      findClientResult(row, SKEP)?.medians.leecherCpuSecondsPerGb ?? Number.NaN
+    const { fromManySlowPeers, fromOneFastPeer } = results.slowPeerComparison
+    list.push(
+      goalAtMost(
+        '200 slow peers: CPU',
+        cpu(fromManySlowPeers) / cpu(fromOneFastPeer),
+        MAX_CROWD_CPU_RATIO,
+        'x the CPU with one fast peer',
+      ),
+    )
   }
-  const [baseline, ...disturbed] = results.hostile ?? []
-  const speed = (row: ShapeRow | undefined): number =>
+  const [baseline, ...disturbed] = results.hostilePeerDownloads ?? []
+  const speed = (row: TransferScenarioResult | undefined): number =>
     findClientResult(row, SKEP)?.medians.megabytesPerSecond ?? Number.NaN
   for (const row of disturbed)
     list.push(
@@ -103,7 +122,7 @@ export function agentGoals(results: Results): Goal[] {
         `${row.name}: speed`,
         speed(row) / speed(baseline),
         MIN_HOSTILE_SPEED_RATIO,
-        'x undisturbed',
+        'x the speed without hostile peers',
       ),
     )
   return list

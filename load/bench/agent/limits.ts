@@ -25,10 +25,10 @@ const server = require('node:net').createServer((socket) => {
 server.listen(0, '127.0.0.1', () => console.log(server.address().port))`
 
 export type ThroughputLimit = {
-  readonly name: string
+  readonly operationName: string
   readonly megabytesPerSecond: number
   /** CPU seconds per 10^9 bytes. */
-  readonly cpu: number
+  readonly cpuSecondsPerGigabyte: number
 }
 
 /** Runs the measurements. `folder` is the download folder. */
@@ -54,9 +54,17 @@ function measureThroughput(name: string, work: () => void): ThroughputLimit {
   return toThroughputLimit(name, performance.now() - from, (user + system) / 1e6)
 }
 
-const toThroughputLimit = (name: string, milliseconds: number, cpuSeconds: number): ThroughputLimit => {
+const toThroughputLimit = (
+  operationName: string,
+  milliseconds: number,
+  cpuSeconds: number,
+): ThroughputLimit => {
   const bytes = BUFFER_BYTES * BUFFER_COUNT
-  return { name, megabytesPerSecond: bytes / 1e3 / milliseconds, cpu: (cpuSeconds * 1e9) / bytes }
+  return {
+    operationName,
+    megabytesPerSecond: bytes / 1e3 / milliseconds,
+    cpuSecondsPerGigabyte: (cpuSeconds * 1e9) / bytes,
+  }
 }
 
 async function measureTcpThroughput(): Promise<ThroughputLimit[]> {

@@ -95,25 +95,30 @@ async function runMeasurements(
   const bytes = options.size * 2 ** 20
   touchMemory(folder, rows.has('memory') ? PREFAULT_LARGE_BYTES : PREFAULT_FACTOR * bytes)
   const content = makeContent(join(folder, 'content'), 'file.bin', bytes, PIECE_BYTES, tracker.url)
-  const shapes = { pair: ['1 to 1', 1, 1], two: ['2 to 1', 2, 1], three: ['1 to 3', 1, 3] } as const
+  const shapes = {
+    pair: ['1 seeder to 1 leecher', 1, 1],
+    two: ['2 seeders to 1 leecher', 2, 1],
+    three: ['1 seeder to 3 leechers', 1, 3],
+  } as const
   for (const key of ['pair', 'two', 'three'] as const) {
     const [name, seeders, leechers] = shapes[key]
     if (rows.has(key))
       results[key] = await measureSwarmShape(name, clients, content, { seeders, leechers }, settings)
   }
-  if (rows.has('hostile')) results.hostile = await measureWithHostilePeers(main, content, settings)
-  if (rows.has('crowd')) results.crowd = await measureWithSlowPeers(main, content, settings)
+  if (rows.has('hostile'))
+    results.hostilePeerDownloads = await measureWithHostilePeers(main, content, settings)
+  if (rows.has('crowd')) results.slowPeerComparison = await measureWithSlowPeers(main, content, settings)
   rmSync(join(folder, 'content'), { recursive: true })
-  if (rows.has('memory')) results.memory = await measureMemory(main, tracker.url, settings)
-  if (rows.has('idle')) results.idle = await measureIdleCost(main, tracker.url, settings)
-  if (rows.has('limits')) results.limits = await measureMachineLimits(folder)
+  if (rows.has('memory')) results.largeDownloadMemory = await measureMemory(main, tracker.url, settings)
+  if (rows.has('idle')) results.idleTorrentCosts = await measureIdleCost(main, tracker.url, settings)
+  if (rows.has('limits')) results.machineLimits = await measureMachineLimits(folder)
   tracker.close()
   return results
 }
 
 async function run(options: Options): Promise<number> {
   makeNetwork()
-  const { clients, missing } = await findClients(options.only, options.beside)
+  const { clients, skipReasons } = await findClients(options.only, options.beside)
   const folder = mkdtempSync(join(options.folder, 'skep-agent-'))
   let results: Results
   try {
@@ -122,27 +127,27 @@ async function run(options: Options): Promise<number> {
     rmSync(folder, { recursive: true, force: true })
   }
   const goals = agentGoals(results)
-  const text = [
+  const reportText = [
     formatAgentResults(results),
     formatGoals(goals),
-    ...missing.map((reason) => `skipped: ${reason}\n`),
+    ...skipReasons.map((reason) => `skipped: ${reason}\n`),
   ].join('')
-  process.stdout.write(`\n${describeMachine()}\n${text}`)
+  process.stdout.write(`\n${describeMachine()}\n${reportText}`)
   const result = {
     title: 'The agent compared with other clients',
-    command: formatCommandLine('agent'),
-    text,
-    raw: results,
+    commandLine: formatCommandLine('agent'),
+    reportText,
+    rawData: results,
   }
   if (options.save === true) print(`saved in ${saveResult('agent', result)}`)
   if (options.json !== undefined)
     writeFileSync(
       options.json,
-      `${JSON.stringify({ machine: describeMachine(), results, goals, missing }, null, 2)}\n`,
+      `${JSON.stringify({ machine: describeMachine(), results, goals, missing: skipReasons }, null, 2)}\n`,
     )
   const { pair, two, three } = results
   const failed = [pair, two, three].flatMap(
-    (row) => row?.results.filter((one) => one.name === SKEP && one.failed !== undefined) ?? [],
+    (row) => row?.clientResults.filter((one) => one.name === SKEP && one.failureReason !== undefined) ?? [],
   )
   return failed.length === 0 ? 0 : 1
 }

@@ -11,7 +11,7 @@ import type { BenchClient } from './clients.ts'
 import { type Content, makeContent } from './content.ts'
 import {
   measureTransfer,
-  type SwarmShape,
+  type SwarmComposition,
   startClient,
   type TransferContext,
   type TransferResult,
@@ -27,13 +27,16 @@ export type Settings = {
 
 export type ClientResult = {
   readonly name: string
-  readonly failed: string | undefined
+  readonly failureReason: string | undefined
   /** One result per round, or undefined for a round that failed. */
   readonly rounds: readonly (TransferResult | undefined)[]
   readonly medians: TransferResult
 }
 
-export type ShapeRow = { readonly name: string; readonly results: readonly ClientResult[] }
+export type TransferScenarioResult = {
+  readonly name: string
+  readonly clientResults: readonly ClientResult[]
+}
 
 /** File size for the memory measurement. The piece size is what clients typically choose for it. */
 const LARGE_TORRENT_BYTES = 4 * 2 ** 30
@@ -51,10 +54,10 @@ const medianTransferResult = (rounds: readonly TransferResult[]): TransferResult
   const of = (pick: (one: TransferResult) => number): number => median(rounds.map(pick))
   return {
     megabytesPerSecond: of((one) => one.megabytesPerSecond),
-    leecherCpu: of((one) => one.leecherCpu),
-    seederCpu: of((one) => one.seederCpu),
-    anonymousBytes: of((one) => one.anonymousBytes),
-    wireBytesPerByte: of((one) => one.wireBytesPerByte),
+    leecherCpuSecondsPerGb: of((one) => one.leecherCpuSecondsPerGb),
+    seederCpuSecondsPerGb: of((one) => one.seederCpuSecondsPerGb),
+    peakAnonymousMemoryBytes: of((one) => one.peakAnonymousMemoryBytes),
+    wireBytesPerContentByte: of((one) => one.wireBytesPerContentByte),
   }
 }
 
@@ -63,9 +66,9 @@ export async function measureSwarmShape(
   name: string,
   clients: readonly BenchClient[],
   content: Content,
-  shape: SwarmShape,
+  shape: SwarmComposition,
   { transferContext, rounds, seed, print }: Settings,
-): Promise<ShapeRow> {
+): Promise<TransferScenarioResult> {
   const random = seededRandom(seed)
   const results = new Map<BenchClient, (TransferResult | undefined)[]>(clients.map((one) => [one, []]))
   const failures = new Map<BenchClient, string>()
@@ -83,18 +86,18 @@ export async function measureSwarmShape(
       })
       results.get(client)!.push(done)
       if (done === undefined) continue
-      const { megabytesPerSecond: speed, leecherCpu, seederCpu } = done
-      const cost = `${leecherCpu.toFixed(2)} and ${seederCpu.toFixed(2)} CPU-s/GB`
+      const { megabytesPerSecond: speed, leecherCpuSecondsPerGb, seederCpuSecondsPerGb } = done
+      const cost = `${leecherCpuSecondsPerGb.toFixed(2)} and ${seederCpuSecondsPerGb.toFixed(2)} CPU-s/GB`
       print(`${name}, round ${round + 1} of ${rounds}: ${client.name} ${speed.toFixed(0)} MB/s, ${cost}`)
     }
   }
   const standings = clients.map((client) => {
     const all = results.get(client)!
     const succeeded = all.filter((one) => one !== undefined)
-    const failed = succeeded.length > rounds / 2 ? undefined : failures.get(client)
-    return { name: client.name, failed, rounds: all, medians: medianTransferResult(succeeded) }
+    const failureReason = succeeded.length > rounds / 2 ? undefined : failures.get(client)
+    return { name: client.name, failureReason, rounds: all, medians: medianTransferResult(succeeded) }
   })
-  return { name, results: standings }
+  return { name, clientResults: standings }
 }
 
 /** Measures memory use while downloading 4 GiB, for up to three rounds. */
@@ -102,7 +105,7 @@ export async function measureMemory(
   clients: readonly BenchClient[],
   announce: string,
   settings: Settings,
-): Promise<ShapeRow> {
+): Promise<TransferScenarioResult> {
   const folder = join(settings.transferContext.folder, 'large')
   mkdirSync(folder)
   try {
@@ -114,13 +117,13 @@ export async function measureMemory(
   }
 }
 
-export type IdleRow = {
+export type IdleTorrentCost = {
   readonly name: string
-  readonly failed?: string
+  readonly failureReason?: string
   /** Anonymous memory in addition to that of the same client with no torrents. */
-  readonly extraBytes: number
+  readonly extraMemoryBytes: number
   /** CPU use while idle, as a fraction of one core. */
-  readonly cores: number
+  readonly cpuCoresUsed: number
 }
 
 /** Measures the cost of seeding 1,000 small idle torrents. */
@@ -128,50 +131,58 @@ export async function measureIdleCost(
   clients: readonly BenchClient[],
   announce: string,
   { transferContext, print }: Settings,
-): Promise<IdleRow[]> {
+): Promise<IdleTorrentCost[]> {
   const folder = join(transferContext.folder, 'idle')
   mkdirSync(folder)
   const contents = Array.from({ length: IDLE_TORRENTS }, (_, i) =>
     makeContent(folder, `idle-${i}.bin`, IDLE_TORRENT_BYTES, IDLE_TORRENT_BYTES, announce),
   )
-  const rows: IdleRow[] = []
+  const rows: IdleTorrentCost[] = []
   const watch = async (client: BenchClient, some: readonly Content[]): Promise<[number, number]> => {
-    transferContext.tracker.forget()
-    const { server, setup } = await startClient(transferContext, client, some, {
-      number: 2,
+    transferContext.tracker.clearSwarms()
+    const { clientProcess, setup } = await startClient(transferContext, client, some, {
+      addressOctet: 2,
       port: transferContext.nextPort(),
       folder,
     })
     try {
       const end = performance.now() + SEEDING_TIMEOUT_MS
-      while (transferContext.tracker.seeded(setup.port) < some.length) {
-        if (!server.alive()) throw new Error(await server.exited)
+      while (transferContext.tracker.countSeededTorrents(setup.port) < some.length) {
+        if (!clientProcess.alive()) throw new Error(await clientProcess.exited)
         if (performance.now() > end)
           throw new Error(
-            `the client seeds only ${transferContext.tracker.seeded(setup.port)} of the torrents`,
+            `the client seeds only ${transferContext.tracker.countSeededTorrents(setup.port)} of the torrents`,
           )
         await sleep(100)
       }
       await sleep(IDLE_SETTLE_MS)
-      const before = processCpuSeconds(server.pid)
+      const before = processCpuSeconds(clientProcess.pid)
       await sleep(IDLE_MEASURE_MS)
-      return [anonymousBytes(server.pid), (processCpuSeconds(server.pid) - before) / (IDLE_MEASURE_MS / 1000)]
+      return [
+        anonymousBytes(clientProcess.pid),
+        (processCpuSeconds(clientProcess.pid) - before) / (IDLE_MEASURE_MS / 1000),
+      ]
     } finally {
-      await server.stop()
-      rmSync(setup.home, { recursive: true, force: true })
+      await clientProcess.stop()
+      rmSync(setup.stateDir, { recursive: true, force: true })
     }
   }
   for (const client of clients) {
     const { name } = client
     try {
       const [none] = await watch(client, [])
-      const [many, cores] = await watch(client, contents)
-      rows.push({ name, extraBytes: many - none, cores })
+      const [many, cpuCoresUsed] = await watch(client, contents)
+      rows.push({ name, extraMemoryBytes: many - none, cpuCoresUsed })
       print(
-        `idle: ${name} ${((many - none) / 1e6).toFixed(0)} MB more, ${(cores * 100).toFixed(2)} % of a core`,
+        `idle: ${name} ${((many - none) / 1e6).toFixed(0)} MB more, ${(cpuCoresUsed * 100).toFixed(2)} % of a core`,
       )
     } catch (error) {
-      rows.push({ name, failed: (error as Error).message, extraBytes: Number.NaN, cores: Number.NaN })
+      rows.push({
+        name,
+        failureReason: (error as Error).message,
+        extraMemoryBytes: Number.NaN,
+        cpuCoresUsed: Number.NaN,
+      })
       print(`idle: ${name} failed: ${(error as Error).message}`)
     }
   }
@@ -184,15 +195,15 @@ export async function measureWithSlowPeers(
   clients: readonly BenchClient[],
   content: Content,
   settings: Settings,
-): Promise<{ one: ShapeRow; crowd: ShapeRow }> {
-  const from = (count: number, rate?: number): SwarmShape => ({
+): Promise<{ fromOneFastPeer: TransferScenarioResult; fromManySlowPeers: TransferScenarioResult }> {
+  const from = (count: number, rate?: number): SwarmComposition => ({
     seeders: 0,
     leechers: 1,
     simulatedPeers: [{ behavior: 'honest', count, ...(rate === undefined ? {} : { rate }) }],
   })
   return {
-    one: await measureSwarmShape('from one peer', clients, content, from(1), settings),
-    crowd: await measureSwarmShape(
+    fromOneFastPeer: await measureSwarmShape('from one peer', clients, content, from(1), settings),
+    fromManySlowPeers: await measureSwarmShape(
       `from ${SLOW_PEERS} slow peers`,
       clients,
       content,
@@ -222,9 +233,9 @@ export async function measureWithHostilePeers(
   clients: readonly BenchClient[],
   content: Content,
   settings: Settings,
-): Promise<ShapeRow[]> {
+): Promise<TransferScenarioResult[]> {
   const honest = { behavior: 'honest', count: 1 }
-  const rows: ShapeRow[] = []
+  const rows: TransferScenarioResult[] = []
   for (const behavior of [undefined, ...HOSTILE_BEHAVIORS]) {
     const simulatedPeers =
       behavior === undefined ? [honest] : [honest, { behavior, count: PEERS_PER_HOSTILE_BEHAVIOR }]

@@ -3,28 +3,28 @@
 import { formatFixed, formatTable } from '../../stats/table.ts'
 import { LIBTORRENT } from './clients.ts'
 import { medianRoundRatio, type Results } from './goals.ts'
-import type { ShapeRow } from './measurements.ts'
+import type { TransferScenarioResult } from './measurements.ts'
 
 const TABLE_HEADER = [
-  ...['', 'MB/s', 'leecher CPU-s/GB', 'seeder CPU-s/GB', 'leecher MB', 'carried'],
-  ...['speed/lt', 'leecher/lt', 'seeder/lt'],
+  ...['', 'MB/s', 'leecher CPU-s/GB', 'seeder CPU-s/GB', 'leecher memory MB', 'wire/content bytes'],
+  ...['speed vs libtorrent', 'leecher CPU vs libtorrent', 'seeder CPU vs libtorrent'],
 ]
 
-function shapeTable(row: ShapeRow): string {
-  const cells = row.results.map(({ name, failed, medians }) => {
-    if (failed !== undefined) return [name, 'none:', failed]
+function shapeTable(row: TransferScenarioResult): string {
+  const cells = row.clientResults.map(({ name, failureReason, medians }) => {
+    if (failureReason !== undefined) return [name, 'failed:', failureReason]
     const vsLibtorrent = (pick: Parameters<typeof medianRoundRatio>[3]): string =>
       name === LIBTORRENT ? '-' : formatFixed(medianRoundRatio(row, name, LIBTORRENT, pick))
     return [
       name,
       formatFixed(medians.megabytesPerSecond, 0),
-      formatFixed(medians.leecherCpu),
-      formatFixed(medians.seederCpu),
-      formatFixed(medians.anonymousBytes / 1e6, 0),
-      formatFixed(medians.wireBytesPerByte, 3),
+      formatFixed(medians.leecherCpuSecondsPerGb),
+      formatFixed(medians.seederCpuSecondsPerGb),
+      formatFixed(medians.peakAnonymousMemoryBytes / 1e6, 0),
+      formatFixed(medians.wireBytesPerContentByte, 3),
       vsLibtorrent((one) => one.megabytesPerSecond),
-      vsLibtorrent((one) => one.leecherCpu),
-      vsLibtorrent((one) => one.seederCpu),
+      vsLibtorrent((one) => one.leecherCpuSecondsPerGb),
+      vsLibtorrent((one) => one.seederCpuSecondsPerGb),
     ]
   })
   return `\n${row.name}\n${formatTable(TABLE_HEADER, cells)}\n`
@@ -32,25 +32,33 @@ function shapeTable(row: ShapeRow): string {
 
 export function formatAgentResults(results: Results): string {
   let text = ''
-  const { pair, two, three, memory, crowd, hostile = [] } = results
-  for (const row of [pair, two, three, memory, crowd?.one, crowd?.crowd, ...hostile])
+  const { pair, two, three, largeDownloadMemory, slowPeerComparison, hostilePeerDownloads = [] } = results
+  for (const row of [
+    pair,
+    two,
+    three,
+    largeDownloadMemory,
+    slowPeerComparison?.fromOneFastPeer,
+    slowPeerComparison?.fromManySlowPeers,
+    ...hostilePeerDownloads,
+  ])
     if (row !== undefined) text += shapeTable(row)
-  if (results.idle !== undefined)
+  if (results.idleTorrentCosts !== undefined)
     text += `\n1,000 idle seeding torrents\n${formatTable(
-      ['', 'MB more', '% of a core'],
-      results.idle.map(({ name, failed, extraBytes, cores }) =>
-        failed === undefined
-          ? [name, formatFixed(extraBytes / 1e6, 1), formatFixed(cores * 100)]
-          : [name, 'none:', failed],
+      ['', 'extra memory MB', 'CPU % of a core'],
+      results.idleTorrentCosts.map(({ name, failureReason, extraMemoryBytes, cpuCoresUsed }) =>
+        failureReason === undefined
+          ? [name, formatFixed(extraMemoryBytes / 1e6, 1), formatFixed(cpuCoresUsed * 100)]
+          : [name, 'failed:', failureReason],
       ),
     )}\n`
-  if (results.limits !== undefined)
+  if (results.machineLimits !== undefined)
     text += `\nlimits of this machine\n${formatTable(
       ['', 'MB/s', 'CPU-s/GB'],
-      results.limits.map(({ name, megabytesPerSecond, cpu }) => [
-        name,
+      results.machineLimits.map(({ operationName, megabytesPerSecond, cpuSecondsPerGigabyte }) => [
+        operationName,
         formatFixed(megabytesPerSecond, 0),
-        formatFixed(cpu),
+        formatFixed(cpuSecondsPerGigabyte),
       ]),
     )}\n`
   return text

@@ -20,14 +20,14 @@ export type BenchTracker = {
   /** Sets the address to return for the client with this port. */
   setAddress(port: number, address: string): void
   /** Resolves to the `performance.now()` time of that port's first announce with `left=0`. */
-  complete(port: number, infoHash: string): Promise<number>
+  waitForCompletion(port: number, infoHash: string): Promise<number>
   /** Returns the number of torrents that this port has announced as a seeder. */
-  seeded(port: number): number
-  forget(): void
+  countSeededTorrents(port: number): number
+  clearSwarms(): void
   close(): void
 }
 
-type CompletionWaiter = { readonly key: string; readonly done: (at: number) => void }
+type CompletionWaiter = { readonly portAndInfoHash: string; readonly onCompleted: (at: number) => void }
 
 export async function openTracker(address: string): Promise<BenchTracker> {
   const addresses = new Map<number, string>()
@@ -50,8 +50,9 @@ export async function openTracker(address: string): Promise<BenchTracker> {
     const key = `${port} ${infoHash}`
     if (isSeeder && !complete.has(key)) {
       complete.set(key, performance.now())
-      for (const { done } of waiting.filter((one) => one.key === key)) done(complete.get(key)!)
-      waiting = waiting.filter((one) => one.key !== key)
+      for (const { onCompleted } of waiting.filter((one) => one.portAndInfoHash === key))
+        onCompleted(complete.get(key)!)
+      waiting = waiting.filter((one) => one.portAndInfoHash !== key)
     }
     const peers = [...swarm.keys()]
       .filter((other) => other !== port && !(isSeeder && swarm.get(other)))
@@ -71,14 +72,14 @@ export async function openTracker(address: string): Promise<BenchTracker> {
     addStaticPeers: (infoHash, peers) =>
       void staticPeers.set(infoHash, [...(staticPeers.get(infoHash) ?? []), ...peers]),
     setAddress: (port, where) => void addresses.set(port, where),
-    complete(port, infoHash) {
-      const key = `${port} ${infoHash}`
-      const at = complete.get(key)
+    waitForCompletion(port, infoHash) {
+      const portAndInfoHash = `${port} ${infoHash}`
+      const at = complete.get(portAndInfoHash)
       if (at !== undefined) return Promise.resolve(at)
-      return new Promise((done) => waiting.push({ key, done }))
+      return new Promise((onCompleted) => waiting.push({ portAndInfoHash, onCompleted }))
     },
-    seeded: (port) => [...swarms.values()].filter((swarm) => swarm.get(port) === true).length,
-    forget() {
+    countSeededTorrents: (port) => [...swarms.values()].filter((swarm) => swarm.get(port) === true).length,
+    clearSwarms() {
       swarms.clear()
       complete.clear()
       staticPeers.clear()

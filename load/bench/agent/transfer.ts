@@ -36,15 +36,15 @@ export type TransferResult = {
   /** Throughput of the slowest leecher, in 10^6 bytes per second. */
   readonly megabytesPerSecond: number
   /**
-   * CPU seconds per 10^9 bytes transferred, summed over the leechers. `seederCpu` is the same for the
-   * seeders.
+   * CPU seconds per 10^9 bytes transferred, summed over the leechers. `seederCpuSecondsPerGb` is the same for
+   * the seeders.
    */
-  readonly leecherCpu: number
-  readonly seederCpu: number
+  readonly leecherCpuSecondsPerGb: number
+  readonly seederCpuSecondsPerGb: number
   /** Peak anonymous memory of any leecher during the download. */
-  readonly anonymousBytes: number
+  readonly peakAnonymousMemoryBytes: number
   /** Bytes on the network per byte of content. */
-  readonly wireBytesPerByte: number
+  readonly wireBytesPerContentByte: number
 }
 
 /**
@@ -52,13 +52,13 @@ export type TransferResult = {
  * process.
  */
 export type SimulatedPeers = { readonly behavior: string; readonly count: number; readonly rate?: number }
-export type SwarmShape = {
+export type SwarmComposition = {
   readonly seeders: number
   readonly leechers: number
   readonly simulatedPeers?: readonly SimulatedPeers[]
 }
 type RunningClient = {
-  readonly server: Program
+  readonly clientProcess: Program
   readonly setup: ClientSetup
   /** Resolves to the time at which the client logged completion. If absent, the tracker's record is used. */
   readonly completionLoggedAt?: Promise<number>
@@ -78,23 +78,23 @@ export async function measureTransfer(
   context: TransferContext,
   contender: BenchClient,
   content: Content,
-  shape: SwarmShape,
+  shape: SwarmComposition,
   inspect?: (leecher: ClientSetup) => Promise<void>,
 ): Promise<TransferResult> {
   const clients: RunningClient[] = []
   const start = async (
-    number: number,
+    addressOctet: number,
     seeding: boolean,
     port = context.nextPort(),
   ): Promise<RunningClient> => {
-    const folder = seeding ? content.folder : undefined
-    const client = await startClient(context, contender, [content], { number, port, folder })
+    const folder = seeding ? content.contentDir : undefined
+    const client = await startClient(context, contender, [content], { addressOctet, port, folder })
     clients.push(client)
     return client
   }
   const hash = Buffer.from(content.infoHash).toString('hex')
-  context.tracker.forget()
-  const filler = new PageReserve(context.folder, content.bytes * shape.leechers)
+  context.tracker.clearSwarms()
+  const filler = new PageReserve(context.folder, content.fileBytes * shape.leechers)
   try {
     const seeders: RunningClient[] = []
     for (let i = 0; i < shape.seeders; i++) seeders.push(await start(2 + i, true))
@@ -102,8 +102,8 @@ export async function measureTransfer(
     // Simulated peers dial the first leecher, so reserve its port now.
     const first = context.nextPort()
     const dial = `10.99.0.${2 + shape.seeders}:${first}`
-    const play = (peers: SimulatedPeers, number: number): Promise<RunningClient> =>
-      startSimulatedPeers(context, content, { ...peers, dial, number, port: context.nextPort() })
+    const play = (peers: SimulatedPeers, addressOctet: number): Promise<RunningClient> =>
+      startSimulatedPeers(context, content, { ...peers, dial, addressOctet, port: context.nextPort() })
     const played = await Promise.all((shape.simulatedPeers ?? []).map(play))
     seeders.push(...played)
     clients.push(...played)
@@ -115,46 +115,46 @@ export async function measureTransfer(
     )
     while (
       loopbackBytesTransferred() - before < PAYLOAD_BYTES &&
-      clients.every(({ server }) => server.alive())
+      clients.every(({ clientProcess }) => clientProcess.alive())
     )
       await sleep(POLL_MS)
     const from = performance.now()
-    const cpu = new Map(clients.map((client) => [client, processCpuSeconds(client.server.pid)]))
+    const cpu = new Map(clients.map((client) => [client, processCpuSeconds(client.clientProcess.pid)]))
     filler.shrink(0)
     let memory = 0
     const watching = setInterval(() => {
       filler.shrink(loopbackBytesTransferred() - before)
-      for (const { server } of leechers) memory = Math.max(memory, anonymousBytes(server.pid))
+      for (const { clientProcess } of leechers) memory = Math.max(memory, anonymousBytes(clientProcess.pid))
     }, MEMORY_POLL_MS)
     const ends = await Promise.all(
       leechers.map((leecher) => waitForCompletion(leecher, 'finish', DOWNLOAD_TIMEOUT_MS, context, hash)),
     ).finally(() => clearInterval(watching))
     await waitUntilIdle(clients)
     const spent = (some: readonly RunningClient[]): number =>
-      some.reduce((sum, client) => sum + processCpuSeconds(client.server.pid) - cpu.get(client)!, 0)
-    const gigabytes = (content.bytes * shape.leechers) / 1e9
+      some.reduce((sum, client) => sum + processCpuSeconds(client.clientProcess.pid) - cpu.get(client)!, 0)
+    const gigabytes = (content.fileBytes * shape.leechers) / 1e9
     const result = {
-      megabytesPerSecond: content.bytes / 1e3 / (Math.max(...ends) - from),
-      leecherCpu: spent(leechers) / gigabytes,
-      seederCpu: spent(seeders) / gigabytes,
-      anonymousBytes: memory,
-      wireBytesPerByte: (loopbackBytesTransferred() - before) / content.bytes / shape.leechers,
+      megabytesPerSecond: content.fileBytes / 1e3 / (Math.max(...ends) - from),
+      leecherCpuSecondsPerGb: spent(leechers) / gigabytes,
+      seederCpuSecondsPerGb: spent(seeders) / gigabytes,
+      peakAnonymousMemoryBytes: memory,
+      wireBytesPerContentByte: (loopbackBytesTransferred() - before) / content.fileBytes / shape.leechers,
     }
     for (const { setup } of leechers) {
-      verifyDownloadedContent(content, setup.folder)
+      verifyDownloadedContent(content, setup.contentDir)
       await inspect?.(setup)
     }
     return result
   } finally {
     filler.close()
-    await Promise.all(clients.map(({ server }) => server.stop()))
-    for (const { setup } of clients) rmSync(setup.home, { recursive: true, force: true })
+    await Promise.all(clients.map(({ clientProcess }) => clientProcess.stop()))
+    for (const { setup } of clients) rmSync(setup.stateDir, { recursive: true, force: true })
   }
 }
 
 export type ClientSlot = {
   /** Last octet of the client's address in 10.99.0.0/24. */
-  readonly number: number
+  readonly addressOctet: number
   readonly port: number
   /** Directory with the content to seed. If undefined, the client downloads into a new directory. */
   readonly folder?: string | undefined
@@ -164,26 +164,28 @@ export async function startClient(
   context: TransferContext,
   client: BenchClient,
   contents: readonly Content[],
-  { number, port, folder }: ClientSlot,
+  { addressOctet, port, folder }: ClientSlot,
 ): Promise<RunningClient> {
-  const home = join(context.folder, `client-${port}`)
-  const seeding = folder !== undefined
-  const own = folder ?? join(home, 'content')
-  for (const path of [home, own]) mkdirSync(path, { recursive: true })
-  const address = `10.99.0.${number}`
-  const torrents = contents.map(({ torrent, magnet }) => (seeding ? torrent : (magnet ?? torrent)))
-  const setup = { address, port, home, folder: own, seeding, torrents }
+  const stateDir = join(context.folder, `client-${port}`)
+  const isSeeder = folder !== undefined
+  const own = folder ?? join(stateDir, 'content')
+  for (const path of [stateDir, own]) mkdirSync(path, { recursive: true })
+  const address = `10.99.0.${addressOctet}`
+  const torrentSources = contents.map(({ torrentFilePath, magnetLink }) =>
+    isSeeder ? torrentFilePath : (magnetLink ?? torrentFilePath),
+  )
+  const setup = { address, port, stateDir, contentDir: own, isSeeder, torrentSources }
   context.tracker.setAddress(port, address)
   const log = join(context.folder, `${client.name}-${port}.log`)
-  const server = startServer(client.command(setup), {
+  const clientProcess = startServer(client.buildCommandLine(setup), {
     log,
-    cwd: home,
+    cwd: stateDir,
     env: client.environment,
   })
-  await client.begin?.(setup)
-  const { completionLog } = client
-  if (seeding || completionLog === undefined) return { server, setup }
-  return { server, setup, completionLoggedAt: waitForLogText(log, completionLog, server) }
+  await client.finishSetup?.(setup)
+  const { completionLogText } = client
+  if (isSeeder || completionLogText === undefined) return { clientProcess, setup }
+  return { clientProcess, setup, completionLoggedAt: waitForLogText(log, completionLogText, clientProcess) }
 }
 
 async function waitForLogText(log: string, word: string, server: Program): Promise<number> {
@@ -197,7 +199,7 @@ async function waitForLogText(log: string, word: string, server: Program): Promi
 
 type SimulatedPeersSetup = SimulatedPeers & {
   readonly dial: string
-  readonly number: number
+  readonly addressOctet: number
   readonly port: number
 }
 
@@ -205,31 +207,40 @@ type SimulatedPeersSetup = SimulatedPeers & {
 export async function startSimulatedPeers(
   context: TransferContext,
   content: Content,
-  { behavior, count, rate, dial, number, port }: SimulatedPeersSetup,
+  { behavior, count, rate, dial, addressOctet, port }: SimulatedPeersSetup,
 ): Promise<RunningClient> {
-  const address = `10.99.${number + 1}.1`
-  const peers = Array.from({ length: count }, (_, i) => ({ address: `10.99.${number + 1}.${i + 1}`, port }))
-  const home = join(context.folder, `played-${port}`)
-  mkdirSync(home)
+  const address = `10.99.${addressOctet + 1}.1`
+  const peers = Array.from({ length: count }, (_, i) => ({
+    address: `10.99.${addressOctet + 1}.${i + 1}`,
+    port,
+  }))
+  const stateDir = join(context.folder, `played-${port}`)
+  mkdirSync(stateDir)
   const config = {
     behavior,
-    torrent: content.torrent,
-    file: join(content.folder, content.name),
+    torrent: content.torrentFilePath,
+    file: join(content.contentDir, content.fileName),
     listen: peers.map((peer) => `${peer.address}:${peer.port}`),
     rate,
     dial,
   }
-  const log = join(home, 'log')
+  const log = join(stateDir, 'log')
   const program = join(import.meta.dirname, '../../../testing/harness/peers/main.ts')
-  const server = startServer([process.execPath, program, JSON.stringify(config)], { log, cwd: home })
-  await server.waitForLog(/^ready/m, 60_000)
+  const clientProcess = startServer([process.execPath, program, JSON.stringify(config)], {
+    log,
+    cwd: stateDir,
+  })
+  await clientProcess.waitForLog(/^ready/m, 60_000)
   context.tracker.addStaticPeers(Buffer.from(content.infoHash).toString('hex'), peers)
-  return { server, setup: { address, port, home, folder: content.folder, seeding: true, torrents: [] } }
+  return {
+    clientProcess,
+    setup: { address, port, stateDir, contentDir: content.contentDir, isSeeder: true, torrentSources: [] },
+  }
 }
 
 /** Returns the time at which the client reported completion. Rejects if it exits first or times out. */
 async function waitForCompletion(
-  { server, setup, completionLoggedAt }: RunningClient,
+  { clientProcess, setup, completionLoggedAt }: RunningClient,
   what: string,
   milliseconds: number,
   context: TransferContext,
@@ -238,8 +249,8 @@ async function waitForCompletion(
   const cancel = new AbortController()
   const timeout = sleep(milliseconds, undefined, { signal: cancel.signal }).catch(() => {})
   const at = await Promise.race([
-    completionLoggedAt ?? context.tracker.complete(setup.port, hash),
-    server.exited,
+    completionLoggedAt ?? context.tracker.waitForCompletion(setup.port, hash),
+    clientProcess.exited,
     timeout.then(() => `did not ${what} in ${milliseconds / 1000} s`),
   ])
   cancel.abort()
@@ -248,7 +259,8 @@ async function waitForCompletion(
 }
 
 async function waitUntilIdle(clients: readonly RunningClient[]): Promise<void> {
-  const spent = (): number => clients.reduce((sum, { server }) => sum + processCpuSeconds(server.pid), 0)
+  const spent = (): number =>
+    clients.reduce((sum, { clientProcess }) => sum + processCpuSeconds(clientProcess.pid), 0)
   for (let polls = 0, idle = 0; polls < MAX_IDLE_POLLS && idle < IDLE_POLLS; polls++) {
     const before = spent()
     await sleep(IDLE_POLL_MS)
@@ -257,7 +269,7 @@ async function waitUntilIdle(clients: readonly RunningClient[]): Promise<void> {
 }
 
 function verifyDownloadedContent(content: Content, folder: string): void {
-  const [from, to] = [join(content.folder, content.name), join(folder, content.name)]
+  const [from, to] = [join(content.contentDir, content.fileName), join(folder, content.fileName)]
   const done = spawnSync('cmp', [from, to], { encoding: 'utf8' })
   if (done.status !== 0) throw new Error(`the file differs: ${done.stdout}${done.stderr}`.trim())
 }

@@ -22,10 +22,10 @@ import {
   constantServerScript,
   createSeededRandom,
   iterateScattered,
+  type ResponseTotals,
   sendRequests,
   startSkep,
   startTargetServer,
-  type Tally,
   type Target,
 } from '../http/servers.ts'
 import { measureWatchCost, SWARM_CHANGES_PER_SECOND, type WatchCost } from './watch.ts'
@@ -96,25 +96,27 @@ function encodeGrpcMessage({ infoHash, peerId, port, left }: PeerAnnounce): Buff
 
 const isWrongPeerCount = (peers: number, counted: number): boolean => peers !== Math.min(NUMWANT, counted - 1)
 
-function checkQueryResponse(_head: string, body: Uint8Array, tally: Tally): void {
+function checkQueryResponse(_head: string, body: Uint8Array, tally: ResponseTotals): void {
   const reply = strictAnnounceReply(body)
-  if (reply.kind !== 'announce') tally.wrong.push(JSON.stringify(reply))
+  if (reply.kind !== 'announce') tally.errorMessages.push(JSON.stringify(reply))
   else if (isWrongPeerCount(reply.peers.length, (reply.complete ?? 0) + (reply.incomplete ?? 0)))
-    tally.wrong.push(`${reply.peers.length} peers by query`)
+    tally.errorMessages.push(
+      `${reply.peers.length} peers in an HTTP announce response, which does not match the swarm size`,
+    )
 }
 
-function checkJsonResponse(head: string, body: Uint8Array, tally: Tally): void {
+function checkJsonResponse(head: string, body: Uint8Array, tally: ResponseTotals): void {
   const text = Buffer.from(body).toString()
   const { peers, seeders, leechers } = JSON.parse(text)
   if (!head.startsWith('HTTP/1.1 200 ') || isWrongPeerCount(peers.length, seeders + leechers))
-    tally.wrong.push(text)
+    tally.errorMessages.push(text)
 }
 
 /**
  * Checks the peer count of a protobuf response. Field 1 repeats per peer, and fields 2 and 3 are the swarm
  * counts. Assumes varints of at most two bytes.
  */
-function checkGrpcResponse(body: Uint8Array, tally: Tally): void {
+function checkGrpcResponse(body: Uint8Array, tally: ResponseTotals): void {
   const counts = [0, 0, 0, 0]
   const number = (at: number): [number, number] =>
     body[at]! < 128 ? [body[at]!, at + 1] : [(body[at]! & 127) | (body[at + 1]! << 7), at + 2]
@@ -129,18 +131,24 @@ function checkGrpcResponse(body: Uint8Array, tally: Tally): void {
       at = next
     }
   }
-  if (isWrongPeerCount(counts[1]!, counts[2]! + counts[3]!)) tally.wrong.push(`${counts} by gRPC`)
+  if (isWrongPeerCount(counts[1]!, counts[2]! + counts[3]!))
+    tally.errorMessages.push(`the peer count of a gRPC response does not match the swarm size: ${counts}`)
 }
 
 /** Runs `CONNECTION_COUNT` concurrent loops of gRPC calls over one HTTP/2 connection. */
 async function driveGrpc(
   port: number,
   next: () => Buffer | null,
-  check: ((body: Uint8Array, tally: Tally) => void) | null,
-): Promise<Tally> {
-  const tally: Tally = { requests: 0, peers: 0, bytes: 0, wrong: [] }
+  check: ((body: Uint8Array, tally: ResponseTotals) => void) | null,
+): Promise<ResponseTotals> {
+  const tally: ResponseTotals = {
+    completedRequestCount: 0,
+    returnedPeerCount: 0,
+    responseBytes: 0,
+    errorMessages: [],
+  }
   const session = connectHttp2(`http://127.0.0.1:${port}`)
-  session.on('error', (error) => tally.wrong.push(error.message))
+  session.on('error', (error) => tally.errorMessages.push(error.message))
   const worker = async (): Promise<void> => {
     for (let body = next(); body !== null; body = next()) await sendGrpcCall(session, body, tally, check)
   }
@@ -152,8 +160,8 @@ async function driveGrpc(
 function sendGrpcCall(
   session: ClientHttp2Session,
   body: Buffer,
-  tally: Tally,
-  check: ((body: Uint8Array, tally: Tally) => void) | null,
+  tally: ResponseTotals,
+  check: ((body: Uint8Array, tally: ResponseTotals) => void) | null,
 ): Promise<void> {
   return new Promise((done) => {
     const type = { 'content-type': 'application/grpc', te: 'trailers' }
@@ -164,11 +172,11 @@ function sendGrpcCall(
       status = trailers['grpc-status']
     })
     stream.on('data', (chunk: Buffer) => chunks.push(chunk))
-    stream.on('error', (error) => tally.wrong.push(error.message))
+    stream.on('error', (error) => tally.errorMessages.push(error.message))
     stream.on('close', () => {
-      tally.requests++
-      for (const { length } of chunks) tally.bytes += length
-      if (status !== '0') tally.wrong.push(`grpc-status ${status}`)
+      tally.completedRequestCount++
+      for (const { length } of chunks) tally.responseBytes += length
+      if (status !== '0') tally.errorMessages.push(`grpc-status ${status}`)
       else check?.(Buffer.concat(chunks), tally)
       done()
     })
@@ -202,12 +210,12 @@ async function waitUntilListening(port: number, server: Program): Promise<void> 
   await server.until(`port ${port} accepts connections`, 30_000, accepts)
 }
 
-type Row = {
+type ProtocolBenchmark = {
   readonly name: string
   readonly target: Target
   readonly bytes: number
-  readonly drive: (seconds: number) => Promise<Tally>
-  readonly costs: number[]
+  readonly sendLoad: (seconds: number) => Promise<ResponseTotals>
+  readonly cpuUsPerRequestByRound: number[]
 }
 
 function iterateOnce<T>(all: readonly T[]): () => T | null {
@@ -215,9 +223,13 @@ function iterateOnce<T>(all: readonly T[]): () => T | null {
   return () => all[n++] ?? null
 }
 
-const checkedAverageBytes = ({ requests, bytes, wrong }: Tally, name: string): number => {
-  if (wrong.length > 0) throw new Error(`${name}: ${wrong.length} wrong responses, the first: ${wrong[0]}`)
-  return Math.round(bytes / requests)
+const checkedAverageBytes = (
+  { completedRequestCount, responseBytes, errorMessages }: ResponseTotals,
+  name: string,
+): number => {
+  if (errorMessages.length > 0)
+    throw new Error(`${name}: ${errorMessages.length} wrong responses, the first: ${errorMessages[0]}`)
+  return Math.round(responseBytes / completedRequestCount)
 }
 
 /**
@@ -228,7 +240,7 @@ async function prepareBenchmarkRows(
   tracker: Target,
   all: readonly PeerAnnounce[],
   begin: (name: string, code: string, http2: boolean) => Promise<Target>,
-): Promise<Row[]> {
+): Promise<ProtocolBenchmark[]> {
   const [queries, json, messages] = [
     all.map(encodeQueryRequest),
     all.map(encodeJsonRequest),
@@ -255,16 +267,46 @@ async function prepareBenchmarkRows(
   const byGrpc = (at: Target) => (seconds: number) =>
     driveGrpc(at.port, iterateScattered(messages, seconds), null)
   return [
-    { name: 'node:http, constant', target: http, bytes: jsonBytes, drive: by(http, json), costs: [] },
-    { name: 'JSON announce', target: tracker, bytes: jsonBytes, drive: by(tracker, json), costs: [] },
-    { name: 'query announce', target: tracker, bytes: queryBytes, drive: by(tracker, queries), costs: [] },
-    { name: 'node:http2, constant', target: http2, bytes: grpcBytes, drive: byGrpc(http2), costs: [] },
-    { name: 'gRPC announce', target: tracker, bytes: grpcBytes, drive: byGrpc(tracker), costs: [] },
+    {
+      name: 'node:http, constant response',
+      target: http,
+      bytes: jsonBytes,
+      sendLoad: by(http, json),
+      cpuUsPerRequestByRound: [],
+    },
+    {
+      name: 'JSON announce',
+      target: tracker,
+      bytes: jsonBytes,
+      sendLoad: by(tracker, json),
+      cpuUsPerRequestByRound: [],
+    },
+    {
+      name: 'HTTP GET announce',
+      target: tracker,
+      bytes: queryBytes,
+      sendLoad: by(tracker, queries),
+      cpuUsPerRequestByRound: [],
+    },
+    {
+      name: 'node:http2, constant response',
+      target: http2,
+      bytes: grpcBytes,
+      sendLoad: byGrpc(http2),
+      cpuUsPerRequestByRound: [],
+    },
+    {
+      name: 'gRPC announce',
+      target: tracker,
+      bytes: grpcBytes,
+      sendLoad: byGrpc(tracker),
+      cpuUsPerRequestByRound: [],
+    },
   ]
 }
 
-function printReport(rows: readonly Row[], watched: WatchCost | null, asJson: boolean): void {
-  const us = rows.map(({ costs }) => median(costs))
+function printReport(rows: readonly ProtocolBenchmark[], watched: WatchCost | null, asJson: boolean): void {
+  const us = rows.map(({ cpuUsPerRequestByRound }) => median(cpuUsPerRequestByRound))
   const ratios = [1, us[0]! / us[1]!, us[0]! / us[2]!, 1, us[3]! / us[4]!]
   /** Speed relative to ordinary HTTP announces. */
   const ofQuery = us.map((each) => us[2]! / each)
@@ -272,9 +314,9 @@ function printReport(rows: readonly Row[], watched: WatchCost | null, asJson: bo
     const found = rows.map(({ name, bytes }, i) => ({
       name,
       bytes,
-      us: us[i],
-      ratio: ratios[i],
-      ofQuery: ofQuery[i],
+      cpuUsPerRequest: us[i],
+      speedRelativeToConstantServer: ratios[i],
+      speedRelativeToHttpAnnounce: ofQuery[i],
     }))
     process.stdout.write(`${JSON.stringify({ rows: found, watched })}\n`)
     return
@@ -283,15 +325,15 @@ function printReport(rows: readonly Row[], watched: WatchCost | null, asJson: bo
     return [name, String(bytes), us[i]!.toFixed(1), ratios[i]!.toFixed(2), ofQuery[i]!.toFixed(2)]
   })
   process.stdout.write(
-    `${formatTable(['keep-alive connections', 'bytes', 'CPU us', 'speed / constant', '/ by query'], cells)}\n`,
+    `${formatTable(['keep-alive connections', 'response bytes', 'CPU us/request', 'speed vs constant-response server', 'speed vs HTTP announce'], cells)}\n`,
   )
   if (watched === null) return
-  const { swarms, share, announces } = watched
+  const { swarmCount, watcherCpuCores, announceCpuCores } = watched
   const percent = (part: number): string => `${(part * 100).toFixed(1)} % of a core`
   process.stdout.write(
-    `watching ${swarms} swarms with ${SWARM_CHANGES_PER_SECOND} changes per second: ${percent(share)} ` +
-      `(goal ${percent(MAX_WATCH_CPU_SHARE)} ${share <= MAX_WATCH_CPU_SHARE ? 'met' : 'missed'}), ` +
-      `plus ${percent(announces)} for the announces that cause the changes\n`,
+    `watching ${swarmCount} swarms with ${SWARM_CHANGES_PER_SECOND} changes per second: ${percent(watcherCpuCores)} ` +
+      `(goal ${percent(MAX_WATCH_CPU_SHARE)} ${watcherCpuCores <= MAX_WATCH_CPU_SHARE ? 'met' : 'missed'}), ` +
+      `plus ${percent(announceCpuCores)} for the announces that cause the changes\n`,
   )
 }
 
@@ -320,11 +362,12 @@ async function main(args: string[]): Promise<number> {
     const rows = await prepareBenchmarkRows(tracker, generateAnnounces(values.torrents, values.peers), begin)
     // The first round is a warm-up.
     for (let n = 0; n <= values.rounds; n++)
-      for (const { name, target, drive: load, costs } of rows) {
+      for (const { name, target, sendLoad: load, cpuUsPerRequestByRound } of rows) {
         const before = cpuMicroseconds([target.pid])
         const tally = await load(values.seconds)
         checkedAverageBytes(tally, name)
-        if (n > 0) costs.push((cpuMicroseconds([target.pid]) - before) / tally.requests)
+        if (n > 0)
+          cpuUsPerRequestByRound.push((cpuMicroseconds([target.pid]) - before) / tally.completedRequestCount)
       }
     const [swarms, length] = [values.watched, 5 * values.seconds]
     const watched = swarms === 0 ? null : await measureWatchCost(tracker, folder, swarms, 3, length)

@@ -18,11 +18,11 @@ export const SWARM_CHANGES_PER_SECOND = 1000
 
 export type WatchCost = {
   /** Number of swarms in the table. All are watched. */
-  readonly swarms: number
+  readonly swarmCount: number
   /** CPU cost of the watcher, as a fraction of a core. */
-  readonly share: number
+  readonly watcherCpuCores: number
   /** CPU cost of the announces that change the swarms, as a fraction of a core. */
-  readonly announces: number
+  readonly announceCpuCores: number
 }
 
 const swarmInfoHash = (n: number): Uint8Array => {
@@ -41,17 +41,18 @@ function buildJoinRequest(n: number, peer: number): string {
 
 async function sendJoins(port: number, from: number, count: number, peer: number): Promise<void> {
   let n = from
-  const { requests } = await sendRequests(
+  const { completedRequestCount } = await sendRequests(
     port,
     () => (n < from + count ? buildJoinRequest(n++, peer) : null),
     null,
   )
-  if (requests !== count) throw new Error(`only ${requests} of ${count} joins got a response`)
+  if (completedRequestCount !== count)
+    throw new Error(`only ${completedRequestCount} of ${count} announces of new peers got a response`)
 }
 
 /** Counts the swarms (field 3) in a stream of gRPC messages, which may be split at any byte. */
 class UpdateCounter {
-  swarms = 0
+  swarmCount = 0
   private unparsedBytes = Buffer.alloc(0)
 
   onUpdate(chunk: Buffer): void {
@@ -75,7 +76,7 @@ class UpdateCounter {
         if (byte < 128) break
       }
       if ((tag & 7) === 2) at += length
-      if (tag === 26) this.swarms++
+      if (tag === 26) this.swarmCount++
     }
   }
 }
@@ -105,25 +106,25 @@ function watchAllSwarms(
   return { counter, end }
 }
 
-type ThreadCpuMicroseconds = { readonly listing: number; readonly others: number }
+type ThreadCpuMicroseconds = { readonly listingThread: number; readonly otherThreads: number }
 
 /** Returns the CPU microseconds used by the listing thread and by all other threads. */
 function readThreadCpu(pid: number): ThreadCpuMicroseconds {
-  const listing = cpuByThread([pid]).get('listing') ?? 0
-  return { listing, others: cpuMicroseconds([pid]) - listing }
+  const listingThread = cpuByThread([pid]).get('listing') ?? 0
+  return { listingThread, otherThreads: cpuMicroseconds([pid]) - listingThread }
 }
 
 /** Runs the measurement. `folder` contains the tracker's data directory. */
 export async function measureWatchCost(
   { port, pid }: Target,
   folder: string,
-  swarms: number,
+  swarmCount: number,
   rounds: number,
   seconds: number,
 ): Promise<WatchCost> {
   const key = readFileSync(join(folder, 'data', 'network.key'), 'utf8').trim()
   const token = listingToken(key, hkdfSync)
-  await sendJoins(port, 0, swarms, 1)
+  await sendJoins(port, 0, swarmCount, 1)
   let peer = 2
   /** Changes swarms for `length` seconds, and returns the CPU use as fractions of a core. */
   const load = async (length: number): Promise<ThreadCpuMicroseconds> => {
@@ -131,7 +132,7 @@ export async function measureWatchCost(
     for (let second = 1; second <= length; second++) {
       await sendJoins(
         port,
-        ((peer * SWARM_CHANGES_PER_SECOND) % swarms) | 0,
+        ((peer * SWARM_CHANGES_PER_SECOND) % swarmCount) | 0,
         SWARM_CHANGES_PER_SECOND,
         peer++,
       )
@@ -139,8 +140,8 @@ export async function measureWatchCost(
     }
     const [now, microseconds] = [readThreadCpu(pid), (performance.now() - startMs) * 1000]
     return {
-      listing: (now.listing - before.listing) / microseconds,
-      others: (now.others - before.others) / microseconds,
+      listingThread: (now.listingThread - before.listingThread) / microseconds,
+      otherThreads: (now.otherThreads - before.otherThreads) / microseconds,
     }
   }
   await load(1)
@@ -148,18 +149,22 @@ export async function measureWatchCost(
   for (let round = 0; round < rounds; round++) {
     without.push(await load(seconds))
     const { counter, end } = watchAllSwarms(port, token)
-    await until('the watcher is notified', 60_000, () => counter.swarms >= swarms)
-    const before = counter.swarms
+    await until('the watcher is notified', 60_000, () => counter.swarmCount >= swarmCount)
+    const before = counter.swarmCount
     withWatcher.push(await load(seconds))
     await until(
       'the watcher is notified',
       60_000,
-      () => counter.swarms >= before + seconds * SWARM_CHANGES_PER_SECOND,
+      () => counter.swarmCount >= before + seconds * SWARM_CHANGES_PER_SECOND,
     )
     await end()
   }
-  const announces = median(without.map(({ others }) => others))
+  const announceCpuCores = median(without.map(({ otherThreads }) => otherThreads))
   // Noise can make the difference slightly negative.
-  const more = Math.max(0, median(withWatcher.map(({ others }) => others)) - announces)
-  return { swarms, share: median(withWatcher.map(({ listing }) => listing)) + more, announces }
+  const more = Math.max(0, median(withWatcher.map(({ otherThreads }) => otherThreads)) - announceCpuCores)
+  return {
+    swarmCount,
+    watcherCpuCores: median(withWatcher.map(({ listingThread }) => listingThread)) + more,
+    announceCpuCores,
+  }
 }

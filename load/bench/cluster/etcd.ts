@@ -22,12 +22,12 @@ const WARMUP_MS = 1000
 
 export type EtcdRow = {
   readonly putsPerSecond: number
-  readonly cpuUs: number
-  readonly clusterCores: number
-  readonly generatorCores: number
-  readonly p50Ms: number
-  readonly p99Ms: number
-  readonly failed: number
+  readonly cpuUsPerPut: number
+  readonly clusterCpuCoresUsed: number
+  readonly generatorCpuCoresUsed: number
+  readonly p50LatencyMs: number
+  readonly p99LatencyMs: number
+  readonly failedPutCount: number
 }
 
 /**
@@ -41,7 +41,7 @@ export async function measureEtcd(
   print: (line: string) => void,
 ): Promise<EtcdRow | string> {
   if (!hasProgram('etcd')) return 'etcd is not installed (Debian: apt-get install etcd-server)'
-  print("== etcd's puts")
+  print('== etcd put throughput')
   const dataDir = mkdtempSync(join(folder, 'etcd-'))
   const ports: [number, number][] = []
   for (let i = 0; i < MEMBER_COUNT; i++) ports.push([await freePort(), await freePort()])
@@ -76,14 +76,14 @@ export async function measureEtcd(
     const of = (pick: (row: EtcdRow) => number): number => median(rows.map(pick))
     const row: EtcdRow = {
       putsPerSecond: of((r) => r.putsPerSecond),
-      cpuUs: of((r) => r.cpuUs),
-      clusterCores: of((r) => r.clusterCores),
-      generatorCores: of((r) => r.generatorCores),
-      p50Ms: of((r) => r.p50Ms),
-      p99Ms: of((r) => r.p99Ms),
-      failed: rows.reduce((sum, r) => sum + r.failed, 0),
+      cpuUsPerPut: of((r) => r.cpuUsPerPut),
+      clusterCpuCoresUsed: of((r) => r.clusterCpuCoresUsed),
+      generatorCpuCoresUsed: of((r) => r.generatorCpuCoresUsed),
+      p50LatencyMs: of((r) => r.p50LatencyMs),
+      p99LatencyMs: of((r) => r.p99LatencyMs),
+      failedPutCount: rows.reduce((sum, r) => sum + r.failedPutCount, 0),
     }
-    print(`etcd: ${row.putsPerSecond.toFixed(0)} puts/s, ${row.cpuUs.toFixed(0)} us per put`)
+    print(`etcd: ${row.putsPerSecond.toFixed(0)} puts/s, ${row.cpuUsPerPut.toFixed(0)} us per put`)
     return row
   } catch (error) {
     return `etcd: ${(error as Error).message}`
@@ -111,7 +111,7 @@ let putCount = 0
 
 /**
  * Returns a gRPC-framed PutRequest with key (field 1) and value (field 2). Every key is new, just as every
- * join in Skep's benchmark is a new peer.
+ * announce in Skep's write benchmark adds a new peer.
  */
 function putRequest(): Buffer {
   const key = `peer-${String(++putCount).padStart(12, '0')}`
@@ -146,7 +146,7 @@ async function measurePutWindow(
   milliseconds: number,
 ): Promise<EtcdRow> {
   const times: number[] = []
-  let failed = 0
+  let failedPutCount = 0
   const cpu = cpuMicroseconds(pids)
   const own = process.cpuUsage()
   const begin = performance.now()
@@ -154,7 +154,7 @@ async function measurePutWindow(
     while (performance.now() - begin < milliseconds) {
       const sent = performance.now()
       if (await sendPut(session)) times.push(performance.now() - sent)
-      else if (++failed > CONCURRENT_PUTS) return
+      else if (++failedPutCount > CONCURRENT_PUTS) return
     }
   }
   await Promise.all(Array.from({ length: CONCURRENT_PUTS }, (_, i) => client(sessions[i % sessions.length]!)))
@@ -163,11 +163,11 @@ async function measurePutWindow(
   const ownSpent = process.cpuUsage(own)
   return {
     putsPerSecond: times.length / seconds,
-    cpuUs: spent / Math.max(1, times.length),
-    clusterCores: spent / 1e6 / seconds,
-    generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
-    p50Ms: quantile(times, 0.5),
-    p99Ms: quantile(times, 0.99),
-    failed,
+    cpuUsPerPut: spent / Math.max(1, times.length),
+    clusterCpuCoresUsed: spent / 1e6 / seconds,
+    generatorCpuCoresUsed: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
+    p50LatencyMs: quantile(times, 0.5),
+    p99LatencyMs: quantile(times, 0.99),
+    failedPutCount,
   }
 }

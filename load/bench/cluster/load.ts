@@ -52,11 +52,17 @@ export async function openGenerators(
     const target = { address: '127.0.0.1', port: member.udpPort, family: 4 as const }
     const sources = await defaultSources(target, SOURCE_SOCKET_COUNT)
     const model = buildModel({ ...shape, seed: seed + i })
-    const { io, sourceLayout, raw } = await openSources(target, sources, {
+    const { sockets, sourceLayout, sourceAddressBytes } = await openSources(target, sources, {
       engine: 'auto',
       maxResponseBytes: MAX_RESPONSE_BYTES,
     })
-    const load = new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: seed + i })
+    const load = new Generator(sockets, model, {
+      sourceLayout,
+      family: 4,
+      sourceAddressBytes,
+      isTrackerPreloaded: false,
+      seed: seed + i,
+    })
     loads.push(load)
     const missing = await load.connect(CONNECT_TIMEOUT_MS)
     if (missing > 0) throw new Error(`${member.name} did not respond to connect requests`)
@@ -111,28 +117,28 @@ async function runGenerators(
 
 export type ClusterMeasurement = {
   readonly responsesPerSecond: number
-  readonly joinsPerSecond: number
-  /** CPU microseconds of all replicas per response. `cpuUsPerJoin` is the same per join. */
-  readonly cpuUs: number
-  readonly cpuUsPerJoin: number
-  readonly clusterCores: number
-  readonly generatorCores: number
+  readonly newPeersPerSecond: number
+  /** CPU microseconds of all replicas per response. `cpuUsPerNewPeer` is the same per added peer. */
+  readonly cpuUsPerResponse: number
+  readonly cpuUsPerNewPeer: number
+  readonly clusterCpuCoresUsed: number
+  readonly generatorCpuCoresUsed: number
   readonly p50Ms: number
   readonly p99Ms: number
-  readonly loss: number
-  readonly throttled: number
-  readonly faults: number
-  readonly threads: Record<string, number>
+  readonly lostRequestFraction: number
+  readonly unsentRequestCount: number
+  readonly wrongResponseCount: number
+  readonly cpuUsPerResponseByThread: Record<string, number>
 }
 
 export async function measureCluster(
   cluster: LocalCluster,
   loads: readonly Generator[],
   work: Workload,
-  window: { warmMs: number; ms: number },
+  window: { warmUpMs: number; durationMs: number },
 ): Promise<ClusterMeasurement> {
   const pids = pidsOf(cluster)
-  if (window.warmMs > 0) await runGenerators(loads, work, window.warmMs)
+  if (window.warmUpMs > 0) await runGenerators(loads, work, window.warmUpMs)
   for (const load of loads) {
     load.reset()
     Object.assign(load.verifier.tally, newTally())
@@ -140,7 +146,7 @@ export async function measureCluster(
   const cpu = cpuMicroseconds(pids)
   const byThread = cpuByThread(pids)
   const own = process.cpuUsage()
-  const seconds = (await runGenerators(loads, work, window.ms)) / 1000
+  const seconds = (await runGenerators(loads, work, window.durationMs)) / 1000
   const spent = cpuMicroseconds(pids) - cpu
   const ownSpent = process.cpuUsage(own)
   const sum = (pick: (load: Generator) => number): number => loads.reduce((all, load) => all + pick(load), 0)
@@ -148,29 +154,29 @@ export async function measureCluster(
   const joins = sum((load) => load.counts.joins)
   const latency = new LatencyHistogram()
   for (const load of loads) latency.merge(load.latency)
-  const threads: Record<string, number> = {}
+  const cpuUsPerResponseByThread: Record<string, number> = {}
   for (const [name, us] of cpuByThread(pids)) {
     const each = (us - (byThread.get(name) ?? 0)) / Math.max(1, responses)
-    if (each >= 0.05) threads[name] = each
+    if (each >= 0.05) cpuUsPerResponseByThread[name] = each
   }
   return {
     responsesPerSecond: responses / seconds,
-    joinsPerSecond: joins / seconds,
-    cpuUs: spent / Math.max(1, responses),
-    cpuUsPerJoin: spent / Math.max(1, joins),
-    clusterCores: spent / 1e6 / seconds,
-    generatorCores: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
+    newPeersPerSecond: joins / seconds,
+    cpuUsPerResponse: spent / Math.max(1, responses),
+    cpuUsPerNewPeer: spent / Math.max(1, joins),
+    clusterCpuCoresUsed: spent / 1e6 / seconds,
+    generatorCpuCoresUsed: (ownSpent.user + ownSpent.system) / 1e6 / seconds,
     p50Ms: latency.quantile(0.5),
     p99Ms: latency.quantile(0.99),
-    loss:
+    lostRequestFraction:
       sum((load) => load.counts.lost) /
       Math.max(
         1,
         sum((load) => load.counts.sent),
       ),
-    throttled: sum((load) => load.counts.throttled),
-    faults: sum((load) => countFaults(load.verifier.tally)),
-    threads,
+    unsentRequestCount: sum((load) => load.counts.throttled),
+    wrongResponseCount: sum((load) => countFaults(load.verifier.tally)),
+    cpuUsPerResponseByThread,
   }
 }
 

@@ -14,8 +14,8 @@ import { formatGoals } from '../rivals/report.ts'
 import { measureEtcd } from './etcd.ts'
 import {
   type ClusterSettings,
-  measureJoins,
   measureMixedWorkload,
+  measureNewPeerAnnounces,
   measureReplicationBytes,
 } from './measurements.ts'
 import { measureLeadershipTransfer, measureOutage } from './outage.ts'
@@ -88,32 +88,36 @@ async function run(options: Options): Promise<number> {
     print,
     seed: options.seed,
     replicas: 3,
-    windowMs: 2000,
-    full: options.full === true,
-    beside: options.beside,
+    roundDurationMs: 2000,
+    useLargeSnapshot: options.full === true,
+    otherCheckout: options.beside,
     rounds: quick ? 2 : options.rounds,
-    kills: quick ? 3 : options.kills,
-    moves: quick ? 3 : 10,
+    leaderKillCount: quick ? 3 : options.kills,
+    leadershipTransferCount: quick ? 3 : 10,
   }
-  const results: ClusterResults = { outages: [], missing: [] }
+  const results: ClusterResults = { leaderKillOutages: [], skipReasons: [] }
   const keepalives = options.keepalive === undefined ? KEEPALIVES_MS : [options.keepalive]
   const attempts: Record<MeasurementName, () => Promise<void>> = {
-    joins: async () => void (results.joins = await measureJoins(settings)),
+    joins: async () => void (results.newPeerAnnounces = await measureNewPeerAnnounces(settings)),
     etcd: async () => {
-      const row = await measureEtcd(folder, settings.rounds, settings.windowMs, print)
-      if (typeof row === 'string') results.missing.push(row)
+      const row = await measureEtcd(folder, settings.rounds, settings.roundDurationMs, print)
+      if (typeof row === 'string') results.skipReasons.push(row)
       else results.etcd = row
     },
-    mix: async () => void (results.mix = await measureMixedWorkload(settings)),
-    bytes: async () => void (results.bytes = await measureReplicationBytes(settings)),
+    mix: async () => void (results.mixedWorkload = await measureMixedWorkload(settings)),
+    bytes: async () => void (results.replicationBytes = await measureReplicationBytes(settings)),
     kills: async () => {
-      for (const keepaliveMs of keepalives) results.outages.push(await measureOutage(settings, keepaliveMs))
+      for (const keepaliveMs of keepalives)
+        results.leaderKillOutages.push(await measureOutage(settings, keepaliveMs))
     },
-    moves: async () => void (results.moves = await measureLeadershipTransfer(settings)),
+    moves: async () => void (results.leadershipTransfers = await measureLeadershipTransfer(settings)),
     transfer: async () => {
-      const row = await measureSnapshotTransfer(settings.full ? FULL_RUN_PEER_MILLIONS : PEER_MILLIONS, print)
+      const row = await measureSnapshotTransfer(
+        settings.useLargeSnapshot ? FULL_RUN_PEER_MILLIONS : PEER_MILLIONS,
+        print,
+      )
       if (typeof row === 'string') throw new Error(row)
-      results.transfer = row
+      results.snapshotTransfer = row
     },
   }
   let failed = 0
@@ -122,7 +126,7 @@ async function run(options: Options): Promise<number> {
       if (!options.rows.includes(name)) continue
       await attempts[name]().catch((error: Error) => {
         failed++
-        results.missing.push(`${name}: ${error.message}`)
+        results.skipReasons.push(`${name}: ${error.message}`)
         print(`${name} FAILED: ${error.message}`)
       })
     }
@@ -130,14 +134,14 @@ async function run(options: Options): Promise<number> {
     rmSync(folder, { recursive: true, force: true })
   }
   const goals = clusterGoals(results)
-  const missing = results.missing.map((reason) => `skipped: ${reason}\n`).join('')
-  const text = `${formatClusterResults(results)}${formatGoals(goals)}${missing}`
-  process.stdout.write(`\n${describeMachine()}\n${text}`)
+  const missing = results.skipReasons.map((reason) => `skipped: ${reason}\n`).join('')
+  const reportText = `${formatClusterResults(results)}${formatGoals(goals)}${missing}`
+  process.stdout.write(`\n${describeMachine()}\n${reportText}`)
   const result = {
     title: 'The cost of replication',
-    command: formatCommandLine('cluster'),
-    text,
-    raw: results,
+    commandLine: formatCommandLine('cluster'),
+    reportText,
+    rawData: results,
   }
   if (options.save === true) print(`saved in ${saveResult('cluster', result)}`)
   if (options.json !== undefined)

@@ -1,5 +1,5 @@
-// Measures the cost of replication: committed joins, a mixed workload compared with a single replica, and the
-// bytes added to the log and the replica links. The goals are in report.ts.
+// Measures the cost of replication: announces that add peers, a mixed workload compared with a single
+// replica, and the bytes added to the log and the replica links. The goals are in report.ts.
 
 import type { LocalCluster, LocalReplica } from '@skep/testing/harness/cluster/local.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
@@ -21,58 +21,58 @@ export type ClusterSettings = {
   readonly folder: string
   readonly replicas: number
   readonly rounds: number
-  readonly windowMs: number
+  readonly roundDurationMs: number
   readonly seed: number
-  readonly kills: number
-  readonly moves: number
-  readonly full: boolean
+  readonly leaderKillCount: number
+  readonly leadershipTransferCount: number
+  readonly useLargeSnapshot: boolean
   /** Another Skep checkout, with its dependencies installed, that is measured alternately with this one. */
-  readonly beside?: string | undefined
+  readonly otherCheckout?: string | undefined
   readonly print: (line: string) => void
 }
 
-export type LoadRow = Omit<ClusterMeasurement, 'threads'> & {
+export type ClusterLoadResult = Omit<ClusterMeasurement, 'cpuUsPerResponseByThread'> & {
   readonly name: string
   readonly rounds: readonly ClusterMeasurement[]
-  readonly threads: Record<string, number>
+  readonly cpuUsPerResponseByThread: Record<string, number>
   /** The same measurement for the other checkout. */
-  readonly beside?: LoadRow | undefined
+  readonly otherCheckout?: ClusterLoadResult | undefined
 }
 
 const SMALL_POPULATION = { torrents: 10_000, peers: 6_000, skew: 3, seeders: 0.75 }
 const LARGE_POPULATION = { torrents: 10_000, peers: 60_000, skew: 3, seeders: 0.75 }
 const WARMUP_MS = 500
 const SATURATED_MAX_IN_FLIGHT = 256
-const HALF_LOAD_JOINS_PER_SECOND = 36_000
+const FIXED_RATE_NEW_PEERS_PER_SECOND = 36_000
 const FIXED_RATE_MAX_IN_FLIGHT = 512
 /** Burst size at a fixed rate, as in the other benchmarks. */
 const FIXED_RATE_BURST_SIZE = 8
 const MIX_REQUESTS_PER_SECOND = 60_000
 const MIX_MAX_IN_FLIGHT = 64
-/** Per 100 requests: 95 refreshes, 4 joins and 1 scrape. */
+/** Per 100 requests: 95 announces of known peers, 4 announces of new peers and 1 scrape. */
 const MIXED_WORKLOAD: Partial<Workload> = { mix: [99, 1, 0], joinsPermille: 40 }
 const BYTES_TEST_REQUESTS_PER_SECOND = 20_000
 /** A large log size, so that no snapshot truncates the log while its growth is measured. */
 const LONG_LOG_FLAGS = ['--snapshot-log-size', '8GiB']
 const SETTLE_MS = 1500
 
-const medianRow = (name: string, rounds: readonly ClusterMeasurement[]): LoadRow => {
+const medianRow = (name: string, rounds: readonly ClusterMeasurement[]): ClusterLoadResult => {
   const of = (pick: (window: ClusterMeasurement) => number): number => median(rounds.map(pick))
   return {
     name,
     rounds,
     responsesPerSecond: of((w) => w.responsesPerSecond),
-    joinsPerSecond: of((w) => w.joinsPerSecond),
-    cpuUs: of((w) => w.cpuUs),
-    cpuUsPerJoin: of((w) => w.cpuUsPerJoin),
-    clusterCores: of((w) => w.clusterCores),
-    generatorCores: of((w) => w.generatorCores),
+    newPeersPerSecond: of((w) => w.newPeersPerSecond),
+    cpuUsPerResponse: of((w) => w.cpuUsPerResponse),
+    cpuUsPerNewPeer: of((w) => w.cpuUsPerNewPeer),
+    clusterCpuCoresUsed: of((w) => w.clusterCpuCoresUsed),
+    generatorCpuCoresUsed: of((w) => w.generatorCpuCoresUsed),
     p50Ms: of((w) => w.p50Ms),
     p99Ms: of((w) => w.p99Ms),
-    loss: of((w) => w.loss),
-    throttled: rounds.reduce((sum, w) => sum + w.throttled, 0),
-    faults: rounds.reduce((sum, w) => sum + w.faults, 0),
-    threads: rounds.at(-1)?.threads ?? {},
+    lostRequestFraction: of((w) => w.lostRequestFraction),
+    unsentRequestCount: rounds.reduce((sum, w) => sum + w.unsentRequestCount, 0),
+    wrongResponseCount: rounds.reduce((sum, w) => sum + w.wrongResponseCount, 0),
+    cpuUsPerResponseByThread: rounds.at(-1)?.cpuUsPerResponseByThread ?? {},
   }
 }
 
@@ -82,40 +82,48 @@ async function verifyResponses(
   loads: readonly Generator[],
   work: Workload,
 ): Promise<void> {
-  const window = await measureCluster(cluster, loads, { ...work, verify: true }, { warmMs: 0, ms: 1000 })
+  const window = await measureCluster(
+    cluster,
+    loads,
+    { ...work, verify: true },
+    { warmUpMs: 0, durationMs: 1000 },
+  )
   await drainResponses(loads, work, 2000)
-  if (window.faults === 0) return
+  if (window.wrongResponseCount === 0) return
   const kinds = loads.flatMap((load) => Object.entries(load.verifier.tally).filter(([, count]) => count > 0))
-  const texts = loads.flatMap((load) => [...load.errorTexts.keys()])
+  const texts = loads.flatMap((load) => [...load.countByErrorMessage.keys()])
   throw new Error(
     `wrong responses: ${kinds.map(([kind, n]) => `${kind} ${n}`).join(', ')} ${texts.join('; ')}`,
   )
 }
 
-type ClusterUnderLoad = { readonly cluster: LocalCluster; readonly loads: Generator[] }
+type ClusterUnderLoad = { readonly cluster: LocalCluster; readonly generators: Generator[] }
 
 /**
  * Calls `use` with preloaded clusters of the given sizes, first from this checkout and then from the other
  * one.
  */
 async function withComparedClusters<T>(
-  { folder, seed, beside }: ClusterSettings,
+  { folder, seed, otherCheckout }: ClusterSettings,
   sizes: readonly number[],
   shapeOf: (replicas: number) => Omit<PopulationShape, 'seed'>,
   use: (sides: readonly ClusterUnderLoad[]) => Promise<T>,
 ): Promise<T> {
   const sides: ClusterUnderLoad[] = []
   try {
-    for (const tree of new Set([undefined, beside]))
+    for (const tree of new Set([undefined, otherCheckout]))
       for (const replicas of sizes) {
-        const side: ClusterUnderLoad = { cluster: await openCluster(folder, replicas, [], tree), loads: [] }
+        const side: ClusterUnderLoad = {
+          cluster: await openCluster(folder, replicas, [], tree),
+          generators: [],
+        }
         sides.push(side)
-        side.loads.push(...(await openGenerators(side.cluster.replicas, shapeOf(replicas), seed)))
+        side.generators.push(...(await openGenerators(side.cluster.replicas, shapeOf(replicas), seed)))
       }
     return await use(sides)
   } finally {
-    for (const { cluster, loads } of sides) {
-      closeGenerators(loads)
+    for (const { cluster, generators } of sides) {
+      closeGenerators(generators)
       await cluster.stop()
     }
   }
@@ -127,69 +135,84 @@ async function measureAlternately(
   sides: readonly ClusterUnderLoad[],
   work: Workload,
   settings: ClusterSettings,
-): Promise<LoadRow[]> {
+): Promise<ClusterLoadResult[]> {
   const all = sides.map((side) => ({ ...side, rounds: [] as ClusterMeasurement[] }))
   for (let i = 0; i < settings.rounds; i++)
-    for (const { cluster, loads, rounds } of i % 2 === 0 ? all : all.toReversed()) {
-      rounds.push(await measureCluster(cluster, loads, work, { warmMs: WARMUP_MS, ms: settings.windowMs }))
-      await drainResponses(loads, work, 2000)
+    for (const { cluster, generators, rounds } of i % 2 === 0 ? all : all.toReversed()) {
+      rounds.push(
+        await measureCluster(cluster, generators, work, {
+          warmUpMs: WARMUP_MS,
+          durationMs: settings.roundDurationMs,
+        }),
+      )
+      await drainResponses(generators, work, 2000)
     }
   const rows = all.map(({ rounds }) => medianRow(name, rounds))
-  settings.print(`${name}: ${rows.map(({ cpuUs }) => cpuUs.toFixed(1)).join(', ')} us per response`)
+  settings.print(
+    `${name}: ${rows.map(({ cpuUsPerResponse }) => cpuUsPerResponse.toFixed(1)).join(', ')} us of CPU per response`,
+  )
   return rows
 }
 
 /** Returns the median of the per-round ratios a / b. */
-export const medianRoundRatio = (a: LoadRow, b: LoadRow, what: 'cpuUs' | 'p99Ms'): number =>
-  median(a.rounds.map((window, i) => window[what] / b.rounds[i]![what]))
+export const medianRoundRatio = (
+  a: ClusterLoadResult,
+  b: ClusterLoadResult,
+  what: 'cpuUsPerResponse' | 'p99Ms',
+): number => median(a.rounds.map((window, i) => window[what] / b.rounds[i]![what]))
 
-async function withLeaderOnlyLoad({ cluster, loads }: ClusterUnderLoad): Promise<ClusterUnderLoad> {
-  return { cluster, loads: [loads[cluster.replicas.indexOf(await cluster.waitForLeader())]!] }
+async function withLeaderOnlyLoad({ cluster, generators }: ClusterUnderLoad): Promise<ClusterUnderLoad> {
+  return { cluster, generators: [generators[cluster.replicas.indexOf(await cluster.waitForLeader())]!] }
 }
 
 /**
- * Measures joins of new peers, saturated and at a fixed rate, sent to all replicas and to the leader only.
- * `maxRows` limits the number of rows.
+ * Measures announces of new peers, at the maximum rate and at a fixed rate, sent to all replicas and to the
+ * leader only. `maxRows` limits the number of rows.
  */
-export function measureJoins(settings: ClusterSettings, maxRows = 4): Promise<LoadRow[]> {
-  settings.print('== joins of new peers, each committed before its response')
+export function measureNewPeerAnnounces(
+  settings: ClusterSettings,
+  maxRows = 4,
+): Promise<ClusterLoadResult[]> {
+  settings.print('== announces of new peers, each committed before its response')
   const saturated = clusterWorkload(1000, { window: SATURATED_MAX_IN_FLIGHT })
   const fixed = {
     ...saturated,
     window: FIXED_RATE_MAX_IN_FLIGHT,
     burst: FIXED_RATE_BURST_SIZE,
-    rate: HALF_LOAD_JOINS_PER_SECOND,
+    rate: FIXED_RATE_NEW_PEERS_PER_SECOND,
   }
-  const measure = async (sides: readonly ClusterUnderLoad[]): Promise<LoadRow[]> => {
-    for (const { cluster, loads } of sides) await verifyResponses(cluster, loads, saturated)
+  const measure = async (sides: readonly ClusterUnderLoad[]): Promise<ClusterLoadResult[]> => {
+    for (const { cluster, generators } of sides) await verifyResponses(cluster, generators, saturated)
     const leaders = await Promise.all(sides.map(withLeaderOnlyLoad))
-    const rows: LoadRow[] = []
+    const rows: ClusterLoadResult[] = []
     for (const [name, targets, work] of [
       ['saturated, sent to all replicas', sides, saturated],
-      [`${HALF_LOAD_JOINS_PER_SECOND}/s offered to each`, sides, fixed],
+      [`${FIXED_RATE_NEW_PEERS_PER_SECOND} requests/s, sent to all replicas`, sides, fixed],
       ['saturated, sent to the leader', leaders, saturated],
-      [`${HALF_LOAD_JOINS_PER_SECOND}/s offered to the leader`, leaders, fixed],
+      [`${FIXED_RATE_NEW_PEERS_PER_SECOND} requests/s, sent to the leader`, leaders, fixed],
     ] as const) {
-      const [own, beside] = await measureAlternately(name, targets, work, settings)
-      if (rows.push({ ...own!, beside }) === maxRows) break
+      const [own, otherCheckout] = await measureAlternately(name, targets, work, settings)
+      if (rows.push({ ...own!, otherCheckout }) === maxRows) break
     }
     return rows
   }
   return withComparedClusters(settings, [settings.replicas], () => SMALL_POPULATION, measure)
 }
 
-export type MixRow = {
+export type MixedWorkloadResult = {
   readonly name: string
-  readonly cluster: LoadRow
-  readonly single: LoadRow
+  readonly cluster: ClusterLoadResult
+  readonly singleReplica: ClusterLoadResult
   /** Responses per CPU second of the cluster divided by those of a single replica, paired by round. */
-  readonly ratio: number
-  readonly beside?: MixRow | undefined
+  readonly efficiencyRelativeToSingleReplica: number
+  readonly otherCheckout?: MixedWorkloadResult | undefined
 }
 
 /** Measures the mixed workload on the cluster and on a single replica, alternately. */
-export function measureMixedWorkload(settings: ClusterSettings): Promise<MixRow[]> {
-  settings.print('== mix of refreshes, joins and scrapes, compared with a single replica')
+export function measureMixedWorkload(settings: ClusterSettings): Promise<MixedWorkloadResult[]> {
+  settings.print(
+    '== mix of known-peer announces, new-peer announces and scrapes, compared with a single replica',
+  )
   const closed = clusterWorkload(0, { ...MIXED_WORKLOAD, window: MIX_MAX_IN_FLIGHT })
   const fixed = {
     ...closed,
@@ -197,17 +220,25 @@ export function measureMixedWorkload(settings: ClusterSettings): Promise<MixRow[
     burst: FIXED_RATE_BURST_SIZE,
     rate: MIX_REQUESTS_PER_SECOND,
   }
-  const measure = async (sides: readonly ClusterUnderLoad[]): Promise<MixRow[]> => {
-    for (const { cluster, loads } of sides) await verifyResponses(cluster, loads, closed)
-    const rows: MixRow[] = []
+  const measure = async (sides: readonly ClusterUnderLoad[]): Promise<MixedWorkloadResult[]> => {
+    for (const { cluster, generators } of sides) await verifyResponses(cluster, generators, closed)
+    const rows: MixedWorkloadResult[] = []
     for (const [name, work] of [
       ['saturated', closed],
-      [`${MIX_REQUESTS_PER_SECOND}/s offered`, fixed],
+      [`${MIX_REQUESTS_PER_SECOND} requests/s`, fixed],
     ] as const) {
       const all = await measureAlternately(name, sides, work, settings)
-      const rowOf = ([cluster, single]: readonly LoadRow[]): MixRow | undefined =>
-        cluster && single && { name, cluster, single, ratio: medianRoundRatio(single, cluster, 'cpuUs') }
-      rows.push({ ...rowOf(all)!, beside: rowOf(all.slice(2)) })
+      const rowOf = ([cluster, singleReplica]: readonly ClusterLoadResult[]):
+        | MixedWorkloadResult
+        | undefined =>
+        cluster &&
+        singleReplica && {
+          name,
+          cluster,
+          singleReplica,
+          efficiencyRelativeToSingleReplica: medianRoundRatio(singleReplica, cluster, 'cpuUsPerResponse'),
+        }
+      rows.push({ ...rowOf(all)!, otherCheckout: rowOf(all.slice(2)) })
     }
     return rows
   }
@@ -219,27 +250,35 @@ export function measureMixedWorkload(settings: ClusterSettings): Promise<MixRow[
   )
 }
 
-export type BytesRow = {
+export type ReplicationBytesResult = {
   readonly name: string
-  readonly count: number
-  readonly logBytes: number
+  readonly announceCount: number
+  readonly logBytesPerAnnounce: number
   /** Bytes per leader-follower link, in both directions together. */
-  readonly linkBytes: number
+  readonly linkBytesPerAnnounce: number
 }
 
-type Counters = { log: number; link: number; joins: number; refreshes: number }
+type ReplicationCounters = {
+  raftLogBytes: number
+  replicaLinkBytes: number
+  joins: number
+  refreshes: number
+}
 
-async function readCounters(leader: LocalReplica): Promise<Counters> {
+async function readCounters(leader: LocalReplica): Promise<ReplicationCounters> {
   const stats = await trackerStats(leader)
   const sent = await fetchMetric(leader, 'skep_link_bytes_total', 'direction="sent"')
   const received = await fetchMetric(leader, 'skep_link_bytes_total', 'direction="received"')
   const { joins = 0, refreshes = 0 } = stats?.events ?? {}
-  return { log: stats?.log.bytes ?? Number.NaN, link: sent + received, joins, refreshes }
+  return { raftLogBytes: stats?.log.bytes ?? Number.NaN, replicaLinkBytes: sent + received, joins, refreshes }
 }
 
-/** Measures the bytes that a change and a refresh add to the log and to each of the leader's links. */
-export async function measureReplicationBytes(settings: ClusterSettings): Promise<BytesRow[]> {
-  settings.print('== bytes in the log and on the links')
+/**
+ * Measures the bytes that an announce of a new peer (a change) or of a known peer (a refresh) adds to the
+ * Raft log and to each of the leader's links.
+ */
+export async function measureReplicationBytes(settings: ClusterSettings): Promise<ReplicationBytesResult[]> {
+  settings.print('== bytes per announce in the Raft log and on the links between replicas')
   const cluster = await openCluster(settings.folder, settings.replicas, LONG_LOG_FLAGS)
   const loads: Generator[] = []
   try {
@@ -252,31 +291,31 @@ export async function measureReplicationBytes(settings: ClusterSettings): Promis
         window: FIXED_RATE_MAX_IN_FLIGHT,
         burst: FIXED_RATE_BURST_SIZE,
       })
-    const rows: BytesRow[] = []
+    const rows: ReplicationBytesResult[] = []
     for (const [name, some, work, what] of [
       ['change, sent to the leader', leaderLoads, paced(1000), 'joins'],
       ['change, sent to all replicas', loads, paced(1000), 'joins'],
       ['refresh, sent to the leader', leaderLoads, paced(0), 'refreshes'],
       ['refresh, sent to all replicas', loads, paced(0), 'refreshes'],
     ] as const) {
-      await measureCluster(cluster, some, work, { warmMs: 0, ms: 1000 })
+      await measureCluster(cluster, some, work, { warmUpMs: 0, durationMs: 1000 })
       await drainResponses(some, work, SETTLE_MS)
       const before = await readCounters(leader)
-      await measureCluster(cluster, some, work, { warmMs: 0, ms: settings.windowMs * 2 })
+      await measureCluster(cluster, some, work, { warmUpMs: 0, durationMs: settings.roundDurationMs * 2 })
       await drainResponses(some, work, SETTLE_MS)
       const after = await readCounters(leader)
       if ((await cluster.waitForLeader()) !== leader)
         throw new Error('the leader changed during the measurement')
-      const count = after[what] - before[what]
+      const announceCount = after[what] - before[what]
       const links = settings.replicas - 1
       rows.push({
         name,
-        count,
-        logBytes: (after.log - before.log) / count,
-        linkBytes: (after.link - before.link) / count / links,
+        announceCount,
+        logBytesPerAnnounce: (after.raftLogBytes - before.raftLogBytes) / announceCount,
+        linkBytesPerAnnounce: (after.replicaLinkBytes - before.replicaLinkBytes) / announceCount / links,
       })
       settings.print(
-        `${name}: ${rows.at(-1)!.logBytes.toFixed(1)} bytes in the log, ${rows.at(-1)!.linkBytes.toFixed(1)} bytes per link`,
+        `${name}: ${rows.at(-1)!.logBytesPerAnnounce.toFixed(1)} bytes in the log, ${rows.at(-1)!.linkBytesPerAnnounce.toFixed(1)} bytes per link`,
       )
     }
     return rows

@@ -13,7 +13,7 @@ import type { ClusterSettings } from './measurements.ts'
 import { openCluster } from './replicas.ts'
 
 const HOST = '127.0.0.1'
-/** Interval between requests to one replica. Joins and scrapes alternate. */
+/** Interval between requests to one replica. Announces of new peers alternate with scrapes. */
 const REQUEST_INTERVAL_MS = 2
 /**
  * Sockets per replica. After an outage all pending responses arrive at once, and one receive buffer would
@@ -24,20 +24,23 @@ const BUFFER_BYTES = 4 << 20
 const CONNECTION_ID_RENEW_MS = 45_000
 /** A request without a response for this long counts as unanswered. */
 const RESPONSE_TIMEOUT_MS = 6000
-/** The cluster has recovered once every survivor has responded promptly to joins for this long. */
+/**
+ * The cluster has recovered once every survivor has responded promptly to announces of new peers for this
+ * long.
+ */
 const STABLE_AFTER_RECOVERY_MS = 500
 const MAX_OUTAGE_MS = 30_000
 const BASELINE_MS = 1000
 const LEADERSHIP_TRANSFER_MS = 1500
 
-type ProbeRequest = { readonly join: boolean; readonly sentMs: number; respondedMs: number }
+type ProbeRequest = { readonly isNewPeerAnnounce: boolean; readonly sentAtMs: number; respondedAtMs: number }
 type MemberProbe = {
   readonly member: LocalReplica
   readonly sockets: readonly Socket[]
-  readonly requested: Map<number, ProbeRequest>
-  all: ProbeRequest[]
-  id: bigint
-  idAtMs: number
+  readonly requestCount: Map<number, ProbeRequest>
+  sentRequests: ProbeRequest[]
+  connectionId: bigint
+  connectionIdReceivedAtMs: number
 }
 
 /** Sends requests to every member continuously, and records their times. */
@@ -54,10 +57,10 @@ class ClusterProbe {
       const target: MemberProbe = {
         member,
         sockets,
-        requested: new Map(),
-        all: [],
-        id: 0n,
-        idAtMs: -Infinity,
+        requestCount: new Map(),
+        sentRequests: [],
+        connectionId: 0n,
+        connectionIdReceivedAtMs: -Infinity,
       }
       for (const socket of sockets) {
         socket.bind(0, HOST)
@@ -82,7 +85,7 @@ class ClusterProbe {
   }
 
   clearRequests(): void {
-    for (const target of this.probes) target.all = []
+    for (const target of this.probes) target.sentRequests = []
   }
 
   private sendDueRequests(): void {
@@ -98,18 +101,21 @@ class ClusterProbe {
     const send = (bytes: Uint8Array): void => socket.send(bytes, target.member.udpPort, HOST)
     // A connection ID is valid at every replica and these sockets share one address, so one ID serves them
     // all.
-    if (now - target.idAtMs > CONNECTION_ID_RENEW_MS && transactionId % 16 < this.probes.length)
+    if (
+      now - target.connectionIdReceivedAtMs > CONNECTION_ID_RENEW_MS &&
+      transactionId % 16 < this.probes.length
+    )
       send(encodeRequest({ kind: 'connect', transactionId }))
-    if (target.id === 0n) return
-    const join = transactionId % 2 === 0
-    const asked: ProbeRequest = { join, sentMs: now, respondedMs: Number.NaN }
-    target.requested.set(transactionId, asked)
-    target.all.push(asked)
+    if (target.connectionId === 0n) return
+    const isNewPeerAnnounce = transactionId % 2 === 0
+    const asked: ProbeRequest = { isNewPeerAnnounce, sentAtMs: now, respondedAtMs: Number.NaN }
+    target.requestCount.set(transactionId, asked)
+    target.sentRequests.push(asked)
     const infoHash = Buffer.alloc(20, 0x5c)
     infoHash.writeUInt32BE(this.runId, 0)
     infoHash.writeUInt32BE(transactionId >>> 5, 4)
-    const connectionId = target.id
-    if (!join) {
+    const connectionId = target.connectionId
+    if (!isNewPeerAnnounce) {
       send(encodeRequest({ kind: 'scrape', connectionId, transactionId, infoHashes: [infoHash] }))
       return
     }
@@ -136,19 +142,19 @@ class ClusterProbe {
     const now = performance.now()
     if (response.kind === 'connect') {
       for (const each of this.probes) {
-        each.id = response.connectionId
-        each.idAtMs = now
+        each.connectionId = response.connectionId
+        each.connectionIdReceivedAtMs = now
       }
       return
     }
     if (response.kind !== 'announce' && response.kind !== 'scrape') return
-    const asked = target.requested.get(response.transactionId >>> 0)
+    const asked = target.requestCount.get(response.transactionId >>> 0)
     if (asked === undefined) return
-    asked.respondedMs = now
-    target.requested.delete(response.transactionId >>> 0)
-    for (const [number, old] of target.requested) {
-      if (now - old.sentMs < 2 * RESPONSE_TIMEOUT_MS) break
-      target.requested.delete(number)
+    asked.respondedAtMs = now
+    target.requestCount.delete(response.transactionId >>> 0)
+    for (const [number, old] of target.requestCount) {
+      if (now - old.sentAtMs < 2 * RESPONSE_TIMEOUT_MS) break
+      target.requestCount.delete(number)
     }
   }
 }
@@ -167,16 +173,16 @@ export function longestGapMs(answeredMs: readonly number[], fromMs: number, toMs
 
 export type OutageRow = {
   readonly keepaliveMs: number
-  readonly kills: number
+  readonly leaderKillCount: number
   /**
-   * For each kill, the longest gap between responses at any survivor, in milliseconds. `joinOutageMs` counts
-   * only joins.
+   * For each kill, the longest gap between responses at any survivor, in milliseconds. `writeOutageMs` counts
+   * only announces of new peers.
    */
   readonly outageMs: readonly number[]
-  readonly joinOutageMs: readonly number[]
-  readonly unanswered: number
+  readonly writeOutageMs: readonly number[]
+  readonly unansweredRequestCount: number
   /** Number of requests sent to the survivors during all outages. */
-  readonly requested: number
+  readonly requestCount: number
 }
 
 /** Kills the leader repeatedly. The killed replica is restarted before the next kill. */
@@ -186,12 +192,12 @@ export async function measureOutage(settings: ClusterSettings, keepaliveMs: numb
     ...['--keepalive', `${keepaliveMs}ms`],
   ])
   const probe = new ClusterProbe()
-  const [outageMs, joinOutageMs]: [number[], number[]] = [[], []]
-  let [unanswered, requested] = [0, 0]
+  const [outageMs, writeOutageMs]: [number[], number[]] = [[], []]
+  let [unansweredRequestCount, requestCount] = [0, 0]
   try {
     await probe.start(cluster.replicas)
     await sleep(BASELINE_MS)
-    for (let kill = 0; kill < settings.kills; kill++) {
+    for (let kill = 0; kill < settings.leaderKillCount; kill++) {
       const leader = await cluster.waitForLeader()
       probe.clearRequests()
       await sleep(200)
@@ -202,28 +208,37 @@ export async function measureOutage(settings: ClusterSettings, keepaliveMs: numb
       process.kill(leader.program.pid, 'SIGKILL')
       const recoveredMs = await waitForRecovery(survivors, killedMs)
       const times = (target: MemberProbe, join: boolean): number[] =>
-        target.all.filter((one) => one.respondedMs > 0 && (one.join || !join)).map((one) => one.respondedMs)
+        target.sentRequests
+          .filter((one) => one.respondedAtMs > 0 && (one.isNewPeerAnnounce || !join))
+          .map((one) => one.respondedAtMs)
       outageMs.push(
         Math.max(...survivors.map((target) => longestGapMs(times(target, false), killedMs, recoveredMs))),
       )
-      joinOutageMs.push(
+      writeOutageMs.push(
         Math.max(...survivors.map((target) => longestGapMs(times(target, true), killedMs, recoveredMs))),
       )
       const during = survivors.flatMap((target) =>
-        target.all.filter((one) => one.sentMs > killedMs && one.sentMs < recoveredMs),
+        target.sentRequests.filter((one) => one.sentAtMs > killedMs && one.sentAtMs < recoveredMs),
       )
       await leader.program.exited
       leader.restart()
       await cluster.waitUntilReady()
       await sleep(BASELINE_MS)
-      const lost = during.filter((one) => Number.isNaN(one.respondedMs)).length
-      unanswered += lost
-      requested += during.length
+      const lost = during.filter((one) => Number.isNaN(one.respondedAtMs)).length
+      unansweredRequestCount += lost
+      requestCount += during.length
       settings.print(
-        `kill ${kill + 1} of ${settings.kills} (${leader.name}): ${joinOutageMs.at(-1)!.toFixed(0)} ms without joins, ${outageMs.at(-1)!.toFixed(0)} ms without responses, ${lost} requests lost`,
+        `kill ${kill + 1} of ${settings.leaderKillCount} (${leader.name}): ${writeOutageMs.at(-1)!.toFixed(0)} ms without a committed write, ${outageMs.at(-1)!.toFixed(0)} ms without responses, ${lost} requests lost`,
       )
     }
-    return { keepaliveMs, kills: settings.kills, outageMs, joinOutageMs, unanswered, requested }
+    return {
+      keepaliveMs,
+      leaderKillCount: settings.leaderKillCount,
+      outageMs,
+      writeOutageMs,
+      unansweredRequestCount,
+      requestCount,
+    }
   } finally {
     probe.stop()
     await cluster.stop()
@@ -231,8 +246,8 @@ export async function measureOutage(settings: ClusterSettings, keepaliveMs: numb
 }
 
 /**
- * Waits until the survivors have responded promptly to joins for `STABLE_AFTER_RECOVERY_MS`, and returns that
- * time.
+ * Waits until the survivors have responded promptly to announces of new peers for `STABLE_AFTER_RECOVERY_MS`,
+ * and returns that time.
  */
 async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: number): Promise<number> {
   for (;;) {
@@ -241,11 +256,13 @@ async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: numb
     // The outage may start up to a lease after the kill, so responses from just after the kill do not show
     // recovery.
     const recovered = survivors.every((target) => {
-      const joins = target.all.filter(
-        (one) => one.join && one.sentMs > now - STABLE_AFTER_RECOVERY_MS && one.sentMs < now - 100,
+      const joins = target.sentRequests.filter(
+        (one) =>
+          one.isNewPeerAnnounce && one.sentAtMs > now - STABLE_AFTER_RECOVERY_MS && one.sentAtMs < now - 100,
       )
       const quick =
-        joins.length > 20 && joins.every((one) => one.respondedMs - one.sentMs < STABLE_AFTER_RECOVERY_MS / 2)
+        joins.length > 20 &&
+        joins.every((one) => one.respondedAtMs - one.sentAtMs < STABLE_AFTER_RECOVERY_MS / 2)
       return quick
     })
     if (recovered && now - killedMs > STABLE_AFTER_RECOVERY_MS * 2) return now
@@ -254,17 +271,17 @@ async function waitForRecovery(survivors: readonly MemberProbe[], killedMs: numb
 }
 
 export type LeadershipTransferRow = {
-  readonly moves: number
-  readonly requested: number
-  readonly unanswered: number
+  readonly transferCount: number
+  readonly requestCount: number
+  readonly unansweredRequestCount: number
   /**
    * For each transfer, the highest latency minus the highest in an equally long period before it, in
    * milliseconds.
    */
-  readonly addedMs: readonly number[]
-  readonly longestMs: readonly number[]
+  readonly addedLatencyMs: readonly number[]
+  readonly maxLatencyMs: readonly number[]
   /** Highest latency in the period before each transfer. */
-  readonly baselineMs: readonly number[]
+  readonly maxLatencyBeforeTransferMs: readonly number[]
 }
 
 /** Measures planned leadership transfers under load. */
@@ -272,12 +289,16 @@ export async function measureLeadershipTransfer(settings: ClusterSettings): Prom
   settings.print('== planned leadership transfer')
   const cluster: LocalCluster = await openCluster(settings.folder, settings.replicas)
   const probe = new ClusterProbe()
-  const [addedMs, longestMs, baselineMs]: [number[], number[], number[]] = [[], [], []]
-  let [requested, unanswered] = [0, 0]
+  const [addedLatencyMs, maxLatencyMs, maxLatencyBeforeTransferMs]: [number[], number[], number[]] = [
+    [],
+    [],
+    [],
+  ]
+  let [requestCount, unansweredRequestCount] = [0, 0]
   try {
     await probe.start(cluster.replicas)
     await sleep(BASELINE_MS)
-    for (let move = 0; move < settings.moves; move++) {
+    for (let move = 0; move < settings.leadershipTransferCount; move++) {
       const leader = await cluster.waitForLeader()
       const others = cluster.replicas.filter((member) => member !== leader)
       const to = others[move % others.length]!
@@ -289,31 +310,40 @@ export async function measureLeadershipTransfer(settings: ClusterSettings): Prom
       if ((await cluster.waitForLeader()) !== to)
         throw new Error(`${to.name} is not the leader after the transfer`)
       await sleep(RESPONSE_TIMEOUT_MS / 2)
-      const all = probe.probes.flatMap((target) => target.all)
+      const all = probe.probes.flatMap((target) => target.sentRequests)
       const waits = (fromMs: number): number[] =>
         all
           .filter(
             (one) =>
-              one.sentMs >= fromMs && one.sentMs < fromMs + LEADERSHIP_TRANSFER_MS && one.respondedMs > 0,
+              one.sentAtMs >= fromMs &&
+              one.sentAtMs < fromMs + LEADERSHIP_TRANSFER_MS &&
+              one.respondedAtMs > 0,
           )
-          .map((one) => one.respondedMs - one.sentMs)
+          .map((one) => one.respondedAtMs - one.sentAtMs)
       const [quiet, moving] = [
         Math.max(...waits(startMs - LEADERSHIP_TRANSFER_MS)),
         Math.max(...waits(startMs)),
       ]
       const during = all.filter(
-        (one) => one.sentMs >= startMs && one.sentMs < startMs + LEADERSHIP_TRANSFER_MS,
+        (one) => one.sentAtMs >= startMs && one.sentAtMs < startMs + LEADERSHIP_TRANSFER_MS,
       )
-      requested += during.length
-      unanswered += during.filter((one) => Number.isNaN(one.respondedMs)).length
-      longestMs.push(moving)
-      baselineMs.push(quiet)
-      addedMs.push(Math.max(0, moving - quiet))
+      requestCount += during.length
+      unansweredRequestCount += during.filter((one) => Number.isNaN(one.respondedAtMs)).length
+      maxLatencyMs.push(moving)
+      maxLatencyBeforeTransferMs.push(quiet)
+      addedLatencyMs.push(Math.max(0, moving - quiet))
     }
     settings.print(
-      `${settings.moves} transfers: median of the max latency ${median(longestMs).toFixed(0)} ms, ${unanswered} requests lost`,
+      `${settings.leadershipTransferCount} transfers: median of the max latency ${median(maxLatencyMs).toFixed(0)} ms, ${unansweredRequestCount} requests lost`,
     )
-    return { moves: settings.moves, requested, unanswered, addedMs, longestMs, baselineMs }
+    return {
+      transferCount: settings.leadershipTransferCount,
+      requestCount,
+      unansweredRequestCount,
+      addedLatencyMs,
+      maxLatencyMs,
+      maxLatencyBeforeTransferMs,
+    }
   } finally {
     probe.stop()
     await cluster.stop()

@@ -15,17 +15,17 @@ test('the longest gap includes the time before the first response and after the 
   assert.equal(longestGapMs([-50, 50, 300], 0, 100), 50, 'only what lies between')
 })
 
-test('the outage goal measures the gap in joins beyond the election timeout, for any keepalive', () => {
-  const row = { kills: 2, outageMs: [100, 200], unanswered: 0, requested: 900 }
+test('the outage goal measures the time without committed writes beyond the election timeout, for any keepalive', () => {
+  const row = { leaderKillCount: 2, outageMs: [100, 200], unansweredRequestCount: 0, requestCount: 900 }
   const results: ClusterResults = {
-    outages: [
-      { ...row, keepaliveMs: 1000, joinOutageMs: [2050, 2099] },
-      { ...row, keepaliveMs: 100, joinOutageMs: [250, 301] },
+    leaderKillOutages: [
+      { ...row, keepaliveMs: 1000, writeOutageMs: [2050, 2099] },
+      { ...row, keepaliveMs: 100, writeOutageMs: [250, 301] },
     ],
-    missing: [],
+    skipReasons: [],
   }
   assert.deepEqual(
-    clusterGoals(results).map(({ max, met }) => ({ max, met })),
+    clusterGoals(results).map(({ max, isMet }) => ({ max, met: isMet })),
     [
       { max: 100, met: true },
       { max: 100, met: false },
@@ -35,21 +35,21 @@ test('the outage goal measures the gap in joins beyond the election timeout, for
 })
 
 test('an unmeasured row has no goal, and a NaN result is neither met nor missed', () => {
-  assert.deepEqual(clusterGoals({ outages: [], missing: ['etcd is not installed'] }), [])
-  const transfer = {
-    millions: 1,
-    megabytes: 30,
-    sentMBs: Number.NaN,
-    plainMBs: 100,
+  assert.deepEqual(clusterGoals({ leaderKillOutages: [], skipReasons: ['etcd is not installed'] }), [])
+  const snapshotTransfer = {
+    millionsOfPeers: 1,
+    snapshotMegabytes: 30,
+    snapshotMbPerSecond: Number.NaN,
+    plainTcpMbPerSecond: 100,
     snapshotPauseMs: 10,
     sendingPauseMs: 60,
     baselinePauseMs: 5,
-    restoredSeconds: 1,
-    bareTlsMBs: 70,
-    bareDiskMBs: 60,
+    restoreDurationSeconds: 1,
+    tlsOnlyMbPerSecond: 70,
+    diskOnlyMbPerSecond: 60,
   }
   assert.deepEqual(
-    clusterGoals({ outages: [], missing: [], transfer }).map(({ met }) => met),
+    clusterGoals({ leaderKillOutages: [], skipReasons: [], snapshotTransfer }).map(({ isMet }) => isMet),
     [undefined, false, true],
   )
 })

@@ -9,14 +9,14 @@ import { median } from '../../stats/statistics.ts'
 
 const TRANSFER_BENCHMARK_SCRIPT = fileURLToPath(new URL('../transfer.ts', import.meta.url))
 
-export type TransferRow = {
-  readonly millions: number
-  readonly megabytes: number
-  readonly sentMBs: number
-  readonly plainMBs: number
-  /** Throughput of TLS alone. `bareDiskMBs` is that of the disk alone. */
-  readonly bareTlsMBs: number
-  readonly bareDiskMBs: number
+export type SnapshotTransferResult = {
+  readonly millionsOfPeers: number
+  readonly snapshotMegabytes: number
+  readonly snapshotMbPerSecond: number
+  readonly plainTcpMbPerSecond: number
+  /** Throughput of TLS alone. `diskOnlyMbPerSecond` is that of the disk alone. */
+  readonly tlsOnlyMbPerSecond: number
+  readonly diskOnlyMbPerSecond: number
   /**
    * Longest event loop pause of the sender while it takes the snapshot. The next two fields are the same
    * while it sends, and with no transfer.
@@ -24,15 +24,15 @@ export type TransferRow = {
   readonly snapshotPauseMs: number
   readonly sendingPauseMs: number
   readonly baselinePauseMs: number
-  readonly restoredSeconds: number
+  readonly restoreDurationSeconds: number
 }
 
 export async function measureSnapshotTransfer(
-  millions: number,
+  millionsOfPeers: number,
   print: (line: string) => void,
-): Promise<TransferRow | string> {
-  print(`== full transfer of ${millions}M peers`)
-  const child = spawn(process.execPath, [TRANSFER_BENCHMARK_SCRIPT, String(millions)], {
+): Promise<SnapshotTransferResult | string> {
+  print(`== snapshot transfer of ${millionsOfPeers}M peers`)
+  const child = spawn(process.execPath, [TRANSFER_BENCHMARK_SCRIPT, String(millionsOfPeers)], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   const end = (): void => void child.kill('SIGKILL')
@@ -51,15 +51,15 @@ export async function measureSnapshotTransfer(
       .map((line) => Number(pattern.exec(line)?.[1] ?? Number.NaN))
   const [speed, pause, seconds] = [/([\d.]+) MB\/s/, /pause ([\d.]+) ms/, /([\d.]+) s,/]
   return {
-    millions,
-    megabytes: read(`${millions}M peers`, /: ([\d.]+) MB/)[0] ?? Number.NaN,
-    sentMBs: read('sent over TLS', speed)[0] ?? Number.NaN,
-    plainMBs: median(read('plain TCP copy', speed)),
-    bareTlsMBs: read('bare TLS', speed)[0] ?? Number.NaN,
-    bareDiskMBs: read('bare write', speed)[0] ?? Number.NaN,
+    millionsOfPeers,
+    snapshotMegabytes: read(`${millionsOfPeers}M peers`, /: ([\d.]+) MB/)[0] ?? Number.NaN,
+    snapshotMbPerSecond: read('sent over TLS', speed)[0] ?? Number.NaN,
+    plainTcpMbPerSecond: median(read('plain TCP copy', speed)),
+    tlsOnlyMbPerSecond: read('bare TLS', speed)[0] ?? Number.NaN,
+    diskOnlyMbPerSecond: read('bare write', speed)[0] ?? Number.NaN,
     snapshotPauseMs: read('snapshot taken', pause)[0] ?? Number.NaN,
     sendingPauseMs: read('sent over TLS', pause)[0] ?? Number.NaN,
-    baselinePauseMs: read(`${millions}M peers`, /without a transfer: ([\d.]+) ms/)[0] ?? Number.NaN,
-    restoredSeconds: read('restored', seconds)[0] ?? Number.NaN,
+    baselinePauseMs: read(`${millionsOfPeers}M peers`, /without a transfer: ([\d.]+) ms/)[0] ?? Number.NaN,
+    restoreDurationSeconds: read('restored', seconds)[0] ?? Number.NaN,
   }
 }

@@ -4,15 +4,15 @@ export type Series = { readonly name: string; readonly points: readonly (readonl
 export type Plot = {
   readonly title: string
   /** Label of the y axis. `xLabel` is the label of the x axis. */
-  readonly unit: string
+  readonly yLabel: string
   readonly xLabel: string
   /** Width of the view box. The default suits a full page width. */
   readonly width?: number
   readonly series: readonly Series[]
   /** True for a logarithmic y axis. Values of 0 or less are drawn at the bottom. */
-  readonly log?: boolean
+  readonly isLogScale?: boolean
   /** Events, drawn as labeled vertical lines. */
-  readonly marks?: readonly PlotMark[]
+  readonly eventMarks?: readonly PlotMark[]
 }
 
 export type PlotMark = { readonly x: number; readonly label: string }
@@ -26,17 +26,17 @@ const COLORS = ['#0072b2', '#d55e00', '#009e73', '#cc79a7', '#e69f00', '#56b4e9'
 const DASH_PATTERNS = ['', '6 3', '2 3', '8 3 2 3', '', '6 3']
 
 export function linePlot(plot: Plot): string {
-  const { title, unit, xLabel, width = PAGE_WIDTH, series, log = false, marks = [] } = plot
+  const { title, yLabel, xLabel, width = PAGE_WIDTH, series, isLogScale = false, eventMarks = [] } = plot
   const all = series.flatMap(({ points }) => points)
   const [first, last] = [Math.min(...all.map(([x]) => x)), Math.max(...all.map(([x]) => x))]
   const positive = all.map(([, y]) => y).filter((y) => y > 0)
-  const high = Math.max(...positive, log ? 10 : 1)
-  const ticks = log ? logarithmicTicks(Math.min(...positive, high), high) : linearTicks(high)
+  const high = Math.max(...positive, isLogScale ? 10 : 1)
+  const ticks = isLogScale ? logarithmicTicks(Math.min(...positive, high), high) : linearTicks(high)
   const [floor, ceiling] = [ticks[0]!, ticks.at(-1)!]
   const x = (value: number): number =>
     MARGIN_LEFT + ((value - first) / (last - first || 1)) * (width - MARGIN_LEFT - MARGIN_RIGHT)
   const part = (value: number): number =>
-    log ? Math.log(Math.max(value, floor) / floor) / Math.log(ceiling / floor) : value / ceiling
+    isLogScale ? Math.log(Math.max(value, floor) / floor) / Math.log(ceiling / floor) : value / ceiling
   const y = (value: number): number =>
     HEIGHT - MARGIN_BOTTOM - part(value) * (HEIGHT - MARGIN_TOP - MARGIN_BOTTOM)
   const parts = [
@@ -46,7 +46,7 @@ export function linePlot(plot: Plot): string {
         `<path d="M${MARGIN_LEFT} ${formatCoordinate(y(tick))}H${width - MARGIN_RIGHT}" stroke="currentColor" stroke-opacity=".15"/>` +
         `<text x="${MARGIN_LEFT - 6}" y="${formatCoordinate(y(tick) + 4)}" text-anchor="end">${formatTickLabel(tick)}</text>`,
     ),
-    `<text x="${width - MARGIN_RIGHT}" y="${MARGIN_TOP - 12}" text-anchor="end">${escapeXml(unit)}</text>`,
+    `<text x="${width - MARGIN_RIGHT}" y="${MARGIN_TOP - 12}" text-anchor="end">${escapeXml(yLabel)}</text>`,
     ...linearTicks(last - first)
       .filter((tick) => tick <= last - first)
       .map(
@@ -57,7 +57,7 @@ export function linePlot(plot: Plot): string {
   ]
   /** The x position at which the last label of each row ends. */
   const ends: number[] = []
-  for (const mark of marks) {
+  for (const mark of eventMarks) {
     const length = mark.label.length * CHARACTER_WIDTH
     const flipped = x(mark.x) + length > width
     const begin = x(mark.x) - (flipped ? length : 0)

@@ -12,12 +12,12 @@ const RESULTS_FOLDER = join(ROOT, 'load/results')
 export type Result = {
   readonly title: string
   /** The command line that reproduces the run. */
-  readonly command: string
+  readonly commandLine: string
   /** The benchmark's printed report. */
-  readonly text: string
-  readonly raw: object
+  readonly reportText: string
+  readonly rawData: object
   /** SVG images to save next to the page, by file name, such as `failure-3.svg`. */
-  readonly images?: Readonly<Record<string, string>>
+  readonly svgByFileName?: Readonly<Record<string, string>>
 }
 
 export const describeMachine = (): string =>
@@ -43,17 +43,17 @@ export function saveResult(name: string, result: Result, at = new Date()): strin
   const date = at.toISOString().slice(0, 10)
   const { version } = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')) as { version: string }
   mkdirSync(RESULTS_FOLDER, { recursive: true })
-  const pictures = Object.entries(result.images ?? {}).map(([file, svg]) => {
+  const pictures = Object.entries(result.svgByFileName ?? {}).map(([file, svg]) => {
     writeFileSync(join(RESULTS_FOLDER, `${date}-${file}`), svg)
     return `![${file.replace(/\..*$/, '')}](${date}-${file})\n`
   })
   const page = [
     `# ${result.title}\n`,
     `${date}, Skep ${version} (${commitOf(ROOT)}), ${describeMachine()}\n`,
-    `\`\`\`\n${result.command}\n\`\`\`\n`,
+    `\`\`\`\n${result.commandLine}\n\`\`\`\n`,
     ...pictures,
-    `\`\`\`\n${result.text.trim()}\n\`\`\`\n`,
-    `<details><summary>Raw figures</summary>\n\n\`\`\`json\n${JSON.stringify(result.raw)}\n\`\`\`\n\n</details>\n`,
+    `\`\`\`\n${result.reportText.trim()}\n\`\`\`\n`,
+    `<details><summary>Raw figures</summary>\n\n\`\`\`json\n${JSON.stringify(result.rawData)}\n\`\`\`\n\n</details>\n`,
   ]
   const path = join(RESULTS_FOLDER, `${date}-${name}.md`)
   writeFileSync(path, page.join('\n'))

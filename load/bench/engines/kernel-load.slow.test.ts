@@ -57,10 +57,10 @@ async function runClient(owner: string): Promise<void> {
   const model = buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 })
   for (const { name, veth } of cables) {
     const load = await KernelLoad.open(veth, model)
-    let [verified, faults] = [0, 0]
-    for (let n = 0; n < MAX_ROUNDS && verified + faults === 0; n++)
-      ({ verified, faults } = await load.measureSaturated(1, 20, []))
-    assert.deepEqual([verified > 0, faults > 0], [name !== 'error', name !== 'right'], name)
+    let [verifiedResponseCount, faults] = [0, 0]
+    for (let n = 0; n < MAX_ROUNDS && verifiedResponseCount + faults === 0; n++)
+      ({ verifiedResponseCount, faults } = await load.measureSaturated(1, 20, []))
+    assert.deepEqual([verifiedResponseCount > 0, faults > 0], [name !== 'error', name !== 'right'], name)
   }
   process.exit(0)
 }

@@ -7,7 +7,7 @@ import { createSocket, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { parseIPv4 } from '@skep/wire/net/ip.ts'
 import { CONNECT } from '@skep/wire/tracker/udp-tracker.ts'
-import { type Model, swarmSizeOf } from '../../generator/model.ts'
+import { type PeerPopulation, swarmSizeOf } from '../../generator/model.ts'
 import { type Random, seededRandom } from '../../generator/random.ts'
 import { writeAnnounce, writeConnect } from '../../generator/requests.ts'
 import { countFaults, ExpectedSwarms, newTally, Verifier } from '../../generator/verify.ts'
@@ -19,7 +19,7 @@ import { PORT, type VethPair } from './veth.ts'
 export const NUMWANT = 30
 /** Spoofed datagrams per legitimate one during a flood. */
 export const FLOOD_FACTOR = 10
-const SOURCE_LAYOUT = { addresses: 1, sockets: 1 }
+const SOURCE_LAYOUT = { addressCount: 1, socketCount: 1 }
 /** Byte offsets of the IP header, the UDP header and the payload in a frame. */
 const [IP_OFFSET, UDP_OFFSET, PAYLOAD_OFFSET] = [14, 34, 42]
 /** Age at which the connection ID is renewed. BEP 15 lets a client use one for a minute. */
@@ -36,13 +36,13 @@ export type KernelRound = {
   /** Server CPU microseconds per response. `threads` breaks it down by thread name. */
   readonly cpuUs: number
   readonly threads: Record<string, number>
-  readonly verified: number
+  readonly verifiedResponseCount: number
   readonly faults: number
 }
 
 export class KernelLoad {
   private readonly veth: VethPair
-  private readonly model: Model
+  private readonly model: PeerPopulation
   private readonly socket: Socket
   private readonly frameGenerator: FrameGenerator
   private readonly verifier: Verifier
@@ -50,19 +50,19 @@ export class KernelLoad {
   private readonly frameCount: number
   /** The peer for each position in the frame table. It repeats if the table is larger than the population. */
   private readonly peerByFrame: Uint32Array
-  private lastFrameFill = { atMs: Number.NEGATIVE_INFINITY, every: 0 }
+  private lastFrameFill = { atMs: Number.NEGATIVE_INFINITY, framesPerLegitimateFrame: 0 }
   private verifiedCount = 0
   private connectCount = 0
 
   /** Opens a load. The tracker must already know the model's peers, all at the client end's address. */
-  static async open(veth: VethPair, model: Model): Promise<KernelLoad> {
+  static async open(veth: VethPair, model: PeerPopulation): Promise<KernelLoad> {
     const socket = createSocket({ type: 'udp4', recvBufferSize: 4 << 20 })
     socket.connect(PORT, veth.server.address)
     await once(socket, 'connect')
     return new KernelLoad(veth, model, socket)
   }
 
-  private constructor(veth: VethPair, model: Model, socket: Socket) {
+  private constructor(veth: VethPair, model: PeerPopulation, socket: Socket) {
     this.veth = veth
     this.model = model
     this.socket = socket
@@ -80,15 +80,15 @@ export class KernelLoad {
   }
 
   /** Sends as fast as responses arrive. `pids` are the processes whose CPU time counts as the server's. */
-  measureSaturated(window: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
-    return this.runRound({ window, perSecond: Number.POSITIVE_INFINITY }, 1, ms, pids)
+  measureSaturated(maxUnansweredFrames: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
+    return this.runRound({ maxUnansweredFrames, framesPerSecond: Number.POSITIVE_INFINITY }, 1, ms, pids)
   }
 
   /** Sends a flood at a fixed rate, regardless of responses. */
   measureUnderFlood(honestPerSecond: number, ms: number, pids: readonly number[]): Promise<KernelRound> {
     const every = FLOOD_FACTOR + 1
     return this.runRound(
-      { window: Number.MAX_SAFE_INTEGER, perSecond: honestPerSecond * every },
+      { maxUnansweredFrames: Number.MAX_SAFE_INTEGER, framesPerSecond: honestPerSecond * every },
       every,
       ms,
       pids,
@@ -98,30 +98,30 @@ export class KernelLoad {
   /** Runs one round in which one of every `every` frames is legitimate. */
   private async runRound(
     pace: SendPacing,
-    every: number,
+    framesPerLegitimateFrame: number,
     ms: number,
     pids: readonly number[],
   ): Promise<KernelRound> {
     if (
-      every !== this.lastFrameFill.every ||
+      framesPerLegitimateFrame !== this.lastFrameFill.framesPerLegitimateFrame ||
       performance.now() - this.lastFrameFill.atMs > CONNECTION_ID_RENEW_MS
     ) {
       const id = await this.connect()
-      this.frameGenerator.fillFrameTable((frames) => this.writeFrames(frames, id, every))
-      this.lastFrameFill = { atMs: performance.now(), every }
+      this.frameGenerator.fillFrameTable((frames) => this.writeFrames(frames, id, framesPerLegitimateFrame))
+      this.lastFrameFill = { atMs: performance.now(), framesPerLegitimateFrame }
     }
     const tally = Object.assign(this.verifier.tally, newTally())
     this.verifiedCount = 0
     const before = cpuByThread(pids)
-    this.frameGenerator.send(pace, Math.floor(this.random.unit() * this.frameCount), ms)
+    this.frameGenerator.send(pace, Math.floor(this.random.nextFraction() * this.frameCount), ms)
     const after = cpuByThread(pids)
     const { sent, answers: responses, others } = this.frameGenerator.readCounters()
     // This connect is a barrier. Its response arrives after the samples and after the tracker's backlog.
     await this.connect()
     // In a flood, ignore responses that come from a backlog afterwards. A longer flood would have lost them.
-    const received = every === 1 ? this.frameGenerator.readCounters().answers : responses
+    const received = framesPerLegitimateFrame === 1 ? this.frameGenerator.readCounters().answers : responses
     const spent = [...after].map(([name, us]) => [name, (us - (before.get(name) ?? 0)) / responses] as const)
-    const [legitimateSent, seconds] = [sent / every, ms / 1000]
+    const [legitimateSent, seconds] = [sent / framesPerLegitimateFrame, ms / 1000]
     const unseen = responses > 0 && this.verifiedCount === 0 ? 1 : 0
     return {
       requestsPerSecond: legitimateSent / seconds,
@@ -129,7 +129,7 @@ export class KernelLoad {
       loss: Math.max(0, 1 - received / legitimateSent),
       cpuUs: spent.reduce((sum, [, us]) => sum + us, 0),
       threads: Object.fromEntries(spent.filter(([, us]) => us >= 0.01)),
-      verified: this.verifiedCount,
+      verifiedResponseCount: this.verifiedCount,
       faults: countFaults(tally) + tally.fewerThanAvailable + others + unseen,
     }
   }
@@ -151,21 +151,21 @@ export class KernelLoad {
     const head = buildFrameHeaders(this.veth, this.socket.address().port)
     for (let i = 0, at = 0; i < this.frameCount; i++, at += FRAME_BYTES) {
       const peer = this.peerByFrame[i % this.peerByFrame.length]!
-      const torrent = model.torrentOf[peer]!
-      const rank = peer - model.start[torrent]!
-      const [idHigh, idLow] = [id.readInt32BE(0), id.readInt32BE(4)]
+      const torrentIndex = model.torrentByPeer[peer]!
+      const peerIndexInTorrent = peer - model.firstPeerIndexByTorrent[torrentIndex]!
+      const [connectionIdHigh, connectionIdLow] = [id.readInt32BE(0), id.readInt32BE(4)]
       frames.set(head, at)
       // Spoof the source address. The connection ID is invalid there, and the tracker must compute it to find
       // out.
       if (i % every !== 0) view.setUint16(at + IP_OFFSET + 14, 0x4000 + (random.next() & 0x7fff))
       writeAnnounce(frames, at + PAYLOAD_OFFSET, model, SOURCE_LAYOUT, {
-        transaction: i,
-        torrent,
-        rank,
+        transactionId: i,
+        torrentIndex,
+        peerIndexInTorrent,
         event: 0,
         numWant: NUMWANT,
-        idHigh,
-        idLow,
+        connectionIdHigh,
+        connectionIdLow,
       })
       view.setUint16(at + IP_OFFSET + 10, internetChecksum(view, at + IP_OFFSET, at + UDP_OFFSET, 0))
       const sum = internetChecksum(view, at + IP_OFFSET + 12, at + FRAME_BYTES, 17 + FRAME_BYTES - UDP_OFFSET)
@@ -178,11 +178,20 @@ export class KernelLoad {
     this.verifiedCount++
     const position = response.length < 8 ? this.frameCount : response.readUInt32BE(4)
     const peer = position < this.frameCount ? this.peerByFrame[position % this.peerByFrame.length]! : -1
-    const torrent = model.torrentOf[peer]
+    const torrent = model.torrentByPeer[peer]
     if (torrent === undefined) verifier.tally.unknownTransaction++
     else {
-      const [rank, size] = [peer - model.start[torrent]!, swarmSizeOf(model, torrent)]
-      verifier.announce(response, 0, response.length, torrent, rank, NUMWANT, size, model.seeders[torrent]!)
+      const [rank, size] = [peer - model.firstPeerIndexByTorrent[torrent]!, swarmSizeOf(model, torrent)]
+      verifier.verifyAnnounce(
+        response,
+        0,
+        response.length,
+        torrent,
+        rank,
+        NUMWANT,
+        size,
+        model.seeders[torrent]!,
+      )
     }
   }
 }
@@ -190,7 +199,7 @@ export class KernelLoad {
 function shuffledIndexes(count: number, random: Random): Uint32Array {
   const order = new Uint32Array(count)
   for (let i = 0; i < count; i++) {
-    const j = Math.floor(random.unit() * (i + 1))
+    const j = Math.floor(random.nextFraction() * (i + 1))
     order[i] = order[j]!
     order[j] = i
   }

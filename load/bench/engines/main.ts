@@ -54,7 +54,7 @@ const command = newCommand(
     MEASUREMENT_NAMES,
   )
   .option('--beside <tree>', 'Also measure another Skep checkout with sockets. Repeatable.', appendCheckout)
-  .option('--torrents <n>', 'Number of peers in the swarm table.', integerArgumentParser(1), 10_000)
+  .option('--torrents <n>', 'Number of torrents in the swarm table.', integerArgumentParser(1), 10_000)
   .option('--peers <n>', 'Number of peers in the swarm table.', integerArgumentParser(1), 100_000)
   .option('--save', 'Save the tables and raw data in load/results.')
   .option('--udp-engine <xdp>', 'Ignored. The rivals benchmark passes this option on.', readEngine)
@@ -77,7 +77,7 @@ type Options = {
   save?: boolean
   inside?: number
 }
-type Row = { readonly title: string; readonly table: string; readonly series: Series }
+type Row = { readonly title: string; readonly formattedTable: string; readonly roundsByBuild: Series }
 
 const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
@@ -94,16 +94,16 @@ async function compareEngines(options: Options, commandLine: string): Promise<nu
     process.stdout.write(`\n${describeMachine()}\n`)
     const rows: Row[] = []
     for await (const row of measureRows(all, options)) {
-      process.stdout.write(`\n${row.title}\n${row.table}\n`)
+      process.stdout.write(`\n${row.title}\n${row.formattedTable}\n`)
       rows.push(row)
     }
-    const text = rows.map(({ title, table }) => `${title}\n${table}`).join('\n\n')
-    const raw = rows.map(({ title, series }) => ({ title, series }))
+    const reportText = rows.map(({ title, formattedTable }) => `${title}\n${formattedTable}`).join('\n\n')
+    const rawData = rows.map(({ title, roundsByBuild }) => ({ title, roundsByBuild }))
     if (options.save === true)
       log(
-        `saved in ${saveResult('engines', { title: 'Sockets and AF_XDP', command: commandLine, text, raw })}`,
+        `saved in ${saveResult('engines', { title: 'Sockets and AF_XDP', commandLine, reportText, rawData })}`,
       )
-    const rounds = rows.flatMap(({ series }) => series.flatMap((server) => server.rounds))
+    const rounds = rows.flatMap(({ roundsByBuild }) => roundsByBuild.flatMap((server) => server.rounds))
     return rounds.some(({ faults }) => faults > 0) ? 1 : 0
   } finally {
     await Promise.all(all.map(({ server }) => server.stop()))
@@ -112,13 +112,18 @@ async function compareEngines(options: Options, commandLine: string): Promise<nu
 }
 
 async function* measureRows(all: readonly MeasuredServer[], { rows, rounds }: Options): AsyncGenerator<Row> {
-  for (const { kernel } of all) await kernel.measureSaturated(MAX_IN_FLIGHT, COMPILE_MS, [])
+  for (const { kernelLoadGenerator } of all)
+    await kernelLoadGenerator.measureSaturated(MAX_IN_FLIGHT, COMPILE_MS, [])
   if (rows.includes('card')) {
-    const series = await runInterleavedRounds(all, rounds, async ({ kernel, pids }) => {
-      await kernel.measureSaturated(MAX_IN_FLIGHT, WARMUP_MS, [])
-      return await kernel.measureSaturated(MAX_IN_FLIGHT, ROUND_MS, pids)
+    const roundsByBuild = await runInterleavedRounds(all, rounds, async ({ kernelLoadGenerator, pids }) => {
+      await kernelLoadGenerator.measureSaturated(MAX_IN_FLIGHT, WARMUP_MS, [])
+      return await kernelLoadGenerator.measureSaturated(MAX_IN_FLIGHT, ROUND_MS, pids)
     })
-    yield { title: `Raw frames, as from a network card, ${rounds} rounds`, table: costTable(series), series }
+    yield {
+      title: `Raw frames, as from a network card, ${rounds} rounds`,
+      formattedTable: costTable(roundsByBuild),
+      roundsByBuild,
+    }
   }
   if (rows.includes('clients')) {
     const work = baseWorkload(NUMWANT)
@@ -128,21 +133,29 @@ async function* measureRows(all: readonly MeasuredServer[], { rows, rounds }: Op
       await generator.run(work, COMPILE_MS)
       await generator.drain(work, 200)
     }
-    const series = await runInterleavedRounds(all, rounds, async ({ generator, pids }) => {
+    const roundsByBuild = await runInterleavedRounds(all, rounds, async ({ generator, pids }) => {
       await generator.connect(work.timeoutMs)
-      const round = await measureWorkload(generator, work, { warmMs: WARMUP_MS, ms: ROUND_MS, pids })
+      const round = await measureWorkload(generator, work, {
+        warmUpMs: WARMUP_MS,
+        durationMs: ROUND_MS,
+        pids,
+      })
       await generator.drain(work, 200)
-      return { ...round, verified: round.responses }
+      return { ...round, verifiedResponseCount: round.responses }
     })
-    yield { title: `Clients with ordinary sockets, ${rounds} rounds`, table: costTable(series), series }
+    yield {
+      title: `Clients with ordinary sockets, ${rounds} rounds`,
+      formattedTable: costTable(roundsByBuild),
+      roundsByBuild,
+    }
   }
   for (const honest of rows.includes('flood') ? HONEST_PER_SECOND : []) {
     const count = Math.min(rounds, MAX_FLOOD_ROUNDS)
-    const series = await runInterleavedRounds(all, count, ({ kernel, pids }) =>
-      kernel.measureUnderFlood(honest, FLOOD_MS, pids),
+    const roundsByBuild = await runInterleavedRounds(all, count, ({ kernelLoadGenerator, pids }) =>
+      kernelLoadGenerator.measureUnderFlood(honest, FLOOD_MS, pids),
     )
     const title = `${formatWithSuffix(honest)} honest announces per second among ${formatWithSuffix(honest * FLOOD_FACTOR)} forged ones`
-    yield { title: `${title}, ${count} rounds`, table: floodTable(series), series }
+    yield { title: `${title}, ${count} rounds`, formattedTable: floodTable(roundsByBuild), roundsByBuild }
   }
 }
 

@@ -28,12 +28,12 @@ const ATTRIBUTE_BYTES = 160
 /** Maximum number of bursts that a delayed sender catches up on. A veth queue holds 256 frames. */
 const MAX_CATCH_UP_BURSTS = 2
 
-type NativeBuffer = ReturnType<SystemCalls['block']>
+type NativeBuffer = ReturnType<SystemCalls['allocateBuffer']>
 
 export type SendPacing = {
   /** No burst starts while this many frames have been sent since the last one that got a response. */
-  readonly window: number
-  readonly perSecond: number
+  readonly maxUnansweredFrames: number
+  readonly framesPerSecond: number
 }
 
 const interfaceIndexOf = (device: string): number =>
@@ -42,8 +42,8 @@ const interfaceIndexOf = (device: string): number =>
 /** The packet generator. Its maps and programs stay loaded until the process exits. */
 export class FrameGenerator {
   private readonly systemCalls = loadSystemCalls()!
-  private readonly attributes = this.systemCalls.block(ATTRIBUTE_BYTES)
-  private readonly stateBuffer = this.systemCalls.block(SHARED_STATE_FIELDS.length * 8)
+  private readonly bpfAttributeBuffer = this.systemCalls.allocateBuffer(ATTRIBUTE_BYTES)
+  private readonly stateBuffer = this.systemCalls.allocateBuffer(SHARED_STATE_FIELDS.length * 8)
   private readonly keyBuffer: NativeBuffer
   private readonly frames: NativeBuffer
   private readonly stateMapFd: number
@@ -51,18 +51,18 @@ export class FrameGenerator {
   private readonly socketFd: number
 
   /** Creates a table of `count` frames. Responses are counted on UDP port `port`. */
-  constructor({ client, feeder }: VethPair, port: number, count: number) {
+  constructor({ client, packetGeneratorDevices }: VethPair, port: number, count: number) {
     const veth = interfaceIndexOf(client.device)
-    this.keyBuffer = this.systemCalls.block(count * 4)
+    this.keyBuffer = this.systemCalls.allocateBuffer(count * 4)
     for (let i = 0; i < count; i++) this.keyBuffer.words[i] = i
-    this.frames = this.systemCalls.block(count * FRAME_BYTES)
+    this.frames = this.systemCalls.allocateBuffer(count * FRAME_BYTES)
     this.stateMapFd = this.bpf('map', [MAP_TYPE_ARRAY, 4, SHARED_STATE_FIELDS.length * 8, 1])
     this.frameTableFd = this.bpf('map', [MAP_TYPE_ARRAY, 4, FRAME_BYTES, count])
     const devices = this.bpf('map', [MAP_TYPE_DEVMAP, 4, 8, FRAMES_PER_BURST])
     const [key, value, address] = [
-      this.systemCalls.block(4),
-      this.systemCalls.block(8),
-      this.systemCalls.block(20),
+      this.systemCalls.allocateBuffer(4),
+      this.systemCalls.allocateBuffer(8),
+      this.systemCalls.allocateBuffer(20),
     ]
     value.words.set([
       veth,
@@ -74,7 +74,7 @@ export class FrameGenerator {
     }
     this.bpf('link', [
       this.loadProgram(XDP, ATTACH_XDP, broadcastProgram(devices)),
-      interfaceIndexOf(feeder[1]),
+      interfaceIndexOf(packetGeneratorDevices[1]),
       ATTACH_XDP,
     ])
     this.bpf('link', [
@@ -83,7 +83,7 @@ export class FrameGenerator {
       ATTACH_INGRESS,
     ])
     this.socketFd = this.checkSyscallResult('socket', this.systemCalls.libc.socket(AF_PACKET, SOCK_RAW, 0))
-    address.words.set([AF_PACKET, interfaceIndexOf(feeder[0])])
+    address.words.set([AF_PACKET, interfaceIndexOf(packetGeneratorDevices[0])])
     this.checkSyscallResult(
       'bind',
       this.systemCalls.libc.bind(this.socketFd, address.pointer, address.bytes.length),
@@ -109,19 +109,20 @@ export class FrameGenerator {
   }
 
   /** Resets the counters and sends for `ms`, starting at frame `first`. Blocks the thread. */
-  send({ window, perSecond }: SendPacing, first: number, ms: number): void {
+  send({ maxUnansweredFrames, framesPerSecond }: SendPacing, first: number, ms: number): void {
     const { stateBuffer, systemCalls } = this
     const count = this.keyBuffer.words.length
     stateBuffer.words.fill(0)
     stateBuffer.words[SHARED_STATE_FIELDS.indexOf('first') * 2] = first
     stateBuffer.words[SHARED_STATE_FIELDS.indexOf('last') * 2] = (first + count - 1) % count
     this.bpf('update', [this.stateMapFd, 0, this.keyBuffer, stateBuffer])
-    const gapMs = (FRAMES_PER_BURST * 1000) / perSecond
+    const gapMs = (FRAMES_PER_BURST * 1000) / framesPerSecond
     const startedAt = performance.now()
     let [due, sent, waiting] = [startedAt, 0, 0]
     for (let now = startedAt; now < startedAt + ms; now = performance.now()) {
       // Use table positions instead of counts, or every lost frame would shrink the window permanently.
-      if (waiting >= window) waiting = (first + sent + count - 1 - this.readCounters().last) % count
+      if (waiting >= maxUnansweredFrames)
+        waiting = (first + sent + count - 1 - this.readCounters().last) % count
       else if (now >= due) {
         this.checkSyscallResult(
           'write',
@@ -145,7 +146,10 @@ export class FrameGenerator {
   }
 
   private loadProgram(type: number, at: number, code: Uint8Array): number {
-    const [instructions, license] = [this.systemCalls.block(code.length), this.systemCalls.block(16)]
+    const [instructions, license] = [
+      this.systemCalls.allocateBuffer(code.length),
+      this.systemCalls.allocateBuffer(16),
+    ]
     instructions.bytes.set(code)
     license.bytes.set(Buffer.from('Dual MIT/GPL'))
     return this.bpf('program', [
@@ -160,17 +164,17 @@ export class FrameGenerator {
 
   /** Calls bpf(2). `fields` fill union bpf_attr: a number takes 32 bits, and a block's address 64 bits. */
   private bpf(command: keyof typeof BPF_COMMANDS, fields: readonly (number | NativeBuffer)[]): number {
-    const { attributes, systemCalls } = this
+    const { bpfAttributeBuffer, systemCalls } = this
     const words = fields.flatMap((field) =>
       typeof field === 'number'
         ? [field]
         : [Number(field.address & 0xffffffffn), Number(field.address >> 32n)],
     )
-    attributes.words.fill(0).set(words)
+    bpfAttributeBuffer.words.fill(0).set(words)
     const result = systemCalls.libc.syscall(
       SYS_BPF,
       BPF_COMMANDS[command],
-      attributes.pointer,
+      bpfAttributeBuffer.pointer,
       ATTRIBUTE_BYTES,
     )
     return this.checkSyscallResult(`bpf (${command})`, result)

@@ -4,7 +4,10 @@ import { median, medianInterval } from '../../stats/statistics.ts'
 import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
 import type { KernelRound } from './kernel-load.ts'
 
-type Round = Pick<KernelRound, 'responsesPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verified' | 'faults'>
+type Round = Pick<
+  KernelRound,
+  'responsesPerSecond' | 'loss' | 'cpuUs' | 'threads' | 'verifiedResponseCount' | 'faults'
+>
 /** The rounds of each build under one load. AF_XDP is first. */
 export type Series<R = Round> = readonly { readonly name: string; readonly rounds: readonly R[] }[]
 
@@ -23,8 +26,11 @@ export function costTable(series: Series): string {
       rounds === xdp ? '' : `${formatFixed(median(ratios))} (${formatFixed(low)} to ${formatFixed(high)})`,
     ]
   })
-  const costs = ['CPU us/response', 'receiving', 'worker', 'responses/s per core']
-  return formatTable(['engine', ...costs, 'seen/s', '% lost', 'wrong', 'AF_XDP / this (95 %)'], rows)
+  const costs = ['CPU us/response', 'in kernel receive', 'in UDP worker', 'responses/s per core']
+  return formatTable(
+    ['engine', ...costs, 'responses/s', '% lost', 'wrong responses', 'AF_XDP speedup (95 % interval)'],
+    rows,
+  )
 }
 
 export function floodTable(series: Series<KernelRound>): string {
@@ -38,7 +44,10 @@ export function floodTable(series: Series<KernelRound>): string {
       formatFaultCount(rounds),
     ]
   })
-  return formatTable(['engine', 'honest/s sent', '% answered', 'least', 'most', 'cores', 'wrong'], rows)
+  return formatTable(
+    ['engine', 'legitimate requests/s', '% answered', 'min %', 'max %', 'cores used', 'wrong responses'],
+    rows,
+  )
 }
 
 const sum = (values: readonly number[]): number => values.reduce((all, value) => all + value, 0)
@@ -51,4 +60,4 @@ const threadUs = (rounds: readonly Round[], prefix: string): number =>
   )
 
 const formatFaultCount = (rounds: readonly Round[]): string =>
-  `${sum(rounds.map(({ faults }) => faults))} of ${formatWithSuffix(sum(rounds.map(({ verified }) => verified)))}`
+  `${sum(rounds.map(({ faults }) => faults))} of ${formatWithSuffix(sum(rounds.map(({ verifiedResponseCount }) => verifiedResponseCount)))}`

@@ -7,7 +7,7 @@ import { basename, join, resolve } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import type { Program } from '@skep/testing/harness/processes.ts'
 import { Generator } from '../../generator/generator.ts'
-import type { Model } from '../../generator/model.ts'
+import type { PeerPopulation } from '../../generator/model.ts'
 import { defaultSources, openSources } from '../../generator/target.ts'
 import { readConfigurationReference } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
@@ -33,13 +33,18 @@ const TRACKER_FLAGS = {
   '--flood-threshold': '0',
 }
 
-type Build = { readonly name: string; readonly root: string; readonly node: string; readonly xdp: boolean }
+type Build = {
+  readonly name: string
+  readonly checkoutDir: string
+  readonly nodeExecutable: string
+  readonly usesXdp: boolean
+}
 
 export type MeasuredServer = {
   readonly name: string
   readonly server: Program
   readonly generator: Generator
-  readonly kernel: KernelLoad
+  readonly kernelLoadGenerator: KernelLoad
   /** PIDs of the tracker and of its NAPI thread. */
   readonly pids: readonly number[]
 }
@@ -53,20 +58,20 @@ export const isSkepCheckout = (tree: string): boolean =>
  * own Node.js.
  */
 export const listBuilds = (trees: readonly string[]): Build[] => [
-  { name: 'AF_XDP', root: ROOT, node: process.execPath, xdp: true },
-  { name: 'sockets', root: ROOT, node: process.execPath, xdp: false },
-  ...trees.map((root) => ({
-    name: `sockets of ${basename(resolve(root))}`,
-    root,
-    node: nodeBinaryPath(root),
-    xdp: false,
+  { name: 'AF_XDP', checkoutDir: ROOT, nodeExecutable: process.execPath, usesXdp: true },
+  { name: 'sockets', checkoutDir: ROOT, nodeExecutable: process.execPath, usesXdp: false },
+  ...trees.map((checkoutDir) => ({
+    name: `sockets of ${basename(resolve(checkoutDir))}`,
+    checkoutDir,
+    nodeExecutable: nodeBinaryPath(checkoutDir),
+    usesXdp: false,
   })),
 ]
 
 export async function startMeasuredServer(
   build: Build,
   veth: VethPair,
-  model: Model,
+  model: PeerPopulation,
   folder: string,
 ): Promise<MeasuredServer> {
   const { name } = build
@@ -74,11 +79,17 @@ export async function startMeasuredServer(
   const server = startServer(trackerCommand(build, veth, folder), { cores: SERVER_CORE, log })
   const target = { address: veth.server.address, port: PORT, family: 4 as const }
   const sources = await defaultSources(target, SOURCE_SOCKET_COUNT)
-  const { io, sourceLayout, raw } = await openSources(target, sources, {
+  const { sockets, sourceLayout, sourceAddressBytes } = await openSources(target, sources, {
     engine: 'auto',
     maxResponseBytes: 2048,
   })
-  const generator = new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: 1 })
+  const generator = new Generator(sockets, model, {
+    sourceLayout,
+    family: 4,
+    sourceAddressBytes,
+    isTrackerPreloaded: false,
+    seed: 1,
+  })
   const missing = await Promise.race([generator.connect(READY_TIMEOUT_MS), server.exited])
   if (missing !== 0)
     throw new Error(`${name}: ${typeof missing === 'string' ? missing : 'no response to connect requests'}`)
@@ -88,15 +99,19 @@ export async function startMeasuredServer(
   if (left > 0) throw new Error(`${name}: ${left} peers were never acknowledged`)
   const logText = readFileSync(log, 'utf8')
   if (/xdp is not (active|in force)/.test(logText)) throw new Error(logText.trim())
-  return { name, server, generator, kernel: await KernelLoad.open(veth, model), pids }
+  return { name, server, generator, kernelLoadGenerator: await KernelLoad.open(veth, model), pids }
 }
 
-function trackerCommand({ root, node, xdp }: Build, { server }: VethPair, folder: string): string[] {
-  const reference = readConfigurationReference(root)
+function trackerCommand(
+  { checkoutDir, nodeExecutable, usesXdp }: Build,
+  { server }: VethPair,
+  folder: string,
+): string[] {
+  const reference = readConfigurationReference(checkoutDir)
   return [
-    ...['ip', 'netns', 'exec', server.namespace, node, join(root, 'skep.ts'), 'tracker'],
+    ...['ip', 'netns', 'exec', server.namespace, nodeExecutable, join(checkoutDir, 'skep.ts'), 'tracker'],
     ...['--host', server.address, '--data-dir', join(folder, server.device)],
     ...Object.entries(TRACKER_FLAGS).flatMap((flag) => (reference.includes(flag[0]) ? flag : [])),
-    ...(xdp ? ['--udp-engine', 'xdp', '--udp-interface', server.device] : []),
+    ...(usesXdp ? ['--udp-engine', 'xdp', '--udp-interface', server.device] : []),
   ]
 }

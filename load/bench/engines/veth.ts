@@ -1,4 +1,4 @@
-// Builds two isolated network namespaces, joined by one veth pair ("cable") per tracker. Both ends use
+// Builds two isolated network namespaces, joined by one veth pair per tracker. Both ends use
 // threaded NAPI, so that the kernel's receive work can be attributed to the client or the server.
 
 import { spawnSync } from 'node:child_process'
@@ -28,7 +28,7 @@ export type VethPair = {
    * Device names of a second veth pair inside the client namespace, where packet-generator.ts generates its
    * frames.
    */
-  readonly feeder: readonly [string, string]
+  readonly packetGeneratorDevices: readonly [string, string]
 }
 
 /**
@@ -42,7 +42,7 @@ export function vethPairOf(owner: number, i: number): VethPair {
     address: `10.${100 + i}.0.${host}`,
     mac: `02:00:00:00:00:0${host}`,
   })
-  return { client: end('c', 1), server: end('s', 2), feeder: [`feed${i}`, `fed${i}`] }
+  return { client: end('c', 1), server: end('s', 2), packetGeneratorDevices: [`feed${i}`, `fed${i}`] }
 }
 
 /**
@@ -64,9 +64,12 @@ export function runInClientNamespace(vethPairCount: number, command: readonly st
   }
 }
 
-function createVethPair({ client, server, feeder }: VethPair): void {
-  runCommandLine(`ip -n ${client.namespace} link add ${feeder[0]} type veth peer name ${feeder[1]}`)
-  for (const device of feeder) runCommandLine(`ip -n ${client.namespace} link set ${device} up`)
+function createVethPair({ client, server, packetGeneratorDevices }: VethPair): void {
+  runCommandLine(
+    `ip -n ${client.namespace} link add ${packetGeneratorDevices[0]} type veth peer name ${packetGeneratorDevices[1]}`,
+  )
+  for (const device of packetGeneratorDevices)
+    runCommandLine(`ip -n ${client.namespace} link set ${device} up`)
   const peer = `peer name ${server.device} netns ${server.namespace}`
   runCommandLine(`ip -n ${client.namespace} link add ${client.device} type veth ${peer}`)
   for (const end of [client, server]) {
@@ -99,7 +102,7 @@ export function pinReceiver({ device }: VethEnd, core: string): number {
     runCommandLine(`chrt -f -p 1 ${pid}`)
     return Number(pid)
   }
-  throw new Error(`the kernel has no thread for ${device}`)
+  throw new Error(`the kernel has no NAPI receive thread for ${device}`)
 }
 
 function runCommandLine(line: string, input = ''): void {

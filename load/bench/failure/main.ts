@@ -64,36 +64,38 @@ const log = (line: string): void => void process.stderr.write(`${line}\n`)
 
 async function run(options: Options, commandLine: string): Promise<number> {
   const maxReplicas = Math.max(...options.replicas)
-  const { hosts, sources } = await setUpTestNetwork(true, maxReplicas, CLIENT_COUNT)
+  const { hosts, sources: clientAddresses } = await setUpTestNetwork(true, maxReplicas, CLIENT_COUNT)
   const results: BenchmarkResult[] = []
   for (const count of options.replicas) {
     log(`== ${count} replicas, ${options.rate} requests per second`)
     const folder = join(options.inside!, `of-${count}`)
     mkdirSync(folder)
-    const { scenarios, times, rate, keepalive: keepaliveMs } = options
+    const { scenarios, times: runsPerScenario, rate: requestsPerSecond, keepalive: keepaliveMs } = options
     results.push(
       await runBenchmark({
         folder,
         scenarios,
-        times,
-        rate,
+        runsPerScenario,
+        requestsPerSecond,
         keepaliveMs,
-        sources,
+        clientAddresses,
         print: log,
         hosts: hosts.slice(0, count),
       }),
     )
   }
-  const text = formatFailureResults(results)
-  process.stdout.write(`\n${describeMachine()}\n${text}`)
+  const reportText = formatFailureResults(results)
+  process.stdout.write(`\n${describeMachine()}\n${reportText}`)
   if (options.save === true) {
-    const images = Object.fromEntries(
+    const svgByFileName = Object.fromEntries(
       results.map((one) => [`failure-${one.replicas}.svg`, plotTimeline(one)]),
     )
     const title = 'Client latency during cluster faults'
-    log(`saved in ${saveResult('failure', { title, command: commandLine, text, raw: results, images })}`)
+    log(
+      `saved in ${saveResult('failure', { title, commandLine, reportText, rawData: results, svgByFileName })}`,
+    )
   }
-  return results.some(({ violations }) => violations.length > 0) ? 1 : 0
+  return results.some(({ consistencyViolations }) => consistencyViolations.length > 0) ? 1 : 0
 }
 
 async function main(args: string[]): Promise<number> {

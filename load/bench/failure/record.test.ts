@@ -17,14 +17,17 @@ const simulateOutcomes = (silent: readonly string[]): RequestOutcome[] =>
 
 test('counts unanswered requests in the second in which they were sent', () => {
   const {
-    requested: all,
-    unanswered,
-    seconds,
-    maxMs,
+    sentRequestCount: all,
+    unansweredRequestCount,
+    statsBySecond,
+    maxLatencyMs,
   } = clientStats(simulateOutcomes(['a', 'b']), 10_000, 13_000)
-  assert.deepEqual([all, unanswered, maxMs], [90, 20, 5])
+  assert.deepEqual([all, unansweredRequestCount, maxLatencyMs], [90, 20, 5])
   assert.deepEqual(
-    seconds.map(({ answered, unanswered }) => [answered, unanswered]),
+    statsBySecond.map(({ answeredRequestCount, unansweredRequestCount }) => [
+      answeredRequestCount,
+      unansweredRequestCount,
+    ]),
     [
       [30, 0],
       [10, 20],

@@ -5,25 +5,25 @@ import type { RequestOutcome } from '@skep/testing/harness/cluster/client.ts'
 import { quantile } from '../../stats/statistics.ts'
 import { longestGapMs } from '../cluster/outage.ts'
 
-/** Statistics of the requests sent during one second. `maxMs` is the maximum latency. */
+/** Statistics of the requests sent during one second. */
 export type PerSecondStats = {
-  readonly second: number
-  readonly answered: number
-  readonly unanswered: number
+  readonly secondIndex: number
+  readonly answeredRequestCount: number
+  readonly unansweredRequestCount: number
   readonly p50Ms: number
   readonly p99Ms: number
-  readonly maxMs: number
+  readonly maxLatencyMs: number
 }
 
 export type ClientStats = {
-  readonly requested: number
-  readonly unanswered: number
+  readonly sentRequestCount: number
+  readonly unansweredRequestCount: number
   readonly p50Ms: number
   readonly p99Ms: number
-  readonly maxMs: number
+  readonly maxLatencyMs: number
   /** The median and the maximum, over all clients, of each client's longest gap between responses. */
   readonly outageMs: readonly [median: number, worst: number]
-  readonly seconds: readonly PerSecondStats[]
+  readonly statsBySecond: readonly PerSecondStats[]
 }
 
 const responseLatenciesMs = (of: readonly RequestOutcome[]): number[] =>
@@ -41,25 +41,28 @@ export function clientStats(all: readonly RequestOutcome[], fromMs: number, toMs
     ),
   )
   const bySecond = Map.groupBy(sent, ({ sentMs }) => Math.floor((sentMs - fromMs) / 1000))
-  const seconds = Array.from({ length: Math.ceil((toMs - fromMs) / 1000) }, (_, second): PerSecondStats => {
-    const mine = bySecond.get(second) ?? []
-    const ms = responseLatenciesMs(mine)
-    return {
-      second,
-      answered: ms.length,
-      unanswered: mine.length - ms.length,
-      p50Ms: quantile(ms, 0.5),
-      p99Ms: quantile(ms, 0.99),
-      maxMs: quantile(ms, 1),
-    }
-  })
+  const statsBySecond = Array.from(
+    { length: Math.ceil((toMs - fromMs) / 1000) },
+    (_, secondIndex): PerSecondStats => {
+      const mine = bySecond.get(secondIndex) ?? []
+      const ms = responseLatenciesMs(mine)
+      return {
+        secondIndex,
+        answeredRequestCount: ms.length,
+        unansweredRequestCount: mine.length - ms.length,
+        p50Ms: quantile(ms, 0.5),
+        p99Ms: quantile(ms, 0.99),
+        maxLatencyMs: quantile(ms, 1),
+      }
+    },
+  )
   return {
-    requested: sent.length,
-    unanswered: sent.length - took.length,
+    sentRequestCount: sent.length,
+    unansweredRequestCount: sent.length - took.length,
     p50Ms: quantile(took, 0.5),
     p99Ms: quantile(took, 0.99),
-    maxMs: quantile(took, 1),
+    maxLatencyMs: quantile(took, 1),
     outageMs: [quantile(clients, 0.5), quantile(clients, 1)],
-    seconds,
+    statsBySecond,
   }
 }

@@ -41,16 +41,16 @@ const SKEP_SCRIPT = join(import.meta.dirname, '../../../skep.ts')
 export type BenchmarkOptions = {
   readonly folder: string
   readonly hosts: readonly Host[]
-  readonly sources: readonly string[]
+  readonly clientAddresses: readonly string[]
   readonly scenarios: readonly string[]
-  readonly times: number
+  readonly runsPerScenario: number
   /** Total requests per second over all replicas. */
-  readonly rate: number
+  readonly requestsPerSecond: number
   readonly keepaliveMs: number
   readonly print: (line: string) => void
 }
 
-export type TimelineMark = { readonly atMs: number; readonly text: string }
+export type TimelineMark = { readonly atMs: number; readonly label: string }
 export type ScenarioRun = {
   readonly scenario: string
   readonly clientStats: ClientStats
@@ -58,24 +58,24 @@ export type ScenarioRun = {
    * Time from the loss of the leader until a follower detected it. `recoveryMs` is the further time until a
    * write was acknowledged.
    */
-  readonly detectionMs: number
+  readonly leaderLossDetectionMs: number
   readonly recoveryMs: number
   /** Events, with times relative to the start of this scenario run. */
-  readonly marks: readonly TimelineMark[]
+  readonly timelineMarks: readonly TimelineMark[]
 }
 export type BenchmarkResult = {
   readonly replicas: number
-  readonly clients: number
-  readonly rate: number
+  readonly clientCount: number
+  readonly requestsPerSecond: number
   readonly keepaliveMs: number
   readonly runs: readonly ScenarioRun[]
-  readonly checked: number
+  readonly checkedResponseCount: number
   /** Consistency violations found by the history checker. */
-  readonly violations: readonly string[]
+  readonly consistencyViolations: readonly string[]
 }
 
 export async function runBenchmark(options: BenchmarkOptions): Promise<BenchmarkResult> {
-  const { hosts, rate, keepaliveMs, print } = options
+  const { hosts, requestsPerSecond, keepaliveMs, print } = options
   const leaseMs = leaseDurationMs(keepaliveMs)
   const history = new History(TORRENT_COUNT, leaseMs)
   const client = new ClusterClient(history, 1)
@@ -92,13 +92,13 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
   const probing = setInterval(() => probeReadiness(replicas, ready), PROBE_INTERVAL_MS)
   const load = new Load(client, new Random(1), {
     boundMs: leaseMs + 100,
-    perSecond: () => rate,
+    perSecond: () => requestsPerSecond,
     targets,
   })
   const runs: ScenarioRun[] = []
   try {
     replicas.bootstrap(hosts.length)
-    await client.open(options.sources)
+    await client.open(options.clientAddresses)
     const waitUntilRecovered = async (): Promise<void> => {
       await until('all replicas respond', RECOVERY_TIMEOUT_MS, async () => {
         assertNoneExited(replicas)
@@ -109,12 +109,12 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
     load.start()
     await sleep(BASELINE_MS)
     for (const name of options.scenarios)
-      for (let time = 0; time < options.times; time++) {
+      for (let time = 0; time < options.runsPerScenario; time++) {
         outcomes.length = 0
         const act = await runScenario(name, { replicas, client, waitUntilRecovered, outcomes })
         runs.push(act)
         print(
-          `${SCENARIOS[name]!.text}: ${act.clientStats.unanswered} of ${act.clientStats.requested} requests got no response`,
+          `${SCENARIOS[name]!.description}: ${act.clientStats.unansweredRequestCount} of ${act.clientStats.sentRequestCount} requests got no response`,
         )
       }
   } finally {
@@ -126,12 +126,12 @@ export async function runBenchmark(options: BenchmarkOptions): Promise<Benchmark
   const { checkedResponseCount, faults } = history
   return {
     replicas: hosts.length,
-    clients: options.sources.length,
-    rate,
+    clientCount: options.clientAddresses.length,
+    requestsPerSecond,
     keepaliveMs,
     runs,
-    checked: checkedResponseCount,
-    violations: faults,
+    checkedResponseCount,
+    consistencyViolations: faults,
   }
 }
 
@@ -148,11 +148,12 @@ async function runScenario(name: string, context: RunContext): Promise<ScenarioR
   const fromMs = performance.now()
   await sleep(BASELINE_MS)
   const leader = await until('a leader', RECOVERY_TIMEOUT_MS, () => replicas.leader())
-  const marks: TimelineMark[] = []
-  const mark = (text: string): void => void marks.push({ atMs: performance.now() - fromMs, text })
+  const timelineMarks: TimelineMark[] = []
+  const addTimelineMark = (label: string): void =>
+    void timelineMarks.push({ atMs: performance.now() - fromMs, label })
   const followers = replicas.all.filter((each) => each !== leader)
   const lostMs = performance.now()
-  await fixture.run({ replicas, leader, followers, mark, waitUntilRecovered })
+  await fixture.run({ replicas, leader, followers, addTimelineMark, waitUntilRecovered })
   await waitUntilRecovered()
   await sleep(MEASURE_AFTER_RECOVERY_MS)
   const toMs = performance.now()
@@ -163,9 +164,9 @@ async function runScenario(name: string, context: RunContext): Promise<ScenarioR
     .map(({ respondedMs }) => respondedMs!)
   return {
     scenario: name,
-    marks,
+    timelineMarks,
     clientStats: clientStats(outcomes, fromMs, toMs),
-    detectionMs: detectedAtMs - lostMs,
+    leaderLossDetectionMs: detectedAtMs - lostMs,
     recoveryMs: Math.min(...writeAckTimes) - detectedAtMs,
   }
 }

@@ -4,7 +4,7 @@
 import { spawn } from 'node:child_process'
 import { performance } from 'node:perf_hooks'
 import { fileURLToPath } from 'node:url'
-import type { Model } from '../../generator/model.ts'
+import type { PeerPopulation } from '../../generator/model.ts'
 import { type Random, seededRandom } from '../../generator/random.ts'
 import { MAX_BATCH_DATAGRAMS, MultiSourceSocket } from './multi-source-socket.ts'
 import {
@@ -18,10 +18,10 @@ import {
 
 export const ATTACK_KINDS = {
   connects: 'connects',
-  swarm: 'joins of new peers in one torrent',
-  torrents: 'joins of new peers over all torrents',
-  new: 'joins that create new torrents',
-  network: 'joins of new peers from one /24',
+  swarm: 'announces of new peers in one torrent',
+  torrents: 'announces of new peers over all torrents',
+  new: 'announces that create new torrents',
+  network: 'announces of new peers from one /24',
   refreshes: 'announces of the same peers',
   scrapes: 'scrapes of 20 torrents',
   http: 'scrapes of 60 torrents over HTTP',
@@ -63,7 +63,7 @@ export class Attack {
   private readonly oneSubnetSources = new SourceAddresses(HOSTS_PER_SUBNET, (n) => 220 * 65536 + n + 1)
   private nextSequence = 0
 
-  constructor(port: number, model: Model, seed: number) {
+  constructor(port: number, model: PeerPopulation, seed: number) {
     this.socket = new MultiSourceSocket(port, UNREAD_BYTES)
     this.random = seededRandom(seed)
     this.infoHashWords = hashWords(model)

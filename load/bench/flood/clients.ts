@@ -1,8 +1,8 @@
-// The legitimate clients of the flood benchmark: many addresses with one peer each, sending refreshes and
-// some joins. Their latency and loss are the result. Announces are not retried.
+// The legitimate clients of the flood benchmark: many addresses with one peer each, sending announces of
+// known peers and some of new peers. Their latency and loss are the result. Announces are not retried.
 
 import { performance } from 'node:perf_hooks'
-import type { Model } from '../../generator/model.ts'
+import type { PeerPopulation } from '../../generator/model.ts'
 import { type Random, seededRandom } from '../../generator/random.ts'
 import { LatencyHistogram } from '../../stats/latency.ts'
 import { MAX_BATCH_DATAGRAMS, MultiSourceSocket } from './multi-source-socket.ts'
@@ -19,8 +19,8 @@ import {
 /** Number of addresses, from 127.1.0.0 upward. Like a real tracker's clients, they rarely share a /24. */
 const ADDRESS_COUNT = 60_000
 const SOURCE_STRIDE = 211
-/** Percentage of announces that are joins of new peers. */
-const JOINS_PERCENT = 10
+/** Percentage of announces that come from new peers. */
+const NEW_PEER_PERCENT = 10
 /** A later response counts as lost, because a client would have given up or retried. */
 export const RESPONSE_TIMEOUT_MS = 2000
 /** Size of the request ring. It exceeds the number of requests sent within `RESPONSE_TIMEOUT_MS`. */
@@ -31,12 +31,13 @@ const PEER_PORT = 6881
 
 export class LegitimateClients {
   /**
-   * Latency of refreshes. `joinLatency` is separate, because a durable tracker waits for its disk on a join.
+   * Latency of known peers' announces. `newPeerLatency` is separate, because a durable tracker writes a new
+   * peer to disk before it responds.
    */
   private readonly refreshLatency = new LatencyHistogram()
-  private readonly joinLatency = new LatencyHistogram()
-  sent = 0
-  answered = 0
+  private readonly newPeerLatency = new LatencyHistogram()
+  sentRequestCount = 0
+  answeredRequestCount = 0
   private readonly socket: MultiSourceSocket
   private readonly sources = new SourceAddresses(ADDRESS_COUNT, (n) => 65536 + n * SOURCE_STRIDE)
   private readonly infoHashWords: Int32Array
@@ -46,17 +47,18 @@ export class LegitimateClients {
   private readonly sourceByRequest = new Int32Array(RING_SIZE)
   private readonly isJoinByRequest = new Uint8Array(RING_SIZE)
   private nextSequence = 1
-  private joinCount = 0
+  private newPeerCount = 0
 
-  constructor(port: number, model: Model, seed: number) {
+  constructor(port: number, model: PeerPopulation, seed: number) {
     this.socket = new MultiSourceSocket(port, 32 << 20)
     this.random = seededRandom(seed)
     this.infoHashWords = hashWords(model)
     this.model = model
-    for (let p = 0; p < ADDRESS_COUNT; p++) this.torrentBySource[p] = torrentAt(model, this.random.unit())
+    for (let p = 0; p < ADDRESS_COUNT; p++)
+      this.torrentBySource[p] = torrentAt(model, this.random.nextFraction())
   }
 
-  private readonly model: Model
+  private readonly model: PeerPopulation
 
   /** Obtains a connection ID for every address. Returns the number of addresses that got none. */
   connect(milliseconds: number): Promise<number> {
@@ -67,7 +69,7 @@ export class LegitimateClients {
   }
 
   /** Announces every peer. Returns the number that got no response. */
-  joinAll(milliseconds: number): Promise<number> {
+  announceAllPeers(milliseconds: number): Promise<number> {
     this.sources.hasConnectionId.fill(0)
     return this.sendFromAll(milliseconds, (i, p, tx) =>
       this.writeClientAnnounce(i, p, tx, STARTED_EVENT_WORD),
@@ -118,17 +120,17 @@ export class LegitimateClients {
       for (let i = 0; i < n; i++) {
         const p = this.random.below(ADDRESS_COUNT)
         const transaction = this.recordRequest(p, now)
-        if (this.random.below(100) >= JOINS_PERCENT) this.writeClientAnnounce(i, p, transaction, 0)
+        if (this.random.below(100) >= NEW_PEER_PERCENT) this.writeClientAnnounce(i, p, transaction, 0)
         else {
           this.isJoinByRequest[transaction & (RING_SIZE - 1)] = 1
           const { socket, sources, infoHashWords, model, random } = this
-          const at = torrentAt(model, random.unit())
-          const peer = ADDRESS_COUNT + this.joinCount++
+          const at = torrentAt(model, random.nextFraction())
+          const peer = ADDRESS_COUNT + this.newPeerCount++
           const port = 10_000 + (peer % 50_000)
           writeAnnounce(socket, i, sources, p, transaction, infoHashWords, at, peer, port, STARTED_EVENT_WORD)
         }
       }
-      this.sent += this.socket.send(n)
+      this.sentRequestCount += this.socket.send(n)
     }
   }
 
@@ -153,9 +155,9 @@ export class LegitimateClients {
       sources.hasConnectionId[p] = 1
       const took = now - this.sentAt[slot]!
       if (took > RESPONSE_TIMEOUT_MS) continue
-      this.answered++
+      this.answeredRequestCount++
       if (this.isJoinByRequest[slot] === 0) this.refreshLatency.add(took)
-      else this.joinLatency.add(took)
+      else this.newPeerLatency.add(took)
     }
     return n
   }
@@ -167,14 +169,14 @@ export class LegitimateClients {
     let now = begin
     let lastResponseMs = begin
     while (now < begin + milliseconds) {
-      const free = MAX_IN_FLIGHT - (this.sent - this.answered)
+      const free = MAX_IN_FLIGHT - (this.sentRequestCount - this.answeredRequestCount)
       if (free >= MAX_IN_FLIGHT / 4) this.sendRefreshes(free)
       if (this.receive() > 0) lastResponseMs = now
       now = performance.now()
       // Assume that the outstanding requests were lost, and reopen the window.
-      if (now - lastResponseMs > 50) this.sent = this.answered
+      if (now - lastResponseMs > 50) this.sentRequestCount = this.answeredRequestCount
     }
-    return (this.answered / (now - begin)) * 1000
+    return (this.answeredRequestCount / (now - begin)) * 1000
   }
 
   private sendRefreshes(count: number): void {
@@ -184,27 +186,27 @@ export class LegitimateClients {
       const p = this.random.below(ADDRESS_COUNT)
       this.writeClientAnnounce(i, p, this.recordRequest(p, now), 0)
     }
-    this.sent += this.socket.send(n)
+    this.sentRequestCount += this.socket.send(n)
   }
 
   /** Returns the p99 latencies since `reset`, in milliseconds. */
-  p99(): { all: number; known: number; joins: number } {
+  p99LatenciesMs(): { allPeers: number; knownPeers: number; newPeers: number } {
     const all = new LatencyHistogram()
     all.merge(this.refreshLatency)
-    all.merge(this.joinLatency)
+    all.merge(this.newPeerLatency)
     return {
-      all: all.quantile(0.99),
-      known: this.refreshLatency.quantile(0.99),
-      joins: this.joinLatency.quantile(0.99),
+      allPeers: all.quantile(0.99),
+      knownPeers: this.refreshLatency.quantile(0.99),
+      newPeers: this.newPeerLatency.quantile(0.99),
     }
   }
 
   reset(): void {
     this.sourceByRequest.fill(-1)
     this.refreshLatency.clear()
-    this.joinLatency.clear()
-    this.sent = 0
-    this.answered = 0
+    this.newPeerLatency.clear()
+    this.sentRequestCount = 0
+    this.answeredRequestCount = 0
   }
 
   close(): void {

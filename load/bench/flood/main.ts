@@ -12,7 +12,7 @@ import { fileURLToPath } from 'node:url'
 import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
 import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { nameListParser } from '@skep/testing/harness/suite.ts'
-import { buildModel, type Model } from '../../generator/model.ts'
+import { buildModel, type PeerPopulation } from '../../generator/model.ts'
 import { cpuMicroseconds, cpuStealMs } from '../../stats/process-cost.ts'
 import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
 import { canPinToCore, PINNED_FLAG, rerunPinnedToCore } from '../common/pin.ts'
@@ -30,7 +30,7 @@ import { LegitimateClients, RESPONSE_TIMEOUT_MS } from './clients.ts'
 import { NUMWANT } from './requests.ts'
 
 /** Total load, legitimate plus flood, as a fraction of the measured capacity. */
-const HONEST_LOAD_FRACTION = 0.6
+const TOTAL_LOAD_FRACTION_OF_CAPACITY = 0.6
 /** Flood rate as a multiple of the legitimate rate. */
 const FLOOD_FACTOR = 10
 /** Maximum flood datagrams between two receive calls. Time spent sending inflates the measured latency. */
@@ -90,21 +90,21 @@ const command = newCommand(
 type FloodRow = {
   readonly name: string
   readonly kind: AttackKind
-  readonly honest: number
-  readonly unanswered: number
+  readonly legitimateRequestCount: number
+  readonly unansweredFraction: number
   /**
-   * p99 in milliseconds without and with the flood, for all legitimate announces. `known` and `joins` split
-   * it into refreshes and joins.
+   * p99 in milliseconds without and with the flood, for all legitimate announces. The next two fields split
+   * it into known and new peers.
    */
-  readonly all: readonly [number, number]
-  readonly known: readonly [number, number]
-  readonly joins: readonly [number, number]
-  readonly cores: number
-  readonly floodRate: number
+  readonly p99MsWithoutAndWithFlood: readonly [number, number]
+  readonly knownPeerP99MsWithoutAndWithFlood: readonly [number, number]
+  readonly newPeerP99MsWithoutAndWithFlood: readonly [number, number]
+  readonly trackerCpuCoresUsed: number
+  readonly floodRequestsPerSecond: number
   /** Fraction of steal time, the larger of the runs without and with the flood. */
-  readonly stealFraction: number
+  readonly cpuStealFraction: number
   /** True if the steal time was too high. The next row repeats this measurement. */
-  readonly repeated: boolean
+  readonly isSupersededByRetry: boolean
 }
 
 /**
@@ -116,19 +116,19 @@ async function runTraffic(
   milliseconds: number,
   flood: (count: number) => void,
   floodRate: number,
-): Promise<{ elapsedMs: number; flooded: number }> {
+): Promise<{ elapsedMs: number; floodRequestCount: number }> {
   const begin = performance.now()
   const end = begin + milliseconds
-  let [sent, flooded] = [0, 0]
+  let [sent, floodRequestCount] = [0, 0]
   let yielded = begin
   for (let now = begin; now < end; now = performance.now()) {
     const due = Math.floor(((now - begin) / 1000) * rate)
     if (due > sent) honest.sendRequests(due - sent, now)
     sent = Math.max(sent, due)
     const dueFlood = Math.floor(((now - begin) / 1000) * floodRate)
-    const some = Math.min(dueFlood - flooded, FLOOD_BATCH)
+    const some = Math.min(dueFlood - floodRequestCount, FLOOD_BATCH)
     if (some > 0) flood(some)
-    flooded += Math.max(0, some)
+    floodRequestCount += Math.max(0, some)
     honest.receive()
     if (now - yielded < 50) continue
     yielded = now
@@ -136,8 +136,9 @@ async function runTraffic(
   }
   const elapsedMs = performance.now() - begin
   const deadline = performance.now() + RESPONSE_TIMEOUT_MS
-  while (honest.answered < honest.sent && performance.now() < deadline) honest.receive()
-  return { elapsedMs, flooded }
+  while (honest.answeredRequestCount < honest.sentRequestCount && performance.now() < deadline)
+    honest.receive()
+  return { elapsedMs, floodRequestCount }
 }
 
 /** Runs the legitimate clients during one kind of flood. */
@@ -148,13 +149,13 @@ async function runUnderFlood(
   kind: AttackKind,
   rate: number,
   milliseconds: number,
-): Promise<{ elapsedMs: number; flooded: number }> {
+): Promise<{ elapsedMs: number; floodRequestCount: number }> {
   if (kind !== 'http')
     return runTraffic(honest, rate, milliseconds, (n) => attack.sendRequests(kind, n), rate * FLOOD_FACTOR)
   // One HTTP flood request is as large as ten announces, so it is sent at a tenth of the UDP flood rate.
   const http = attackByHttp(name === SKEP ? httpPort : port, rate)
   const { elapsedMs } = await runTraffic(honest, rate, milliseconds, () => {}, 0)
-  return { elapsedMs, flooded: await http.stop() }
+  return { elapsedMs, floodRequestCount: await http.stop() }
 }
 
 /** Measures the legitimate clients alone, and then during the flood. */
@@ -165,28 +166,35 @@ async function measureFlood(
   kind: AttackKind,
   rate: number,
   milliseconds: number,
-): Promise<Omit<FloodRow, 'repeated'>> {
+): Promise<Omit<FloodRow, 'isSupersededByRetry'>> {
   await honest.connect(CONNECT_TIMEOUT_MS)
   attack.connect(5000)
   honest.reset()
   const stolenBefore = cpuStealMs()
   await runTraffic(honest, rate, BASELINE_MS, () => {}, 0)
-  const quiet = honest.p99()
+  const quiet = honest.p99LatenciesMs()
   honest.reset()
   const [cpu, stolenBetween] = [cpuMicroseconds([running.server.pid]), cpuStealMs()]
-  const { elapsedMs, flooded } = await runUnderFlood(running, honest, attack, kind, rate, milliseconds)
-  const underFlood = honest.p99()
+  const { elapsedMs, floodRequestCount } = await runUnderFlood(
+    running,
+    honest,
+    attack,
+    kind,
+    rate,
+    milliseconds,
+  )
+  const underFlood = honest.p99LatenciesMs()
   return {
     name: running.name,
     kind,
-    honest: honest.sent,
-    unanswered: 1 - honest.answered / honest.sent,
-    all: [quiet.all, underFlood.all],
-    known: [quiet.known, underFlood.known],
-    joins: [quiet.joins, underFlood.joins],
-    cores: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
-    floodRate: (flooded / elapsedMs) * 1000,
-    stealFraction: Math.max(
+    legitimateRequestCount: honest.sentRequestCount,
+    unansweredFraction: 1 - honest.answeredRequestCount / honest.sentRequestCount,
+    p99MsWithoutAndWithFlood: [quiet.allPeers, underFlood.allPeers],
+    knownPeerP99MsWithoutAndWithFlood: [quiet.knownPeers, underFlood.knownPeers],
+    newPeerP99MsWithoutAndWithFlood: [quiet.newPeers, underFlood.newPeers],
+    trackerCpuCoresUsed: (cpuMicroseconds([running.server.pid]) - cpu) / 1000 / elapsedMs,
+    floodRequestsPerSecond: (floodRequestCount / elapsedMs) * 1000,
+    cpuStealFraction: Math.max(
       (stolenBetween - stolenBefore) / BASELINE_MS,
       (cpuStealMs() - stolenBetween) / elapsedMs,
     ),
@@ -195,7 +203,7 @@ async function measureFlood(
 
 async function measureTracker(
   running: RunningServer,
-  model: Model,
+  model: PeerPopulation,
   options: Options,
   log: (line: string) => void,
 ) {
@@ -208,12 +216,13 @@ async function measureTracker(
   gone.catch(() => {})
   const speaksHttp = running.name !== 'aquatic' && running.name !== ECHO
   const work = async (): Promise<FloodRow[]> => {
-    const silent = (await honest.connect(CONNECT_TIMEOUT_MS)) + (await honest.joinAll(CONNECT_TIMEOUT_MS))
-    if (silent > 0) log(`${running.name}: ${silent} connects and joins got no response`)
-    // Warm up first. JIT compilation and leftover work from the joins distort the first seconds.
+    const silent =
+      (await honest.connect(CONNECT_TIMEOUT_MS)) + (await honest.announceAllPeers(CONNECT_TIMEOUT_MS))
+    if (silent > 0) log(`${running.name}: ${silent} connect requests and initial announces got no response`)
+    // Warm up first. JIT compilation and leftover work from adding the peers distort the first seconds.
     await honest.measureCapacity(WARMUP_MS)
     const capacity = await honest.measureCapacity(CAPACITY_MEASURE_MS)
-    const rate = Math.round((capacity * HONEST_LOAD_FRACTION) / (FLOOD_FACTOR + 1))
+    const rate = Math.round((capacity * TOTAL_LOAD_FRACTION_OF_CAPACITY) / (FLOOD_FACTOR + 1))
     log(
       `${running.name}: capacity ${formatWithSuffix(capacity)} responses/s; honest ${formatWithSuffix(rate)}/s, flood ${formatWithSuffix(rate * FLOOD_FACTOR)}/s`,
     )
@@ -222,10 +231,13 @@ async function measureTracker(
       const ms = 1000 * Math.max(options.seconds, options.announces / rate) + 10
       for (let tries = 1; ; tries++) {
         const row = await measureFlood(running, honest, attack, kind, rate, ms)
-        rows.push({ ...row, repeated: row.stealFraction > MAX_CPU_STEAL_FRACTION && tries < MAX_ATTEMPTS })
+        rows.push({
+          ...row,
+          isSupersededByRetry: row.cpuStealFraction > MAX_CPU_STEAL_FRACTION && tries < MAX_ATTEMPTS,
+        })
         log(formatRowCells(rows.at(-1)!).join('  '))
         await sleep(1000)
-        if (!rows.at(-1)!.repeated) break
+        if (!rows.at(-1)!.isSupersededByRetry) break
       }
     }
     return rows
@@ -239,46 +251,49 @@ async function measureTracker(
 }
 
 /** Returns the factor by which the flood increases p99. */
-const p99IncreaseFactor = ({ all }: FloodRow): number => all[1] / all[0]
+const p99IncreaseFactor = ({ p99MsWithoutAndWithFlood }: FloodRow): number =>
+  p99MsWithoutAndWithFlood[1] / p99MsWithoutAndWithFlood[0]
 
 const meetsGoal = (row: FloodRow): boolean =>
-  row.unanswered <= MAX_UNANSWERED_FRACTION && p99IncreaseFactor(row) < MAX_P99_INCREASE_FACTOR
+  row.unansweredFraction <= MAX_UNANSWERED_FRACTION && p99IncreaseFactor(row) < MAX_P99_INCREASE_FACTOR
 
 const formatRowCells = (row: FloodRow): string[] => [
   row.name,
   ATTACK_KINDS[row.kind],
-  formatWithSuffix(row.floodRate),
-  String(row.honest),
-  `${formatFixed(row.unanswered * 100, 3)} %`,
-  ...[row.known, row.joins, row.all].map(
-    ([quiet, flooded]) => `${formatFixed(quiet, 1)} -> ${formatFixed(flooded, 1)}`,
-  ),
+  formatWithSuffix(row.floodRequestsPerSecond),
+  String(row.legitimateRequestCount),
+  `${formatFixed(row.unansweredFraction * 100, 3)} %`,
+  ...[
+    row.knownPeerP99MsWithoutAndWithFlood,
+    row.newPeerP99MsWithoutAndWithFlood,
+    row.p99MsWithoutAndWithFlood,
+  ].map(([quiet, flooded]) => `${formatFixed(quiet, 1)} -> ${formatFixed(flooded, 1)}`),
   formatFixed(p99IncreaseFactor(row), 1),
-  formatFixed(row.cores, 2),
-  `${formatFixed(row.stealFraction * 100, 1)} %`,
-  row.repeated ? 'again' : meetsGoal(row) ? 'yes' : 'no',
+  formatFixed(row.trackerCpuCoresUsed, 2),
+  `${formatFixed(row.cpuStealFraction * 100, 1)} %`,
+  row.isSupersededByRetry ? 'retried' : meetsGoal(row) ? 'yes' : 'no',
 ]
 
 const TABLE_HEADER = [
   'tracker',
-  'flood of',
-  'flood/s',
-  'honest',
+  'flood type',
+  'flood requests/s',
+  'legitimate requests',
   'unanswered',
-  'known p99 ms',
-  'joins p99 ms',
+  'known peers p99 ms',
+  'new peers p99 ms',
   'all p99 ms',
-  'times',
-  'cores',
-  'stolen',
-  'goal',
+  'p99 increase factor',
+  'cores used',
+  'CPU steal time',
+  'goal met',
 ]
 
 async function run(options: Options): Promise<number> {
   const log = (line: string): void => void process.stderr.write(`${line}\n`)
   const only = options.only ?? [ECHO, SKEP, 'opentracker', 'aquatic']
-  const { clients, missing } = await findServers({ build: false, only })
-  for (const reason of missing) log(`skipped: ${reason}`)
+  const { availableServers, skipReasons } = await findServers({ mayBuild: false, only })
+  for (const reason of skipReasons) log(`skipped: ${reason}`)
   const model = buildModel({ torrents: 10_000, peers: 10_000, skew: 3, seeders: 0.75, seed: options.seed })
   const folder = mkdtempSync(join(tmpdir(), 'skep-flood-'))
   const rows: FloodRow[] = []
@@ -287,9 +302,9 @@ async function run(options: Options): Promise<number> {
     const running = await client.start(folder, {
       model,
       cores,
-      echoPeers: NUMWANT,
-      workers: 1,
-      peerDetails: false,
+      peersPerEchoResponse: NUMWANT,
+      workerCount: 1,
+      storePeerDetails: false,
       skepMaxTableSize: '1GiB',
       floodProtection: true,
     })
@@ -300,19 +315,24 @@ async function run(options: Options): Promise<number> {
     }
   }
   try {
-    for (const client of clients) await start(client)
+    for (const client of availableServers) await start(client)
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
   const lines = [
     formatTable(TABLE_HEADER, rows.map(formatRowCells), ['left', 'left']),
-    ...missing.map((reason) => `skipped: ${reason}`),
+    ...skipReasons.map((reason) => `skipped: ${reason}`),
   ]
-  const text = lines.join('\n')
-  process.stdout.write(`${describeMachine()}\n${text}\n`)
-  const result = { title: 'Honest clients in a flood', command: formatCommandLine('flood'), text, raw: rows }
+  const reportText = lines.join('\n')
+  process.stdout.write(`${describeMachine()}\n${reportText}\n`)
+  const result = {
+    title: 'Honest clients in a flood',
+    commandLine: formatCommandLine('flood'),
+    reportText,
+    rawData: rows,
+  }
   if (options.save === true) log(`saved in ${saveResult('flood', result)}`)
-  return rows.every((row) => row.name !== SKEP || row.repeated || meetsGoal(row)) ? 0 : 1
+  return rows.every((row) => row.name !== SKEP || row.isSupersededByRetry || meetsGoal(row)) ? 0 : 1
 }
 
 async function main(args: string[]): Promise<number> {

@@ -47,18 +47,18 @@ export class MultiSourceSocket {
     if (calls === undefined)
       throw new Error('sending from many source addresses needs Linux and the koffi package')
     this.systemCalls = calls
-    const { libc, block } = calls
-    const slots = block(MAX_BATCH_DATAGRAMS * SEND_SLOT_BYTES)
-    const responses = block(MAX_BATCH_DATAGRAMS * RECEIVE_SLOT_BYTES)
-    const control = block(MAX_BATCH_DATAGRAMS * CONTROL_BYTES)
-    const to = block(16)
+    const { libc, allocateBuffer } = calls
+    const slots = allocateBuffer(MAX_BATCH_DATAGRAMS * SEND_SLOT_BYTES)
+    const responses = allocateBuffer(MAX_BATCH_DATAGRAMS * RECEIVE_SLOT_BYTES)
+    const control = allocateBuffer(MAX_BATCH_DATAGRAMS * CONTROL_BYTES)
+    const to = allocateBuffer(16)
     to.view.setUint16(0, AF_INET, true)
     to.view.setUint16(2, port)
     to.bytes.set([127, 0, 0, 1], 4)
-    const vectors = block(MAX_BATCH_DATAGRAMS * 32)
+    const vectors = allocateBuffer(MAX_BATCH_DATAGRAMS * 32)
     const [sending, receiving] = [
-      block(MAX_BATCH_DATAGRAMS * HEADER_WORDS * 4),
-      block(MAX_BATCH_DATAGRAMS * HEADER_WORDS * 4),
+      allocateBuffer(MAX_BATCH_DATAGRAMS * HEADER_WORDS * 4),
+      allocateBuffer(MAX_BATCH_DATAGRAMS * HEADER_WORDS * 4),
     ]
     for (let i = 0; i < MAX_BATCH_DATAGRAMS; i++) {
       const [head, out, into] = [i * HEADER_WORDS * 4, i * 16, MAX_BATCH_DATAGRAMS * 16 + i * 16]
@@ -85,7 +85,7 @@ export class MultiSourceSocket {
     this.sendHeaders = sending
     this.receiveHeaders = receiving
     this.fd = libc.socket(AF_INET, SOCK_DGRAM, 0)
-    const size = block(4)
+    const size = allocateBuffer(4)
     size.words[0] = bufferBytes
     libc.setsockopt(this.fd, SOL_SOCKET, SO_RCVBUFFORCE, size.pointer, 4)
     size.words[0] = 16 << 20

@@ -2,7 +2,7 @@
 // machine, action 1 is 0x01000000. This is faster than the byte encoders in generator/requests.ts, because
 // one core must send 100,000 requests per second and read the responses in between.
 
-import { type Model, pickTorrent } from '../../generator/model.ts'
+import { type PeerPopulation, pickTorrent } from '../../generator/model.ts'
 import { hashWordPair } from '../../generator/random.ts'
 import type { MultiSourceSocket } from './multi-source-socket.ts'
 
@@ -35,35 +35,35 @@ export class SourceAddresses {
   }
 }
 
-export function writeConnect(crowd: MultiSourceSocket, i: number, from: number, transaction: number): void {
-  const w = i * crowd.wordsPerSendSlot
-  crowd.sendSlots[w] = MAGIC_LO
-  crowd.sendSlots[w + 1] = MAGIC_HI
-  crowd.sendSlots[w + 2] = 0
-  crowd.sendSlots[w + 3] = transaction
-  crowd.prepareDatagram(i, 16, from)
+export function writeConnect(socket: MultiSourceSocket, i: number, from: number, transaction: number): void {
+  const w = i * socket.wordsPerSendSlot
+  socket.sendSlots[w] = MAGIC_LO
+  socket.sendSlots[w + 1] = MAGIC_HI
+  socket.sendSlots[w + 2] = 0
+  socket.sendSlots[w + 3] = transaction
+  socket.prepareDatagram(i, 16, from)
 }
 
 /** Writes the connection ID, action and transaction ID. Returns the word offset of the request. */
 function writeRequestHeader(
-  crowd: MultiSourceSocket,
+  socket: MultiSourceSocket,
   i: number,
   sources: SourceAddresses,
   source: number,
   action: number,
   transaction: number,
 ): number {
-  const w = i * crowd.wordsPerSendSlot
-  crowd.sendSlots[w] = sources.connectionIdLow[source]!
-  crowd.sendSlots[w + 1] = sources.connectionIdHigh[source]!
-  crowd.sendSlots[w + 2] = action
-  crowd.sendSlots[w + 3] = transaction
+  const w = i * socket.wordsPerSendSlot
+  socket.sendSlots[w] = sources.connectionIdLow[source]!
+  socket.sendSlots[w + 1] = sources.connectionIdHigh[source]!
+  socket.sendSlots[w + 2] = action
+  socket.sendSlots[w + 3] = transaction
   return w
 }
 
 /** Writes an announce. The peer ID and key are derived from `peer`, and `port` is in host byte order. */
 export function writeAnnounce(
-  crowd: MultiSourceSocket,
+  socket: MultiSourceSocket,
   i: number,
   sources: SourceAddresses,
   source: number,
@@ -74,8 +74,8 @@ export function writeAnnounce(
   port: number,
   event: number,
 ): void {
-  const { sendSlots } = crowd
-  const w = writeRequestHeader(crowd, i, sources, source, ANNOUNCE_ACTION_WORD, transaction)
+  const { sendSlots } = socket
+  const w = writeRequestHeader(socket, i, sources, source, ANNOUNCE_ACTION_WORD, transaction)
   for (let j = 0; j < 5; j++) sendSlots[w + 4 + j] = torrent[at + j]!
   sendSlots[w + 9] = 0x304b532d // -SK0
   for (let j = 1; j < 5; j++) sendSlots[w + 9 + j] = hashWordPair(peer, j)
@@ -87,28 +87,29 @@ export function writeAnnounce(
   sendSlots[w + 22] = hashWordPair(peer, 77)
   sendSlots[w + 23] = NUMWANT << 24
   sendSlots[w + 24] = ((port & 0xff) << 8) | (port >>> 8)
-  crowd.prepareDatagram(i, 98, sources.addressOffsetOf(source))
+  socket.prepareDatagram(i, 98, sources.addressOffsetOf(source))
 }
 
 export function writeScrape(
-  crowd: MultiSourceSocket,
+  socket: MultiSourceSocket,
   i: number,
   sources: SourceAddresses,
   source: number,
   hashes: Int32Array,
   first: number,
 ): void {
-  const { sendSlots } = crowd
-  const w = writeRequestHeader(crowd, i, sources, source, SCRAPE_ACTION_WORD, first)
+  const { sendSlots } = socket
+  const w = writeRequestHeader(socket, i, sources, source, SCRAPE_ACTION_WORD, first)
   const torrents = hashes.length / 5
   for (let j = 0; j < HASHES_PER_SCRAPE * 5; j++)
     sendSlots[w + 4 + j] = hashes[((first + j) % torrents) * 5 + (j % 5)]!
-  crowd.prepareDatagram(i, 16 + 20 * HASHES_PER_SCRAPE, sources.addressOffsetOf(source))
+  socket.prepareDatagram(i, 16 + 20 * HASHES_PER_SCRAPE, sources.addressOffsetOf(source))
 }
 
 /** Returns a model's info hashes as raw words, five per hash. */
-export const hashWords = (model: Model): Int32Array => new Int32Array(model.hashes.slice().buffer)
+export const hashWords = (model: PeerPopulation): Int32Array =>
+  new Int32Array(model.infoHashes.slice().buffer)
 
 /** Maps a uniform random number to a torrent, and returns that torrent's offset in `hashWords`. */
-export const torrentAt = (model: Model, unit: number): number =>
+export const torrentAt = (model: PeerPopulation, unit: number): number =>
   pickTorrent(unit, model.shape.torrents, model.shape.skew) * 5

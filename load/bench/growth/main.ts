@@ -9,7 +9,7 @@ import { fileURLToPath } from 'node:url'
 import { integerArgumentParser, newCommand } from '@skep/cli/command.ts'
 import { parseArgsOrExitCode } from '@skep/cli/errors.ts'
 import { formatFixed, formatTable, formatWithSuffix } from '../../stats/table.ts'
-import { measureJoins } from '../cluster/measurements.ts'
+import { measureNewPeerAnnounces } from '../cluster/measurements.ts'
 import { canPinToCore, PINNED_FLAG, rerunPinnedToCore, unpinFromCore } from '../common/pin.ts'
 import { linePlot } from '../common/plot.ts'
 import { describeMachine, formatCommandLine, saveResult } from '../common/results.ts'
@@ -56,12 +56,12 @@ type PopulationResult = {
   readonly torrents: number
   readonly peers: number
   readonly responsesPerSecond: number
-  readonly cpuUs: number
+  readonly cpuUsPerResponse: number
   readonly bytesPerPeer: number
-  readonly joinUs: number
-  readonly logBytes: number
+  readonly cpuUsPerNewPeer: number
+  readonly raftLogBytes: number
   readonly snapshotBytes: number
-  readonly failed: string | undefined
+  readonly failureReason: string | undefined
 }
 
 const folderSizeBytes = (folder: string): number =>
@@ -80,37 +80,42 @@ async function measurePopulation(
   const servers = await openServerSet([ours], populationShape(torrents, peers), NUMWANT, {
     folder,
     cores: pinned === true ? '0' : undefined,
-    workers: 1,
-    peerDetails: false,
+    workerCount: 1,
+    storePeerDetails: false,
     print,
     measuresMemory: true,
     skepMaxTableSize: `${Math.max(1, Math.ceil((peers * 2 * BYTES_PER_PEER) / 2 ** 30))}GiB`,
   })
   try {
-    const { running, failed, bytesPerPeer, insertUs: joinUs } = servers.servers[0]!
+    const {
+      runningServer,
+      failureReason,
+      bytesPerPeer,
+      cpuUsPerPreloadedPeer: cpuUsPerNewPeer,
+    } = servers.servers[0]!
     const [result] = await runRounds(servers, baseWorkload(NUMWANT), {
       rounds,
-      warmMs: 100,
-      ms: WINDOW_MS,
+      warmUpMs: 100,
+      durationMs: WINDOW_MS,
       seed: 1,
       print: () => {},
     })
-    const { responsesPerSecond = Number.NaN, cpuUs = Number.NaN } = result ?? {}
-    await running.server.stop()
-    const replicaDir = join(running.dataDir, 'data/replica')
+    const { responsesPerSecond = Number.NaN, cpuUsPerResponse = Number.NaN } = result ?? {}
+    await runningServer.server.stop()
+    const replicaDir = join(runningServer.dataDir, 'data/replica')
     const disk = {
-      logBytes: folderSizeBytes(join(replicaDir, 'store')),
+      raftLogBytes: folderSizeBytes(join(replicaDir, 'store')),
       snapshotBytes: folderSizeBytes(join(replicaDir, 'snapshots')),
     }
     const size = {
       torrents,
       peers,
       responsesPerSecond,
-      cpuUs,
-      joinUs,
+      cpuUsPerResponse,
+      cpuUsPerNewPeer,
       bytesPerPeer,
       ...disk,
-      failed: failed ?? result?.failed,
+      failureReason: failureReason ?? result?.failureReason,
     }
     print(formatPopulationRow(size).join('  '))
     return size
@@ -121,32 +126,45 @@ async function measurePopulation(
 
 function formatPopulationRow(size: PopulationResult): string[] {
   const shape = [formatWithSuffix(size.peers), formatWithSuffix(size.torrents)]
-  if (size.failed !== undefined) return [...shape, size.failed]
-  const costs = [formatFixed(size.cpuUs), formatFixed(size.joinUs, 1), formatFixed(size.bytesPerPeer, 1)]
-  const disk = [size.logBytes, size.snapshotBytes].map((bytes) => formatFixed(bytes / 2 ** 20, 0))
+  if (size.failureReason !== undefined) return [...shape, size.failureReason]
+  const costs = [
+    formatFixed(size.cpuUsPerResponse),
+    formatFixed(size.cpuUsPerNewPeer, 1),
+    formatFixed(size.bytesPerPeer, 1),
+  ]
+  const disk = [size.raftLogBytes, size.snapshotBytes].map((bytes) => formatFixed(bytes / 2 ** 20, 0))
   return [...shape, formatWithSuffix(size.responsesPerSecond), ...costs, ...disk]
 }
 
 /**
- * Returns one row per cluster size: replicas, joins per second, CPU microseconds per join and p99 in
+ * Returns one row per cluster size: replicas, new peers per second, CPU microseconds per new peer and p99 in
  * milliseconds.
  */
 async function measureByReplicaCount(folder: string): Promise<[number, number, number, number][]> {
   const joins: [number, number, number, number][] = []
-  const settings = { folder, print, seed: 1, rounds: 3, windowMs: 700, kills: 0, moves: 0, full: false }
+  const settings = {
+    folder,
+    print,
+    seed: 1,
+    rounds: 3,
+    roundDurationMs: 700,
+    leaderKillCount: 0,
+    leadershipTransferCount: 0,
+    useLargeSnapshot: false,
+  }
   // The replicas share all cores.
   unpinFromCore()
   for (const replicas of REPLICA_COUNTS) {
-    const [saturated] = await measureJoins({ ...settings, replicas }, 1)
-    joins.push([replicas, saturated!.joinsPerSecond, saturated!.cpuUsPerJoin, saturated!.p99Ms])
+    const [saturated] = await measureNewPeerAnnounces({ ...settings, replicas }, 1)
+    joins.push([replicas, saturated!.newPeersPerSecond, saturated!.cpuUsPerNewPeer, saturated!.p99Ms])
   }
   return joins
 }
 
 async function run(options: Options): Promise<number> {
   const folder = mkdtempSync(join(options.folder ?? tmpdir(), 'skep-growth-'))
-  const { clients } = await findServers({ build: false, only: [SKEP] })
-  const ours = clients[0]!
+  const { availableServers } = await findServers({ mayBuild: false, only: [SKEP] })
+  const ours = availableServers[0]!
   const fits = ([, peers]: readonly [number, number]): boolean =>
     peers <= options.maxPeers && peers * 3 * BYTES_PER_PEER < totalmem()
   try {
@@ -164,17 +182,17 @@ async function run(options: Options): Promise<number> {
       'peers',
       'torrents',
       'responses/s',
-      'CPU us',
-      'us/join',
+      'CPU us/response',
+      'CPU us/new peer',
       'bytes/peer',
       'log MiB',
       'snapshot MiB',
     ]
-    const text = [
+    const reportText = [
       formatTable(head, [...sizes, ...shapes].map(formatPopulationRow)),
-      `memory: ${(line.fixed / 2 ** 20).toFixed(1)} MiB + ${line.each.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.largestDeviation.relativeError * 100).toFixed(0)} % at ${formatWithSuffix(line.largestDeviation.peers)} peers\n`,
+      `memory: ${(line.fixedBytes / 2 ** 20).toFixed(1)} MiB + ${line.bytesPerPeer.toFixed(1)} bytes per peer; largest deviation from this fit: ${(line.largestDeviation.relativeError * 100).toFixed(0)} % at ${formatWithSuffix(line.largestDeviation.peers)} peers\n`,
       formatTable(
-        ['replicas', 'first joins/s', 'CPU us, all', 'p99 ms'],
+        ['replicas', 'new peers/s', 'CPU us/new peer, all replicas', 'p99 ms'],
         joins.map(([n, rate, us, ms]) => [
           String(n),
           formatWithSuffix(rate),
@@ -184,22 +202,24 @@ async function run(options: Options): Promise<number> {
       ),
       '',
     ].join('\n')
-    process.stdout.write(`\n${describeMachine()}\n\n${text}`)
+    process.stdout.write(`\n${describeMachine()}\n\n${reportText}`)
     if (options.save === true) {
-      const points = sizes.map(({ peers, cpuUs }) => [Math.log10(peers), cpuUs] as const)
+      const points = sizes.map(
+        ({ peers, cpuUsPerResponse }) => [Math.log10(peers), cpuUsPerResponse] as const,
+      )
       const picture = linePlot({
         title: 'CPU time per response by table size',
-        unit: 'CPU us',
+        yLabel: 'CPU us',
         xLabel: 'peers, powers of ten',
         series: [{ name: 'response', points }],
       })
-      const raw = { sizes, shapes, joins, line }
-      const images = { 'growth.svg': picture }
+      const rawData = { sizes, shapes, joins, line }
+      const svgByFileName = { 'growth.svg': picture }
       print(
-        `saved in ${saveResult('growth', { title: 'Resource use by table size', command: formatCommandLine('growth'), text, raw, images })}`,
+        `saved in ${saveResult('growth', { title: 'Resource use by table size', commandLine: formatCommandLine('growth'), reportText, rawData, svgByFileName })}`,
       )
     }
-    return [...sizes, ...shapes].some(({ failed }) => failed !== undefined) ? 1 : 0
+    return [...sizes, ...shapes].some(({ failureReason }) => failureReason !== undefined) ? 1 : 0
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }

@@ -21,10 +21,10 @@ import {
   constantServerScript,
   createSeededRandom,
   iterateScattered,
+  type ResponseTotals,
   sendRequests,
   startSkep,
   startTargetServer,
-  type Tally,
   type Target,
   waitUntilReachable,
 } from './servers.ts'
@@ -55,7 +55,7 @@ const command = newCommand('npm run bench -- http', 'Compare HTTP announces with
   .option('--url <url>', 'Measure this local tracker instead of starting one.')
   .option('--pid <n>', 'Process ID of the tracker at --url, for its CPU time.')
 
-type RoundResult = { readonly perSecond: number; readonly microseconds: number }
+type RoundResult = { readonly requestsPerSecond: number; readonly cpuUsPerRequest: number }
 
 /**
  * Returns one request per peer, with a skewed distribution over the torrents. One peer in four is a leecher,
@@ -78,16 +78,16 @@ function buildAnnounceRequests(torrents: number, peers: number): string[] {
   })
 }
 
-function checkResponse(head: string, body: Uint8Array, tally: Tally): void {
+function checkResponse(head: string, body: Uint8Array, tally: ResponseTotals): void {
   const reply = strictAnnounceReply(body)
   if (!head.startsWith('HTTP/1.1 200 ') || reply.kind !== 'announce') {
-    tally.wrong.push(`${head.split('\r\n', 1)[0]}: ${JSON.stringify(reply)}`)
+    tally.errorMessages.push(`${head.split('\r\n', 1)[0]}: ${JSON.stringify(reply)}`)
     return
   }
-  tally.peers += reply.peers.length
+  tally.returnedPeerCount += reply.peers.length
   const total = (reply.complete ?? 0) + (reply.incomplete ?? 0)
   if (reply.peers.length > NUMWANT || reply.peers.length !== Math.min(NUMWANT, total - 1))
-    tally.wrong.push(`${reply.peers.length} peers of ${total}`)
+    tally.errorMessages.push(`${reply.peers.length} peers were returned for a swarm of ${total}`)
 }
 
 const wrkScript = (file: string): string => `local lines = {}
@@ -109,11 +109,16 @@ async function measureRound(
   let elapsed: number
   // wrk cannot open a connection per request. All TLS rows use the built-in generator, so that they are
   // comparable.
-  if (script === null || target.by !== undefined) {
+  if (script === null || target.connectionMode !== undefined) {
     const start = performance.now()
-    const tally = await sendRequests(target.port, iterateScattered(requests, seconds), null, target.by)
-    if (tally.wrong.length > 0) throw new Error(`${target.name}: ${tally.wrong[0]}`)
-    count = tally.requests
+    const tally = await sendRequests(
+      target.port,
+      iterateScattered(requests, seconds),
+      null,
+      target.connectionMode,
+    )
+    if (tally.errorMessages.length > 0) throw new Error(`${target.name}: ${tally.errorMessages[0]}`)
+    count = tally.completedRequestCount
     elapsed = (performance.now() - start) / 1000
   } else {
     const args = [
@@ -131,7 +136,10 @@ async function measureRound(
     count = Number(result[1])
     elapsed = Number(result[2]) / 1e6
   }
-  return { perSecond: count / elapsed, microseconds: (cpuMicroseconds([target.pid]) - before) / count }
+  return {
+    requestsPerSecond: count / elapsed,
+    cpuUsPerRequest: (cpuMicroseconds([target.pid]) - before) / count,
+  }
 }
 
 async function main(args: string[]): Promise<number> {
@@ -160,8 +168,8 @@ async function main(args: string[]): Promise<number> {
       ]
       const ready = (port: number, server: Program) => waitUntilReachable(port, server, 'tls')
       const https = await startTargetServer('node:https, constant body', folder, core, secured, ready)
-      for (const by of ['tls', 'tls, fresh'] as const)
-        for (const target of [tracker, https]) targets.push({ ...target, by })
+      for (const connectionMode of ['tls', 'tls, fresh'] as const)
+        for (const target of [tracker, https]) targets.push({ ...target, connectionMode })
     }
     const script = hasProgram('wrk') ? join(folder, 'announce.lua') : null
     if (script !== null) {
@@ -194,10 +202,10 @@ async function preloadAndVerify(tracker: Target, requests: readonly string[]): P
   const joins = await sendRequests(tracker.port, () => requests[n++] ?? null, null)
   n = 0
   const checked = await sendRequests(tracker.port, () => requests[n++] ?? null, checkResponse)
-  const wrong = [...joins.wrong, ...checked.wrong]
+  const wrong = [...joins.errorMessages, ...checked.errorMessages]
   if (wrong.length > 0) throw new Error(`${wrong.length} wrong responses, the first: ${wrong[0]}`)
-  const peers = checked.peers / checked.requests
-  process.stderr.write(`${checked.requests} responses checked, ${peers.toFixed(1)} peers each\n`)
+  const peers = checked.returnedPeerCount / checked.completedRequestCount
+  process.stderr.write(`${checked.completedRequestCount} responses checked, ${peers.toFixed(1)} peers each\n`)
   return Math.round(110 + 6 * peers)
 }
 
@@ -208,26 +216,26 @@ function printReport(
   generator: string,
   json: boolean,
 ): void {
-  const rows = [...rounds].map(([{ name, by }, all]) => ({
-    name: by === undefined ? name : `${name} (${MODE_LABELS[by]})`,
-    perSecond: Math.round(median(all.map((r) => r.perSecond))),
-    microseconds: median(all.map((r) => r.microseconds)),
+  const rows = [...rounds].map(([{ name, connectionMode }, all]) => ({
+    name: connectionMode === undefined ? name : `${name} (${MODE_LABELS[connectionMode]})`,
+    requestsPerSecond: Math.round(median(all.map((r) => r.requestsPerSecond))),
+    cpuUsPerRequest: median(all.map((r) => r.cpuUsPerRequest)),
   }))
   const tracker = rows[0]!
-  const met = tracker.microseconds <= GOAL_MICROSECONDS
+  const met = tracker.cpuUsPerRequest <= GOAL_MICROSECONDS
   if (json) {
     process.stdout.write(`${JSON.stringify({ generator, rows, goalMicroseconds: GOAL_MICROSECONDS, met })}\n`)
     return
   }
   const cells = rows.map((row, i) => [
     row.name,
-    String(row.perSecond),
-    row.microseconds.toFixed(2),
+    String(row.requestsPerSecond),
+    row.cpuUsPerRequest.toFixed(2),
     // Rows alternate between Skep and its baseline.
-    (rows[i | 1]!.microseconds / row.microseconds).toFixed(2),
+    (rows[i | 1]!.cpuUsPerRequest / row.cpuUsPerRequest).toFixed(2),
   ])
   process.stdout.write(
-    `${formatTable(['HTTP announce, keep-alive', 'responses/s', 'CPU us', 'speed / constant'], cells)}\n`,
+    `${formatTable(['HTTP announce, keep-alive', 'responses/s', 'CPU us/request', 'speed vs constant-response server'], cells)}\n`,
   )
   process.stdout.write(
     `goal: at most ${GOAL_MICROSECONDS} us of CPU per announce: ${met ? 'met' : 'missed'} (medians; load from ${generator})\n`,

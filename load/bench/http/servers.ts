@@ -18,7 +18,7 @@ export type Target = {
   readonly pid: number
   readonly server: Program | null
   /** Connection mode. The default is keep-alive without TLS. */
-  readonly by?: ConnectionMode
+  readonly connectionMode?: ConnectionMode
 }
 /** `tls, fresh` opens a new connection for each request. */
 export type ConnectionMode = 'tls' | 'tls, fresh'
@@ -34,12 +34,21 @@ export function createSeededRandom(seed: number): () => number {
   }
 }
 
-export type Tally = { requests: number; peers: number; bytes: number; wrong: string[] }
-export type ResponseCheck = (head: string, body: Uint8Array, tally: Tally) => void
+export type ResponseTotals = {
+  completedRequestCount: number
+  returnedPeerCount: number
+  responseBytes: number
+  errorMessages: string[]
+}
+export type ResponseCheck = (head: string, body: Uint8Array, tally: ResponseTotals) => void
 
 /** Opens a connection. The certificate is not verified, because only the server's cost is measured. */
-const openConnection = (port: number, by: ConnectionMode | undefined, opened: () => void): Socket =>
-  by === undefined
+const openConnection = (
+  port: number,
+  connectionMode: ConnectionMode | undefined,
+  opened: () => void,
+): Socket =>
+  connectionMode === undefined
     ? connect(port, '127.0.0.1', opened)
     : connectTls({ port, host: '127.0.0.1', rejectUnauthorized: false }, opened)
 
@@ -51,13 +60,18 @@ export function sendRequests(
   port: number,
   next: () => string | null,
   check: ResponseCheck | null,
-  by?: ConnectionMode,
-): Promise<Tally> {
-  const tally: Tally = { requests: 0, peers: 0, bytes: 0, wrong: [] }
-  const fresh = by === 'tls, fresh'
+  connectionMode?: ConnectionMode,
+): Promise<ResponseTotals> {
+  const tally: ResponseTotals = {
+    completedRequestCount: 0,
+    returnedPeerCount: 0,
+    responseBytes: 0,
+    errorMessages: [],
+  }
+  const fresh = connectionMode === 'tls, fresh'
   const client = () =>
     new Promise<boolean>((done) => {
-      const socket = openConnection(port, by, send)
+      const socket = openConnection(port, connectionMode, send)
       let more = false
       let got = Buffer.alloc(0)
       function send(): void {
@@ -66,7 +80,7 @@ export function sendRequests(
         else socket.write(request, 'latin1')
       }
       socket.setNoDelay(true)
-      socket.on('error', (error) => tally.wrong.push(error.message))
+      socket.on('error', (error) => tally.errorMessages.push(error.message))
       socket.on('close', () => done(more))
       socket.on('data', (chunk: Buffer<ArrayBuffer>) => {
         got = got.length === 0 ? chunk : Buffer.concat([got, chunk])
@@ -75,8 +89,8 @@ export function sendRequests(
         const head = got.toString('latin1', 0, end)
         const length = Number(/content-length: *(\d+)/i.exec(head)?.[1])
         if (got.length < end + 4 + length) return
-        tally.requests++
-        tally.bytes += length
+        tally.completedRequestCount++
+        tally.responseBytes += length
         if (check !== null) check(head, got.subarray(end + 4, end + 4 + length), tally)
         got = got.subarray(end + 4 + length)
         more = fresh
@@ -107,11 +121,15 @@ require('node:http${pem === undefined ? '' : 's'}').createServer(${JSON.stringif
   response.end(body)
 }).listen(Number(process.argv[1]), '127.0.0.1')`
 
-export async function waitUntilReachable(port: number, server: Program, by?: ConnectionMode): Promise<void> {
+export async function waitUntilReachable(
+  port: number,
+  server: Program,
+  connectionMode?: ConnectionMode,
+): Promise<void> {
   const isReady = () =>
     new Promise<boolean>((done) => {
       const probe = 'GET /readyz HTTP/1.1\r\nHost: t\r\nConnection: close\r\n\r\n'
-      const socket = openConnection(port, by, () => socket.write(probe))
+      const socket = openConnection(port, connectionMode, () => socket.write(probe))
       let got = ''
       socket.on('data', (chunk: Buffer<ArrayBuffer>) => {
         got += chunk.toString('latin1')

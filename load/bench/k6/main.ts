@@ -27,10 +27,10 @@ import { findServers, SKEP } from '../rivals/servers.ts'
 type Variant = {
   readonly name: string
   readonly script: 'cost' | 'cost-websocket'
-  readonly vus: number
+  readonly virtualUserCount: number
   readonly env: Record<string, string>
   /** Minimum announces per CPU second of k6 and the bridge together. */
-  readonly goal?: number
+  readonly minAnnouncesPerCpuSecond?: number
   /** Maximum resident memory of k6, in megabytes. */
   readonly maxMemoryMb?: number
 }
@@ -41,50 +41,56 @@ const VARIANTS: readonly Variant[] = [
   {
     name: 'one per iteration',
     script: 'cost',
-    vus: 10,
+    virtualUserCount: 10,
     env: { VARIANT: 'iteration', ...GC_RARELY },
-    goal: 3000,
+    minAnnouncesPerCpuSecond: 3000,
   },
   {
     name: '60 per iteration',
     script: 'cost',
-    vus: 4,
+    virtualUserCount: 4,
     env: { VARIANT: 'coalesced', ...GC_RARELY },
-    goal: 25_000,
+    minAnnouncesPerCpuSecond: 25_000,
   },
-  { name: 'batches, quantiles', script: 'cost', vus: 4, env: { VARIANT: 'quantiles' }, goal: 150_000 },
+  {
+    name: 'batches, quantiles',
+    script: 'cost',
+    virtualUserCount: 4,
+    env: { VARIANT: 'quantiles' },
+    minAnnouncesPerCpuSecond: 150_000,
+  },
   {
     name: 'batches, one sample per request',
     script: 'cost',
-    vus: 4,
+    virtualUserCount: 4,
     env: { VARIANT: 'samples' },
-    goal: 60_000,
+    minAnnouncesPerCpuSecond: 60_000,
   },
   {
     name: 'WebSocket, one at a time',
     script: 'cost-websocket',
-    vus: 10,
+    virtualUserCount: 10,
     env: { TOGETHER: '1', ...GC_RARELY },
-    goal: 6000,
+    minAnnouncesPerCpuSecond: 6000,
   },
   {
     name: 'WebSocket, 60 at a time',
     script: 'cost-websocket',
-    vus: 4,
+    virtualUserCount: 4,
     env: { TOGETHER: '60', ...GC_RARELY },
-    goal: 25_000,
+    minAnnouncesPerCpuSecond: 25_000,
   },
   {
     name: '1,000 VUs',
     script: 'cost',
-    vus: 1000,
+    virtualUserCount: 1000,
     env: { VARIANT: 'iteration', ...GC_OFTEN },
     maxMemoryMb: 160,
   },
   {
     name: '1,000 VUs with a socket',
     script: 'cost-websocket',
-    vus: 1000,
+    virtualUserCount: 1000,
     env: { TOGETHER: '1', ...GC_OFTEN },
     maxMemoryMb: 260,
   },
@@ -96,16 +102,16 @@ const START_TIMEOUT_MS = 60_000
 const COST_PEERS = 10_000
 
 type VariantResult = {
-  readonly behavior: string
+  readonly variantName: string
   /** Announces per CPU second of k6 and the bridge together. */
-  readonly perCpuSecond: number
-  readonly goal: number | null
+  readonly announcesPerCpuSecond: number
+  readonly minAnnouncesPerCpuSecond: number | null
   /** CPU microseconds per announce. */
-  readonly k6Us: number
-  readonly bridgeUs: number
-  readonly perSecond: number
-  readonly k6Megabytes: number
-  readonly bridgeMegabytes: number
+  readonly k6CpuUsPerAnnounce: number
+  readonly bridgeCpuUsPerAnnounce: number
+  readonly announcesPerSecond: number
+  readonly k6MemoryMb: number
+  readonly bridgeMemoryMb: number
 }
 
 async function measureVariant(
@@ -136,12 +142,18 @@ async function measureVariant(
       k6,
       ['run', '--quiet', '--address', '', join(import.meta.dirname, `../../k6/${variant.script}.ts`)],
       {
-        env: { ...process.env, BRIDGE: file, TARGET: target, VUS: String(variant.vus), ...variant.env },
+        env: {
+          ...process.env,
+          BRIDGE: file,
+          TARGET: target,
+          VUS: String(variant.virtualUserCount),
+          ...variant.env,
+        },
         stdio: 'ignore',
       },
     )
     const deadline = performance.now() + START_TIMEOUT_MS
-    while ((await report()).waits.announce.count < filled + 10 * variant.vus) {
+    while ((await report()).waits.announce.count < filled + 10 * variant.virtualUserCount) {
       if (script.exitCode !== null || performance.now() > deadline)
         throw new Error(`${variant.name}: k6 did not start; try k6 run load/k6/${variant.script}.ts`)
       await sleep(100)
@@ -159,14 +171,14 @@ async function measureVariant(
     const count = after.count - before.count
     const [ofK6, ofBridge] = [after.k6 - before.k6, after.bridge - before.bridge]
     return {
-      behavior: variant.name,
-      perCpuSecond: count / (ofK6 + ofBridge),
-      goal: variant.goal ?? null,
-      k6Us: (ofK6 * 1e6) / count,
-      bridgeUs: (ofBridge * 1e6) / count,
-      perSecond: (count * 1000) / (after.at - before.at),
-      k6Megabytes: residentBytes([script.pid!]) / MEGABYTE,
-      bridgeMegabytes: residentBytes([bridge.pid!]) / MEGABYTE,
+      variantName: variant.name,
+      announcesPerCpuSecond: count / (ofK6 + ofBridge),
+      minAnnouncesPerCpuSecond: variant.minAnnouncesPerCpuSecond ?? null,
+      k6CpuUsPerAnnounce: (ofK6 * 1e6) / count,
+      bridgeCpuUsPerAnnounce: (ofBridge * 1e6) / count,
+      announcesPerSecond: (count * 1000) / (after.at - before.at),
+      k6MemoryMb: residentBytes([script.pid!]) / MEGABYTE,
+      bridgeMemoryMb: residentBytes([bridge.pid!]) / MEGABYTE,
     }
   } finally {
     script?.kill('SIGKILL')
@@ -185,38 +197,44 @@ const waitForFile = (file: string): Promise<string> =>
 
 const formatVerdict = (row: VariantResult, variant: Variant): string => {
   const met =
-    row.perCpuSecond >= (variant.goal ?? 0) &&
-    row.k6Megabytes <= (variant.maxMemoryMb ?? Number.POSITIVE_INFINITY) &&
-    row.bridgeMegabytes <= MAX_BRIDGE_MEGABYTES
+    row.announcesPerCpuSecond >= (variant.minAnnouncesPerCpuSecond ?? 0) &&
+    row.k6MemoryMb <= (variant.maxMemoryMb ?? Number.POSITIVE_INFINITY) &&
+    row.bridgeMemoryMb <= MAX_BRIDGE_MEGABYTES
   return met ? 'yes' : 'NO'
 }
 
 function formatResultTable(rows: readonly VariantResult[]): string {
   const lines = rows.map((row) => {
-    const variant = VARIANTS.find(({ name }) => name === row.behavior)!
+    const variant = VARIANTS.find(({ name }) => name === row.variantName)!
     return [
       ...[
-        row.behavior,
-        formatWithSuffix(row.perCpuSecond),
-        variant.goal === undefined ? '' : formatWithSuffix(variant.goal),
+        row.variantName,
+        formatWithSuffix(row.announcesPerCpuSecond),
+        variant.minAnnouncesPerCpuSecond === undefined
+          ? ''
+          : formatWithSuffix(variant.minAnnouncesPerCpuSecond),
       ],
-      ...[formatFixed(row.k6Us, 1), formatFixed(row.bridgeUs, 1), formatWithSuffix(row.perSecond)],
       ...[
-        `${formatFixed(row.k6Megabytes, 0)}${variant.maxMemoryMb === undefined ? '' : ` of ${variant.maxMemoryMb}`}`,
+        formatFixed(row.k6CpuUsPerAnnounce, 1),
+        formatFixed(row.bridgeCpuUsPerAnnounce, 1),
+        formatWithSuffix(row.announcesPerSecond),
       ],
-      ...[formatFixed(row.bridgeMegabytes, 0), formatVerdict(row, variant)],
+      ...[
+        `${formatFixed(row.k6MemoryMb, 0)}${variant.maxMemoryMb === undefined ? '' : ` of ${variant.maxMemoryMb}`}`,
+      ],
+      ...[formatFixed(row.bridgeMemoryMb, 0), formatVerdict(row, variant)],
     ]
   })
   const head = [
-    'announces',
-    'per CPU-second',
+    'script variant',
+    'announces per CPU-second',
     'goal',
-    'k6 us',
-    'bridge us',
-    'a second',
+    'k6 CPU us',
+    'bridge CPU us',
+    'announces/s',
     'k6 MB',
     'bridge MB',
-    'met',
+    'goal met',
   ]
   return formatTable(head, lines)
 }
@@ -242,13 +260,13 @@ async function main(args: string[]): Promise<number> {
     return UNAVAILABLE
   }
   const folder = mkdtempSync(join(tmpdir(), 'skep-bench-k6-'))
-  const { clients } = await findServers({ build: false, only: [SKEP] })
-  const { port, httpPort, server } = await clients[0]!.start(folder, {
+  const { availableServers } = await findServers({ mayBuild: false, only: [SKEP] })
+  const { port, httpPort, server } = await availableServers[0]!.start(folder, {
     model: buildModel({ torrents: 1, peers: 1, skew: 1, seeders: 0, seed: 1 }),
-    echoPeers: 0,
+    peersPerEchoResponse: 0,
     cores: undefined,
-    workers: 1,
-    peerDetails: false,
+    workerCount: 1,
+    storePeerDetails: false,
     skepMaxTableSize: '64MiB',
   })
   const rows: VariantResult[] = []
@@ -271,9 +289,9 @@ async function main(args: string[]): Promise<number> {
   if (only === '') {
     const page = saveResult('k6', {
       title: 'CPU time per announce in k6 and the bridge',
-      command: `npm run bench -- k6 --seconds ${seconds}`,
-      text: `${k6Version(k6)}; load of the machine: ${formatFixed(loadavg()[0]!, 1)}\n\n${text}`,
-      raw: rows,
+      commandLine: `npm run bench -- k6 --seconds ${seconds}`,
+      reportText: `${k6Version(k6)}; load of the machine: ${formatFixed(loadavg()[0]!, 1)}\n\n${text}`,
+      rawData: rows,
     })
     process.stdout.write(`saved in ${page}\n`)
   }

@@ -18,8 +18,8 @@ export type Summary = {
   readonly udp?: Report
 }
 
-const THRESHOLD_HEADINGS = ['threshold', 'found', ''] as const
-const LATENCY_HEADINGS = ['over UDP, ms', 'p50', 'p90', 'p99', 'p99.9', 'longest'] as const
+const THRESHOLD_HEADINGS = ['threshold', 'measured', ''] as const
+const LATENCY_HEADINGS = ['UDP latency, ms', 'p50', 'p90', 'p99', 'p99.9', 'longest'] as const
 /** k6's exit code for a test that aborts itself, as these scripts do when the tracker does not respond. */
 const ABORTED_EXIT_CODE = 108
 
@@ -50,7 +50,7 @@ function thresholdRows({ metrics }: Summary): string[][] {
       rows.push([
         `${name} ${threshold}`,
         metricValueForThreshold(metric, threshold),
-        failed ? 'FAILED' : 'holds',
+        failed ? 'FAILED' : 'passed',
       ])
   const order = ([name, , how]: string[]): string => `${how === 'FAILED' ? 0 : 1} ${name}`
   return rows.sort((a, b) => (order(a) < order(b) ? -1 : 1))
@@ -123,7 +123,7 @@ function udpPlots({ lines, lineSeconds }: Report): string[] {
   return [
     linePlot({
       title: 'Requests per second',
-      unit: '1/s',
+      yLabel: '1/s',
       width: PLOT_WIDTH,
       xLabel: 'seconds',
       series: [
@@ -134,13 +134,13 @@ function udpPlots({ lines, lineSeconds }: Report): string[] {
     }),
     linePlot({
       title: 'Announce latency',
-      unit: 'ms',
+      yLabel: 'ms',
       width: PLOT_WIDTH,
       xLabel: 'seconds',
-      log: true,
+      isLogScale: true,
       series: [
-        { name: 'half', points: over(({ p50 }) => p50) },
-        { name: '99 %', points: over(({ p99 }) => p99) },
+        { name: 'median', points: over(({ p50 }) => p50) },
+        { name: 'p99', points: over(({ p99 }) => p99) },
         { name: 'longest', points: over(({ longest }) => longest) },
       ],
     }),

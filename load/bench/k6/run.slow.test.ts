@@ -74,10 +74,10 @@ async function runScenario(
   const bridge = await openBridge(0, 'token', {
     seed: 1,
     timeoutMs: 1000,
-    retransmitMs: 15_000,
-    window: 64,
-    maxRate: 100_000,
-    sources: 4,
+    firstRetransmitDelayMs: 15_000,
+    maxUnpacedRequestsInFlight: 64,
+    maxRequestsPerSecond: 100_000,
+    sourceAddressCount: 4,
     engine: 'auto',
     allowRemoteTrackers: false,
   })

@@ -110,10 +110,10 @@ async function runScenario(k6: string, scenario: string, options: Options): Prom
   const bridge = await openBridge(0, token, {
     seed: options.seed || Math.floor(Math.random() * 2 ** 31),
     timeoutMs: options.timeout * 1000,
-    retransmitMs: 15_000,
-    window: 192,
-    maxRate: 1_000_000,
-    sources: 8,
+    firstRetransmitDelayMs: 15_000,
+    maxUnpacedRequestsInFlight: 192,
+    maxRequestsPerSecond: 1_000_000,
+    sourceAddressCount: 8,
     engine: 'auto',
     allowRemoteTrackers: options.iOwnThisTracker === true,
   })

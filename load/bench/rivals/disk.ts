@@ -4,16 +4,20 @@ import { closeSync, fdatasyncSync, openSync, rmSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
 import { quantile } from '../../stats/statistics.ts'
 
-export type SyncedWriteLatency = { readonly medianMs: number; readonly p99Ms: number; readonly count: number }
+export type SyncedWriteLatency = {
+  readonly medianMs: number
+  readonly p99Ms: number
+  readonly writeCount: number
+}
 
 /** Times `count` appends of `bytes` to a temporary file in `folder`, each followed by fdatasync. */
-export function measureSyncedWrites(folder: string, bytes: number, count: number): SyncedWriteLatency {
+export function measureSyncedWrites(folder: string, bytes: number, writeCount: number): SyncedWriteLatency {
   const path = join(folder, 'synced-writes.tmp')
   const fd = openSync(path, 'w')
   const block = new Uint8Array(bytes).fill(1)
   const times: number[] = []
   try {
-    for (let i = 0; i < count; i++) {
+    for (let i = 0; i < writeCount; i++) {
       const begin = performance.now()
       writeSync(fd, block)
       fdatasyncSync(fd)
@@ -23,5 +27,5 @@ export function measureSyncedWrites(folder: string, bytes: number, count: number
     closeSync(fd)
     rmSync(path, { force: true })
   }
-  return { medianMs: quantile(times, 0.5), p99Ms: quantile(times, 0.99), count }
+  return { medianMs: quantile(times, 0.5), p99Ms: quantile(times, 0.99), writeCount }
 }

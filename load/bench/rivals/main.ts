@@ -15,12 +15,12 @@ import { describeMachine, formatCommandLine, saveResult } from '../common/result
 import { evaluateGoals, type Results } from './goals.ts'
 import {
   type BenchSettings,
-  joinRows,
   measureAtFixedRate,
   measureLatencies,
   measureMemory,
+  measureNewPeerAnnounces,
+  measurePopulationThroughput,
   measureScaling,
-  measureShape,
 } from './measurements.ts'
 import { formatGoals, formatResults } from './report.ts'
 import { type BenchServer, ECHO, findServers, SERVER_NAMES, SKEP } from './servers.ts'
@@ -88,8 +88,8 @@ async function run(options: Options): Promise<number> {
       ? options.rows.filter((row) => !['cold', 'large', 'scaling', 'http'].includes(row))
       : options.rows,
   )
-  const { clients, missing } = await findServers({
-    build: options.quick !== true,
+  const { availableServers, skipReasons } = await findServers({
+    mayBuild: options.quick !== true,
     ...(options.only === undefined ? {} : { only: options.only }),
     ...(options.beside === undefined ? {} : { beside: options.beside }),
   })
@@ -97,40 +97,45 @@ async function run(options: Options): Promise<number> {
   const settings: BenchSettings = {
     folder,
     rounds: options.quick === true ? Math.min(options.rounds, 5) : options.rounds,
-    windowMs: 500,
+    roundDurationMs: 500,
     cores: options.pinned === true ? '0' : undefined,
     seed: options.seed,
     print,
   }
-  const results: Results = { shapes: {}, rates: [], latency: [], memory: [] }
+  const results: Results = {
+    throughputByPopulation: {},
+    fixedRateResults: [],
+    halfLoadLatencies: [],
+    memoryPerPeer: [],
+  }
   try {
-    for (const reason of missing) print(`skipped: ${reason}`)
-    await measureAll(rows, clients, settings, results, options.full === true)
+    for (const reason of skipReasons) print(`skipped: ${reason}`)
+    await measureAll(rows, availableServers, settings, results, options.full === true)
   } finally {
     rmSync(folder, { recursive: true, force: true })
   }
   const reached = evaluateGoals(results)
-  const text = [
+  const reportText = [
     formatResults(results),
     formatGoals(reached),
     rows.has('http') ? runHttpBenchmark() : '',
-    ...missing.map((reason) => `skipped: ${reason}\n`),
+    ...skipReasons.map((reason) => `skipped: ${reason}\n`),
   ].join('')
-  process.stdout.write(`\n${describeMachine()}\n${text}`)
-  const raw = { results, goals: reached, missing }
+  process.stdout.write(`\n${describeMachine()}\n${reportText}`)
+  const rawData = { results, goals: reached, missing: skipReasons }
   if (options.save === true)
     print(
-      `saved in ${saveResult('rivals', { title: 'Skep compared with other trackers', command: formatCommandLine('rivals'), text, raw })}`,
+      `saved in ${saveResult('rivals', { title: 'Skep compared with other trackers', commandLine: formatCommandLine('rivals'), reportText, rawData })}`,
     )
   if (options.json !== undefined)
     writeFileSync(
       options.json,
-      `${JSON.stringify({ machine: describeMachine(), date: new Date().toISOString(), ...raw }, null, 2)}\n`,
+      `${JSON.stringify({ machine: describeMachine(), date: new Date().toISOString(), ...rawData }, null, 2)}\n`,
     )
-  const failed = Object.values(results.shapes).flatMap(({ results }) =>
-    results.filter(({ name, failed }) => name === SKEP && failed !== undefined),
+  const failed = Object.values(results.throughputByPopulation).flatMap(({ results }) =>
+    results.filter(({ name, failureReason }) => name === SKEP && failureReason !== undefined),
   )
-  for (const { failed: reason } of failed) print(`${SKEP} could not be measured: ${reason}`)
+  for (const { failureReason: reason } of failed) print(`${SKEP} could not be measured: ${reason}`)
   return failed.length === 0 ? 0 : 1
 }
 
@@ -141,34 +146,40 @@ async function measureAll(
   results: Results,
   full: boolean,
 ): Promise<void> {
-  const quick = clients.filter(({ slow }) => slow !== true)
+  const quick = clients.filter(({ isSlowToPreload }) => isSlowToPreload !== true)
   const ours = clients.find(({ name }) => name === SKEP)
   if (rows.has('hot') || rows.has('rates') || rows.has('latency'))
-    results.shapes.hot = await measureShape('hot', clients, settings, async (field, row) => {
-      if (rows.has('rates'))
-        for (const rate of [20_000, 40_000])
-          results.rates.push(await measureAtFixedRate(field, rate, settings))
-      if (rows.has('latency')) results.latency = await measureLatencies(field, row, settings)
-    })
+    results.throughputByPopulation.hot = await measurePopulationThroughput(
+      'hot',
+      clients,
+      settings,
+      async (field, row) => {
+        if (rows.has('rates'))
+          for (const rate of [20_000, 40_000])
+            results.fixedRateResults.push(await measureAtFixedRate(field, rate, settings))
+        if (rows.has('latency')) results.halfLoadLatencies = await measureLatencies(field, row, settings)
+      },
+    )
   for (const which of ['cold', 'large'] as const)
-    if (rows.has(which)) results.shapes[which] = await measureShape(which, quick, settings)
+    if (rows.has(which))
+      results.throughputByPopulation[which] = await measurePopulationThroughput(which, quick, settings)
   if (ours === undefined) return
   const trees = clients.filter(({ name }) => name.startsWith(SKEP))
-  if (rows.has('joins')) results.joins = await joinRows(trees, settings)
+  if (rows.has('joins')) results.newPeerAnnounces = await measureNewPeerAnnounces(trees, settings)
   if (rows.has('memory')) {
     for (const details of [false, true])
-      results.memory.push(await measureMemory(ours, 100_000, 1_000_000, details, settings))
-    if (full) results.memory.push(await measureMemory(ours, 1_000_000, 10_000_000, false, settings))
+      results.memoryPerPeer.push(await measureMemory(ours, 100_000, 1_000_000, details, settings))
+    if (full) results.memoryPerPeer.push(await measureMemory(ours, 1_000_000, 10_000_000, false, settings))
     const others = clients.filter(({ name }) => name !== SKEP && name !== ECHO)
-    for (const result of results.shapes.cold?.results ?? [])
+    for (const result of results.throughputByPopulation.cold?.results ?? [])
       if (others.some(({ name }) => name === result.name))
-        results.memory.push({
+        results.memoryPerPeer.push({
           name: `${result.name}, 1M peers in 100k torrents`,
           peers: 1_000_000,
           bytesPerPeer: result.bytesPerPeer,
         })
   }
-  if (rows.has('scaling')) results.scaling = await measureScaling(ours, settings)
+  if (rows.has('scaling')) results.workerScaling = await measureScaling(ours, settings)
 }
 
 /** Runs the HTTP benchmark, which is a separate program, and returns its output. */

@@ -1,5 +1,6 @@
-// The measurements of the UDP benchmark: saturation, fixed rates, latency, joins, memory and scaling. Each
-// starts and stops its own servers, or reuses a set that was preloaded with peers. The goals are in goals.ts.
+// The measurements of the UDP benchmark: saturation, fixed rates, latency, new peers, memory and scaling.
+// Each starts and stops its own servers, or reuses a set that was preloaded with peers. The goals are in
+// goals.ts.
 
 import { cpus } from 'node:os'
 import { type Measurement, measureWorkload } from '../../generator/measure.ts'
@@ -15,52 +16,71 @@ export type BenchSettings = {
   readonly folder: string
   readonly rounds: number
   /** Measurement window per server and round. */
-  readonly windowMs: number
+  readonly roundDurationMs: number
   readonly cores: string | undefined
   readonly seed: number
   readonly print: (line: string) => void
 }
 
-export type ShapeRow = {
+export type PopulationThroughput = {
   readonly name: string
-  readonly shape: PopulationShape
+  readonly population: PopulationShape
   readonly numwant: number
   readonly results: ServerResult[]
 }
-export type RateRow = { readonly name: string; readonly rate: number; readonly results: ServerResult[] }
+export type FixedRateResult = {
+  readonly name: string
+  readonly rate: number
+  readonly results: ServerResult[]
+}
 export type LatencyRow = {
   readonly name: string
   readonly rate: number
   readonly p50Ms: number
   readonly p99Ms: number
   readonly p999Ms: number
-  readonly serverCores: number
+  readonly serverCpuCoresUsed: number
 }
-export type JoinRow = {
+export type NewPeerResult = {
   readonly name: string
   readonly rate: number
-  readonly joinsPerSecond: number
-  readonly cpuUs: number
-  /** This server's CPU time divided by this tree's, paired by round. */
+  readonly newPeersPerSecond: number
+  readonly cpuUsPerResponse: number
+  /** This server's CPU time divided by that of this Skep checkout, paired by round. */
   readonly cpuRelativeToSkep: number
   readonly p50Ms: number
   readonly p99Ms: number
-  readonly loss: number
-  readonly threads: Record<string, number>
+  readonly lostRequestFraction: number
+  readonly cpuUsPerResponseByThread: Record<string, number>
 }
 export type MemoryRow = { readonly name: string; readonly peers: number; readonly bytesPerPeer: number }
 export type ScalingRow = {
   readonly workers: number
   readonly responsesPerSecond: number
-  readonly cpuUs: number
+  readonly cpuUsPerResponse: number
   /** Throughput divided by that of one worker, paired by round. */
-  readonly speedup: number
+  readonly speedupOverOneWorker: number
 }
 
 const POPULATION_SHAPES = {
-  hot: { name: '10k torrents, 100k peers, 30 wanted', torrents: 10_000, peers: 100_000, numwant: 30 },
-  cold: { name: '100k torrents, 1M peers, 30 wanted', torrents: 100_000, peers: 1_000_000, numwant: 30 },
-  large: { name: '10k torrents, 1M peers, 50 wanted', torrents: 10_000, peers: 1_000_000, numwant: 50 },
+  hot: {
+    name: '10k torrents, 100k peers, 30 peers per response',
+    torrents: 10_000,
+    peers: 100_000,
+    numwant: 30,
+  },
+  cold: {
+    name: '100k torrents, 1M peers, 30 peers per response',
+    torrents: 100_000,
+    peers: 1_000_000,
+    numwant: 30,
+  },
+  large: {
+    name: '10k torrents, 1M peers, 50 peers per response',
+    torrents: 10_000,
+    peers: 1_000_000,
+    numwant: 50,
+  },
 } as const
 
 /** Burst size at a fixed rate. The reference figures were measured with this value. */
@@ -68,8 +88,11 @@ const FIXED_RATE_BURST_SIZE = 8
 const FIXED_RATE_MAX_IN_FLIGHT = 512
 const WARMUP_MS = 100
 const LATENCY_MEASURE_MS = 3000
-/** Limit on join rounds. Joins grow the table, and a much larger table would change what is measured. */
-const MAX_JOIN_ROUNDS = 9
+/**
+ * Maximum number of rounds that add new peers. They grow the table, and a much larger table would change what
+ * is measured.
+ */
+const MAX_NEW_PEER_ROUNDS = 9
 
 export const populationShape = (torrents: number, peers: number): PopulationShape => ({
   torrents,
@@ -79,14 +102,14 @@ export const populationShape = (torrents: number, peers: number): PopulationShap
   seed: 1,
 })
 
-const startServerSet = (
+const serverSetOptions = (
   settings: BenchSettings,
   more: { workers?: number; details?: boolean; skepMaxTableSize?: string } = {},
 ) => ({
   folder: settings.folder,
   cores: settings.cores,
-  workers: more.workers ?? 1,
-  peerDetails: more.details ?? false,
+  workerCount: more.workers ?? 1,
+  storePeerDetails: more.details ?? false,
   skepMaxTableSize: more.skepMaxTableSize ?? '1GiB',
   print: settings.print,
 })
@@ -95,23 +118,23 @@ const startServerSet = (
  * Measures saturated throughput for one population. `also` runs more measurements before the servers are
  * stopped.
  */
-export async function measureShape(
+export async function measurePopulationThroughput(
   which: keyof typeof POPULATION_SHAPES,
   clients: readonly BenchServer[],
   settings: BenchSettings,
-  also: (servers: ServerSet, row: ShapeRow) => Promise<void> = async () => {},
-): Promise<ShapeRow> {
+  also: (servers: ServerSet, row: PopulationThroughput) => Promise<void> = async () => {},
+): Promise<PopulationThroughput> {
   const { name, torrents, peers, numwant } = POPULATION_SHAPES[which]
-  const shape = populationShape(torrents, peers)
+  const population = populationShape(torrents, peers)
   settings.print(`== ${name}`)
-  const servers = await openServerSet(clients, shape, numwant, startServerSet(settings))
+  const servers = await openServerSet(clients, population, numwant, serverSetOptions(settings))
   try {
     const results = await runRounds(servers, baseWorkload(numwant), {
       ...settings,
-      warmMs: WARMUP_MS,
-      ms: settings.windowMs,
+      warmUpMs: WARMUP_MS,
+      durationMs: settings.roundDurationMs,
     })
-    const row = { name, shape, numwant, results }
+    const row = { name, population, numwant, results }
     await also(servers, row)
     return row
   } finally {
@@ -124,7 +147,7 @@ export async function measureAtFixedRate(
   servers: ServerSet,
   rate: number,
   settings: BenchSettings,
-): Promise<RateRow> {
+): Promise<FixedRateResult> {
   settings.print(`== fixed ${rate} requests/s`)
   const work: Workload = {
     ...baseWorkload(30),
@@ -132,95 +155,111 @@ export async function measureAtFixedRate(
     burst: FIXED_RATE_BURST_SIZE,
     window: FIXED_RATE_MAX_IN_FLIGHT,
   }
-  const results = await runRounds(servers, work, { ...settings, warmMs: WARMUP_MS, ms: settings.windowMs })
-  return { name: `fixed ${rate}/s offered`, rate, results }
+  const results = await runRounds(servers, work, {
+    ...settings,
+    warmUpMs: WARMUP_MS,
+    durationMs: settings.roundDurationMs,
+  })
+  return { name: `fixed rate of ${rate} requests/s`, rate, results }
 }
 
 /** Measures each server's latency at half of its saturated throughput. */
 export async function measureLatencies(
   servers: ServerSet,
-  row: ShapeRow,
+  row: PopulationThroughput,
   settings: BenchSettings,
 ): Promise<LatencyRow[]> {
   settings.print('== latency at half load')
   const rows: LatencyRow[] = []
-  for (const { running, generator, failed } of servers.servers) {
-    const best = row.results.find((result) => result.name === running.name)?.responsesPerSecond ?? Number.NaN
-    if (failed !== undefined || !Number.isFinite(best)) continue
+  for (const { runningServer, generator, failureReason } of servers.servers) {
+    const best =
+      row.results.find((result) => result.name === runningServer.name)?.responsesPerSecond ?? Number.NaN
+    if (failureReason !== undefined || !Number.isFinite(best)) continue
     const rate = Math.round(best / 2)
     const work: Workload = {
       ...baseWorkload(30),
       rate,
       window: FIXED_RATE_MAX_IN_FLIGHT,
-      verify: running.name === SKEP,
+      verify: runningServer.name === SKEP,
     }
     const runs: Measurement[] = []
     for (let i = 0; i < 3; i++)
       runs.push(
         await measureWorkload(generator, work, {
-          warmMs: 300,
-          ms: LATENCY_MEASURE_MS / 3,
-          pids: [running.server.pid],
+          warmUpMs: 300,
+          durationMs: LATENCY_MEASURE_MS / 3,
+          pids: [runningServer.server.pid],
         }),
       )
     rows.push({
-      name: running.name,
+      name: runningServer.name,
       rate,
       p50Ms: median(runs.map((m) => m.p50Ms)),
       p99Ms: median(runs.map((m) => m.p99Ms)),
       p999Ms: median(runs.map((m) => m.p999Ms)),
-      serverCores: median(runs.map((m) => m.serverCores)),
+      serverCpuCoresUsed: median(runs.map((m) => m.serverCores)),
     })
   }
   return rows
 }
 
 /**
- * Measures joins through a single-node Raft log at saturation, at 30,000 per second and at half load, and the
- * disk's synced write latency. The first of `trees` is this tree, and the others are interleaved with it.
+ * Measures announces of new peers, committed to a single-node Raft log, at the maximum rate, at 30,000 per
+ * second and at half load, and the disk's synced write latency. The first of `trees` is this checkout, and
+ * the others are interleaved with it.
  */
-export async function joinRows(
+export async function measureNewPeerAnnounces(
   trees: readonly BenchServer[],
   settings: BenchSettings,
-): Promise<{ rows: JoinRow[]; beside: JoinRow[]; disk: SyncedWriteLatency }> {
-  settings.print('== first joins of new peers')
-  const servers = await openServerSet(trees, populationShape(10_000, 20_000), 30, startServerSet(settings))
+): Promise<{
+  rows: NewPeerResult[]
+  otherCheckoutRows: NewPeerResult[]
+  syncedWriteLatency: SyncedWriteLatency
+}> {
+  settings.print('== announces of new peers')
+  const servers = await openServerSet(trees, populationShape(10_000, 20_000), 30, serverSetOptions(settings))
   try {
-    const [rows, beside]: [JoinRow[], JoinRow[]] = [[], []]
-    const rounds = Math.min(settings.rounds, MAX_JOIN_ROUNDS)
-    const measureJoins = async (name: string, work: Workload): Promise<JoinRow> => {
-      const results = await runRounds(servers, work, { ...settings, rounds, warmMs: 300, ms: 1000 })
-      const [own, ...others] = results.map((result) => toJoinRow(name, work.rate, result))
-      settings.print(`${name}: ${own!.joinsPerSecond.toFixed(0)} joins/s, ${own!.cpuUs.toFixed(2)} us`)
+    const [rows, otherCheckoutRows]: [NewPeerResult[], NewPeerResult[]] = [[], []]
+    const rounds = Math.min(settings.rounds, MAX_NEW_PEER_ROUNDS)
+    const measureJoins = async (name: string, work: Workload): Promise<NewPeerResult> => {
+      const results = await runRounds(servers, work, { ...settings, rounds, warmUpMs: 300, durationMs: 1000 })
+      const [own, ...others] = results.map((result) => toNewPeerResult(name, work.rate, result))
+      settings.print(
+        `${name}: ${own!.newPeersPerSecond.toFixed(0)} new peers/s, ${own!.cpuUsPerResponse.toFixed(2)} us of CPU each`,
+      )
       rows.push(own!)
-      beside.push(...others)
+      otherCheckoutRows.push(...others)
       return own!
     }
     const joins: Workload = { ...baseWorkload(30), mix: [1, 0, 0], joinsPermille: 1000, timeoutMs: 5000 }
-    const { joinsPerSecond } = await measureJoins('saturated', { ...joins, window: 128 })
+    const { newPeersPerSecond } = await measureJoins('saturated', { ...joins, window: 128 })
     const paced = { ...joins, window: FIXED_RATE_MAX_IN_FLIGHT, burst: FIXED_RATE_BURST_SIZE }
-    await measureJoins('30,000/s offered', { ...paced, rate: 30_000 })
-    await measureJoins('half load', { ...paced, rate: Math.max(1000, Math.round(joinsPerSecond / 2)) })
-    return { rows, beside, disk: measureSyncedWrites(servers.servers[0]!.running.dataDir, 16_384, 300) }
+    await measureJoins('30,000 requests/s', { ...paced, rate: 30_000 })
+    await measureJoins('half load', { ...paced, rate: Math.max(1000, Math.round(newPeersPerSecond / 2)) })
+    return {
+      rows,
+      otherCheckoutRows,
+      syncedWriteLatency: measureSyncedWrites(servers.servers[0]!.runningServer.dataDir, 16_384, 300),
+    }
   } finally {
     await servers.stop()
   }
 }
 
 /** Converts a server's result to a row. Throws if the server failed verification. */
-function toJoinRow(name: string, rate: number, result: ServerResult): JoinRow {
-  const { rounds, failed, cpuUs, cpuRelativeToSkep, p50Ms, p99Ms } = result
-  if (failed !== undefined) throw new Error(`${result.name} ${failed}`)
+function toNewPeerResult(name: string, rate: number, result: ServerResult): NewPeerResult {
+  const { rounds, failureReason, cpuUsPerResponse, cpuRelativeToSkep, p50Ms, p99Ms } = result
+  if (failureReason !== undefined) throw new Error(`${result.name} ${failureReason}`)
   return {
     name: result.name === SKEP ? name : `${name}, ${result.name}`,
     rate,
-    cpuUs,
+    cpuUsPerResponse,
     cpuRelativeToSkep,
     p50Ms,
     p99Ms,
-    joinsPerSecond: median(rounds.map((m) => m.joinsPerSecond)),
-    loss: median(rounds.map((m) => m.loss)),
-    threads: rounds.at(-1)!.threads,
+    newPeersPerSecond: median(rounds.map((m) => m.joinsPerSecond)),
+    lostRequestFraction: median(rounds.map((m) => m.loss)),
+    cpuUsPerResponseByThread: rounds.at(-1)!.threads,
   }
 }
 
@@ -235,7 +274,7 @@ export async function measureMemory(
   const name = `${SKEP}, ${peers / 1e6}M peers in ${torrents / 1000}k torrents, details ${details ? 'on' : 'off'}`
   settings.print(`== memory: ${name}`)
   const skepMaxTableSize = peers > 2_000_000 ? '4GiB' : '1GiB'
-  const options = { ...startServerSet(settings, { details, skepMaxTableSize }), measuresMemory: true }
+  const options = { ...serverSetOptions(settings, { details, skepMaxTableSize }), measuresMemory: true }
   const servers = await openServerSet([ours], populationShape(torrents, peers), 0, options)
   await servers.stop()
   return { name, peers, bytesPerPeer: servers.servers[0]!.bytesPerPeer }
@@ -251,12 +290,12 @@ export async function measureScaling(
 ): Promise<ScalingRow[] | string> {
   if (cpus().length < 2) return 'scaling needs two cores or more'
   const rows: ScalingRow[] = []
-  for (let workers = 2; workers <= Math.max(2, cpus().length - 1); workers++) {
-    settings.print(`== scaling: ${workers} workers, alternating with one worker`)
+  for (let workerCount = 2; workerCount <= Math.max(2, cpus().length - 1); workerCount++) {
+    settings.print(`== scaling: ${workerCount} workers, alternating with one worker`)
     const many: BenchServer = {
-      name: `${SKEP}-${workers}`,
+      name: `${SKEP}-${workerCount}`,
       start: async (folder, options) => ({
-        ...(await ours.start(folder, { ...options, workers, cores: `0-${workers - 1}` })),
+        ...(await ours.start(folder, { ...options, workerCount, cores: `0-${workerCount - 1}` })),
         name: many.name,
       }),
     }
@@ -264,18 +303,20 @@ export async function measureScaling(
       [ours, many],
       populationShape(10_000, 100_000),
       30,
-      startServerSet(settings),
+      serverSetOptions(settings),
     )
     try {
-      const work = { ...baseWorkload(30), window: 24 * workers }
+      const work = { ...baseWorkload(30), window: 24 * workerCount }
       const [one, all] = await runRounds(servers, work, {
         ...settings,
-        warmMs: WARMUP_MS,
-        ms: settings.windowMs,
+        warmUpMs: WARMUP_MS,
+        durationMs: settings.roundDurationMs,
       })
-      const { responsesPerSecond, cpuUs, rounds } = all!
-      const speedup = median(rounds.map((m, i) => m.responsesPerSecond / one!.rounds[i]!.responsesPerSecond))
-      rows.push({ workers, responsesPerSecond, cpuUs, speedup })
+      const { responsesPerSecond, cpuUsPerResponse, rounds } = all!
+      const speedupOverOneWorker = median(
+        rounds.map((m, i) => m.responsesPerSecond / one!.rounds[i]!.responsesPerSecond),
+      )
+      rows.push({ workers: workerCount, responsesPerSecond, cpuUsPerResponse, speedupOverOneWorker })
     } finally {
       await servers.stop()
     }

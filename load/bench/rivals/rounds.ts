@@ -15,38 +15,46 @@ const MAX_ROUND_LOSS = 0.001
 
 export type ServerResult = {
   readonly name: string
-  readonly failed: string | undefined
+  readonly failureReason: string | undefined
   readonly rounds: Measurement[]
   readonly responsesPerSecond: number
-  readonly cpuUs: number
+  readonly cpuUsPerResponse: number
   /**
-   * CPU microseconds per response above those of the echo server in the same round. `speedOfEcho` is the echo
-   * server's CPU time divided by this server's.
+   * CPU microseconds per response above those of the echo server in the same round.
+   * `speedRelativeToEchoServer` is the echo server's CPU time divided by this server's.
    */
-  readonly overEchoUs: number
-  readonly overEchoQuartiles: readonly [number, number]
-  readonly speedOfEcho: number
+  readonly cpuUsAboveEchoServer: number
+  readonly cpuUsAboveEchoServerQuartiles: readonly [number, number]
+  readonly speedRelativeToEchoServer: number
   /** This server's CPU time divided by Skep's, paired by round. Above 1, Skep is cheaper. */
   readonly cpuRelativeToSkep: number
   /** The 95 % confidence interval of that median. */
-  readonly cpuRelativeInterval: readonly [number, number]
+  readonly cpuRelativeToSkepConfidenceInterval: readonly [number, number]
   readonly peersPerAnnounce: number
   readonly bytesPerPeer: number
-  readonly insertUs: number
+  readonly cpuUsPerPreloadedPeer: number
   readonly p50Ms: number
   readonly p99Ms: number
   /** A warning about the validity of the measurement, if there is one. */
-  readonly warning: string | undefined
+  readonly validityWarning: string | undefined
 }
 
 /** Measures every server that passed verification, `rounds` times. */
 export async function runRounds(
   servers: ServerSet,
   work: Workload,
-  options: { rounds: number; warmMs: number; ms: number; seed: number; print: (line: string) => void },
+  options: {
+    rounds: number
+    warmUpMs: number
+    durationMs: number
+    seed: number
+    print: (line: string) => void
+  },
 ): Promise<ServerResult[]> {
-  const verified = servers.servers.filter((server) => server.failed === undefined)
-  const results = new Map<string, Measurement[]>(verified.map(({ running }) => [running.name, []]))
+  const verified = servers.servers.filter((server) => server.failureReason === undefined)
+  const results = new Map<string, Measurement[]>(
+    verified.map(({ runningServer }) => [runningServer.name, []]),
+  )
   const random = seededRandom(options.seed)
   for (let round = 0; round < options.rounds; round++) {
     const order = [...verified]
@@ -54,17 +62,17 @@ export async function runRounds(
       const j = random.below(i + 1)
       ;[order[i], order[j]] = [order[j]!, order[i]!]
     }
-    for (const { running, generator } of order) {
-      if (!running.server.alive()) continue
+    for (const { runningServer, generator } of order) {
+      if (!runningServer.server.alive()) continue
       await generator.connect(READY_TIMEOUT_MS)
-      const serverWork = { ...work, verify: work.verify && running.name !== ECHO }
+      const serverWork = { ...work, verify: work.verify && runningServer.name !== ECHO }
       const measured = await measureWorkload(generator, serverWork, {
-        warmMs: options.warmMs,
-        ms: options.ms,
-        pids: [running.server.pid],
+        warmUpMs: options.warmUpMs,
+        durationMs: options.durationMs,
+        pids: [runningServer.server.pid],
       })
       await generator.drain(serverWork, work.timeoutMs / 5)
-      results.get(running.name)!.push(measured)
+      results.get(runningServer.name)!.push(measured)
     }
     options.print(`round ${round + 1} of ${options.rounds}`)
   }
@@ -77,7 +85,7 @@ function summarizeRounds(
   wanted: number,
   work: Workload,
 ): ServerResult {
-  const { name } = server.running
+  const { name } = server.runningServer
   const rounds = results.get(name) ?? []
   const echo = results.get(ECHO) ?? []
   const ours = results.get(SKEP) ?? []
@@ -89,27 +97,28 @@ function summarizeRounds(
   const relativeToSkep = paired(ours, (a, b) => a.cpuUs / b.cpuUs)
   const over = paired(echo, (a, b) => a.cpuUs - b.cpuUs)
   const faults = rounds.reduce((sum, measured) => sum + measured.faults, 0)
-  let failed = server.failed
-  if (failed === undefined && rounds.length < wanted) failed = 'the server exited during the measurement'
-  if (failed === undefined && faults > 0 && name !== ECHO)
-    failed = `${faults} wrong responses during the measurement`
+  let failureReason = server.failureReason
+  if (failureReason === undefined && rounds.length < wanted)
+    failureReason = 'the server exited during the measurement'
+  if (failureReason === undefined && faults > 0 && name !== ECHO)
+    failureReason = `${faults} wrong responses during the measurement`
   return {
     name,
-    failed,
+    failureReason,
     rounds,
     responsesPerSecond: of((m) => m.responsesPerSecond),
-    cpuUs: of((m) => m.cpuUs),
-    overEchoUs: median(over),
-    overEchoQuartiles: [quantile(over, 0.25), quantile(over, 0.75)],
-    speedOfEcho: median(paired(echo, (a, b) => b.cpuUs / a.cpuUs)),
+    cpuUsPerResponse: of((m) => m.cpuUs),
+    cpuUsAboveEchoServer: median(over),
+    cpuUsAboveEchoServerQuartiles: [quantile(over, 0.25), quantile(over, 0.75)],
+    speedRelativeToEchoServer: median(paired(echo, (a, b) => b.cpuUs / a.cpuUs)),
     cpuRelativeToSkep: median(relativeToSkep),
-    cpuRelativeInterval: medianInterval(relativeToSkep),
+    cpuRelativeToSkepConfidenceInterval: medianInterval(relativeToSkep),
     peersPerAnnounce: of((m) => m.peersPerAnnounce),
     bytesPerPeer: server.bytesPerPeer,
-    insertUs: server.insertUs,
+    cpuUsPerPreloadedPeer: server.cpuUsPerPreloadedPeer,
     p50Ms: of((m) => m.p50Ms),
     p99Ms: of((m) => m.p99Ms),
-    warning: validityWarning(rounds, work),
+    validityWarning: validityWarning(rounds, work),
   }
 }
 
@@ -117,7 +126,7 @@ function validityWarning(rounds: readonly Measurement[], work: Workload): string
   const inMostRounds = (test: (measured: Measurement) => boolean): boolean =>
     rounds.filter(test).length > rounds.length / 2
   if (work.rate === 0 && inMostRounds((m) => m.serverCores < SATURATED_CORES))
-    return `the server had only ${(median(rounds.map((m) => m.serverCores)) * 100).toFixed(0)} % of its core`
+    return `the server used only ${(median(rounds.map((m) => m.serverCores)) * 100).toFixed(0)} % of its core, so it was not the bottleneck`
   if (inMostRounds((m) => m.loss > MAX_ROUND_LOSS))
     return 'more than 0.1 % of the responses were lost in most rounds'
   return undefined

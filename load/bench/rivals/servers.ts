@@ -10,7 +10,7 @@ import { fileURLToPath } from 'node:url'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { hasProgram, type Program } from '@skep/testing/harness/processes.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
-import type { Model } from '../../generator/model.ts'
+import type { PeerPopulation } from '../../generator/model.ts'
 import { readConfigurationReference } from '../common/checkout.ts'
 import { startServer } from '../common/pin.ts'
 
@@ -32,12 +32,12 @@ export type RunningServer = {
 }
 
 export type StartOptions = {
-  readonly model: Model
+  readonly model: PeerPopulation
   /** Number of peers in the echo server's responses. It is the average that a tracker would return. */
-  readonly echoPeers: number
+  readonly peersPerEchoResponse: number
   readonly cores: string | undefined
-  readonly workers: number
-  readonly peerDetails: boolean
+  readonly workerCount: number
+  readonly storePeerDetails: boolean
   /** Value of Skep's `--memory` option, such as `1GiB`. The other servers ignore it. */
   readonly skepMaxTableSize: string
   /**
@@ -50,7 +50,7 @@ export type StartOptions = {
 export type BenchServer = {
   readonly name: string
   /** True if loading a million peers would take minutes. */
-  readonly slow?: boolean
+  readonly isSlowToPreload?: boolean
   start(folder: string, options: StartOptions): Promise<RunningServer>
 }
 
@@ -82,8 +82,8 @@ const skepServerAt = (name: string, root: string, node: string): BenchServer => 
       node,
       ...[join(root, 'skep.ts'), 'tracker', '--host', '127.0.0.1', '--udp-port', String(port)],
       ...['--http-port', String(httpPort), '--control-port', '0', '--replica-port', '0'],
-      ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workers)],
-      ...['--peer-details', options.peerDetails ? 'on' : 'off', '--memory', options.skepMaxTableSize],
+      ...['--data-dir', join(dataDir, 'data'), '--udp-workers', String(options.workerCount)],
+      ...['--peer-details', options.storePeerDetails ? 'on' : 'off', '--memory', options.skepMaxTableSize],
       ...['--log-level', 'warn', '--allow-private-ips', 'auto'],
       ...(options.floodProtection === true || !hasFloodProtection(root) ? [] : ['--flood-threshold', '0']),
     ]),
@@ -121,7 +121,11 @@ function findEcho(): BenchServer | string {
   return {
     name: ECHO,
     start: (folder, options) =>
-      startServerProcess(ECHO, folder, options, (port) => [program, String(port), String(options.echoPeers)]),
+      startServerProcess(ECHO, folder, options, (port) => [
+        program,
+        String(port),
+        String(options.peersPerEchoResponse),
+      ]),
   }
 }
 
@@ -132,8 +136,8 @@ function findOpentracker(): BenchServer | string {
     start: (folder, options) =>
       startServerProcess('opentracker', folder, options, (port, _http, dataDir) => {
         const hashes: string[] = []
-        for (let at = 0; at < options.model.hashes.length; at += 20)
-          hashes.push(Buffer.from(options.model.hashes.subarray(at, at + 20)).toString('hex'))
+        for (let at = 0; at < options.model.infoHashes.length; at += 20)
+          hashes.push(Buffer.from(options.model.infoHashes.subarray(at, at + 20)).toString('hex'))
         // Debian's build returns no peers unless the torrent is on its whitelist.
         writeFileSync(join(dataDir, 'white.txt'), `${hashes.join('\n')}\n`)
         const lines = [
@@ -171,7 +175,7 @@ function findAquatic(mayBuild: boolean, uring = false): BenchServer | string {
     start: (folder, options) =>
       startServerProcess(name, folder, options, (port, _http, dataDir) => {
         const lines = [
-          `socket_workers = ${options.workers}`,
+          `socket_workers = ${options.workerCount}`,
           '[network]',
           `address = "127.0.0.1:${port}"`,
           'only_ipv6 = false',
@@ -193,7 +197,7 @@ async function findBittorrentTracker(): Promise<BenchServer | string> {
   const program = join(folder, 'node_modules/bittorrent-tracker/bin/cmd.js')
   return {
     name: NPM_TRACKER,
-    slow: true,
+    isSlowToPreload: true,
     start: (runDir, options) =>
       startServerProcess(NPM_TRACKER, runDir, options, (port) => [
         ...[process.execPath, program, '--udp', '--http', '--port', String(port), '--silent'],
@@ -218,22 +222,22 @@ export const SERVER_NAMES = SERVER_FINDERS.map(([name]) => name)
  * checkouts.
  */
 export async function findServers(options: {
-  build: boolean
+  mayBuild: boolean
   only?: readonly string[]
   beside?: readonly string[]
-}): Promise<{ clients: BenchServer[]; missing: string[] }> {
-  const clients: BenchServer[] = []
-  const missing: string[] = []
+}): Promise<{ availableServers: BenchServer[]; skipReasons: string[] }> {
+  const availableServers: BenchServer[] = []
+  const skipReasons: string[] = []
   const selected = SERVER_FINDERS.filter(([name]) => options.only?.includes(name) ?? true).map(
     ([, find]) => find,
   )
   for (const tree of options.beside ?? []) selected.push(() => findOtherCheckout(resolve(tree)))
   for (const find of selected) {
-    const found = await find(options.build)
-    if (typeof found === 'string') missing.push(found)
-    else if (clients.some(({ name }) => name === found.name))
-      missing.push(`two checkouts are named ${found.name}; give their folders different names`)
-    else clients.push(found)
+    const found = await find(options.mayBuild)
+    if (typeof found === 'string') skipReasons.push(found)
+    else if (availableServers.some(({ name }) => name === found.name))
+      skipReasons.push(`two checkouts are named ${found.name}; give their folders different names`)
+    else availableServers.push(found)
   }
-  return { clients, missing }
+  return { availableServers, skipReasons }
 }

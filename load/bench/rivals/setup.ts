@@ -6,8 +6,8 @@ import { Generator } from '../../generator/generator.ts'
 import { type Measurement, measureWorkload } from '../../generator/measure.ts'
 import {
   buildModel,
-  type Model,
   maxSwarmSize,
+  type PeerPopulation,
   type PopulationShape,
   peersBySocket,
   type SourceLayout,
@@ -28,10 +28,11 @@ const SOURCE_SOCKET_COUNT = 8
 const MAX_IN_FLIGHT_PER_SOCKET = 24
 const PRELOAD_WINDOW = 32
 /**
- * Total preload window for Skep. Its joins wait for a disk write, and its receive buffer can hold this many.
+ * Maximum number of announces in flight while Skep is filled with the initial peers. Each new peer waits for
+ * a disk write, and its receive buffer can hold this many.
  */
 const SKEP_PRELOAD_WINDOW = 4096
-/** Slowest tolerated preload rate, in peers per millisecond. */
+/** Slowest tolerated rate of adding the initial peers, in peers per millisecond. */
 const MIN_PRELOAD_PER_MS = 10
 const PROGRESS_INTERVAL_MS = 20_000
 /**
@@ -60,18 +61,18 @@ const DIVERSITY_SAMPLES = 400
 const MAX_LOSS_FRACTION = 0.01
 
 export type MeasuredServer = {
-  readonly running: RunningServer
+  readonly runningServer: RunningServer
   readonly generator: Generator
   readonly bytesPerPeer: number
-  readonly insertUs: number
+  readonly cpuUsPerPreloadedPeer: number
   readonly peersPerAnnounce: number
   /** The reason why this server is excluded, or undefined if it passed. */
-  readonly failed: string | undefined
+  readonly failureReason: string | undefined
 }
 
 /** A set of servers preloaded with the same peers. They keep running until `stop`. */
 export type ServerSet = {
-  readonly model: Model
+  readonly model: PeerPopulation
   readonly servers: MeasuredServer[]
   stop(): Promise<void>
 }
@@ -88,7 +89,7 @@ export const baseWorkload = (numwant: number): Workload => ({
 })
 
 /** Returns the average number of peers in a correct response: all others in the swarm, up to `numwant`. */
-function expectedPeers(model: Model, numwant: number): number {
+function expectedPeers(model: PeerPopulation, numwant: number): number {
   let sum = 0
   for (let t = 0; t < model.shape.torrents; t++) {
     const size = swarmSizeOf(model, t)
@@ -97,7 +98,7 @@ function expectedPeers(model: Model, numwant: number): number {
   return sum / model.shape.peers
 }
 
-export type ServerSetOptions = Omit<StartOptions, 'model' | 'echoPeers'> & {
+export type ServerSetOptions = Omit<StartOptions, 'model' | 'peersPerEchoResponse'> & {
   readonly folder: string
   readonly print: (line: string) => void
   /**
@@ -116,60 +117,79 @@ export async function openServerSet(
 ): Promise<ServerSet> {
   const model = buildModel(shape)
   // Each peer of a swarm needs a distinct address and port.
-  const needed = Math.ceil(swarmSizeOf(model, model.largest) / maxSwarmSize({ addresses: 1, sockets: 1 }))
+  const needed = Math.ceil(
+    swarmSizeOf(model, model.largestTorrentIndex) / maxSwarmSize({ addressCount: 1, socketCount: 1 }),
+  )
   const sources = Math.max(SOURCE_SOCKET_COUNT, needed)
-  const homes: SourceLayout = { addresses: sources, sockets: sources }
+  const homes: SourceLayout = { addressCount: sources, socketCount: sources }
   const lists = peersBySocket(model, homes)
   const servers: MeasuredServer[] = []
   const expected = expectedPeers(model, numwant)
   const stop = async (): Promise<void> => {
-    for (const { generator, running } of servers) {
+    for (const { generator, runningServer } of servers) {
       generator.close()
-      await running.server.stop()
+      await runningServer.server.stop()
     }
   }
   for (const client of clients) {
     const running = await client.start(options.folder, {
       ...options,
       model,
-      echoPeers: Math.round(expected),
+      peersPerEchoResponse: Math.round(expected),
     })
     const generator = await openGenerator(running.port, model, lists)
     const server = await loadAndVerify(running, generator, expected, numwant, options)
     servers.push(server)
-    if (server.failed !== undefined) await running.server.stop()
-    options.print(`${running.name}: ${server.failed ?? 'ready'}`)
+    if (server.failureReason !== undefined) await running.server.stop()
+    options.print(`${running.name}: ${server.failureReason ?? 'ready'}`)
   }
   return { model, servers, stop }
 }
 
-async function openGenerator(port: number, model: Model, lists: Uint32Array[]): Promise<Generator> {
+async function openGenerator(
+  port: number,
+  model: PeerPopulation,
+  peerIndexesBySocket: Uint32Array[],
+): Promise<Generator> {
   const target = { address: '127.0.0.1', port, family: 4 as const }
-  const sources = await defaultSources(target, lists.length)
-  const { io, sourceLayout, raw } = await openSources(target, sources, {
+  const sources = await defaultSources(target, peerIndexesBySocket.length)
+  const { sockets, sourceLayout, sourceAddressBytes } = await openSources(target, sources, {
     engine: 'auto',
     maxResponseBytes: MAX_RESPONSE_BYTES,
   })
-  return new Generator(io, model, { sourceLayout, family: 4, raw, loaded: false, seed: 1, lists })
+  return new Generator(sockets, model, {
+    sourceLayout,
+    family: 4,
+    sourceAddressBytes,
+    isTrackerPreloaded: false,
+    seed: 1,
+    peerIndexesBySocket,
+  })
 }
 
 async function loadAndVerify(
-  running: RunningServer,
+  runningServer: RunningServer,
   generator: Generator,
   expected: number,
   numwant: number,
   { print, measuresMemory }: ServerSetOptions,
 ): Promise<MeasuredServer> {
-  const { server, name } = running
-  const none = { running, generator, bytesPerPeer: Number.NaN, insertUs: Number.NaN, peersPerAnnounce: 0 }
+  const { server, name } = runningServer
+  const none = {
+    runningServer,
+    generator,
+    bytesPerPeer: Number.NaN,
+    cpuUsPerPreloadedPeer: Number.NaN,
+    peersPerAnnounce: 0,
+  }
   const gone = server.exited.then((reason) => ({ reason }))
   const missing = await Promise.race([generator.connect(READY_TIMEOUT_MS), gone])
-  if (typeof missing === 'object') return { ...none, failed: missing.reason }
-  if (missing > 0) return { ...none, failed: 'the server did not respond to connect requests' }
+  if (typeof missing === 'object') return { ...none, failureReason: missing.reason }
+  if (missing > 0) return { ...none, failureReason: 'the server did not respond to connect requests' }
   const work = { ...baseWorkload(numwant), verify: name !== ECHO }
   if (name === ECHO) {
-    generator.swarms.assumeLoaded()
-    return { ...none, failed: undefined }
+    generator.expectedSwarms.markPopulationPreloaded()
+    return { ...none, failureReason: undefined }
   }
   // Measure the baseline memory before the first peer.
   const peers = generator.model.shape.peers
@@ -186,17 +206,17 @@ async function loadAndVerify(
   print(`${name}: loaded ${peers} peers in ${((performance.now() - startedAt) / 1000).toFixed(1)} s`)
   await waitUntilIdle(server.pid, settleMs)
   const bytesPerPeer = (residentBytes([server.pid]) - before) / peers
-  const loaded = { ...none, bytesPerPeer, insertUs: cpu / peers }
-  if (left > 0) return { ...loaded, failed: `${left} peers were never acknowledged` }
+  const loaded = { ...none, bytesPerPeer, cpuUsPerPreloadedPeer: cpu / peers }
+  if (left > 0) return { ...loaded, failureReason: `${left} peers were never acknowledged` }
   await generator.connect(READY_TIMEOUT_MS)
   const checked = await measureWorkload(generator, work, {
-    warmMs: 500,
-    ms: VERIFICATION_MS,
+    warmUpMs: 500,
+    durationMs: VERIFICATION_MS,
     pids: [server.pid],
   })
   const diversity = numwant > 0 ? await generator.measurePeerDiversity(DIVERSITY_SAMPLES, numwant) : 1
-  const failed = exclusionReason(checked, diversity, expected)
-  return { ...loaded, peersPerAnnounce: checked.peersPerAnnounce, failed }
+  const failureReason = exclusionReason(checked, diversity, expected)
+  return { ...loaded, peersPerAnnounce: checked.peersPerAnnounce, failureReason }
 }
 
 /**
@@ -220,7 +240,9 @@ function preloadPopulation(
   print: (line: string) => void,
 ): Promise<number> {
   const { peers } = generator.model.shape
-  const window = name.startsWith(SKEP) ? Math.ceil(SKEP_PRELOAD_WINDOW / generator.io.count) : PRELOAD_WINDOW
+  const window = name.startsWith(SKEP)
+    ? Math.ceil(SKEP_PRELOAD_WINDOW / generator.sockets.socketCount)
+    : PRELOAD_WINDOW
   let lastProgressMs = performance.now()
   const progress = (done: number): void => {
     if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) return

@@ -1,7 +1,7 @@
 // Peers join and leave at the same rate, so the total stays constant. Every announce changes the tracker's
 // state.
 //
-// RATE: joins per second. There are as many leaves.
+// RATE: peers that join per second. As many peers leave.
 
 import { check } from 'k6'
 import execution from 'k6/execution'

@@ -1,7 +1,7 @@
 // A flash crowd: one torrent starts empty, and peers join throughout the test. At the end, a scrape checks
 // the tracker's count.
 //
-// RATE: joins per second. By default, 100,000 peers join in total.
+// RATE: new peers per second. By default, 100,000 peers join in total.
 
 import { check } from 'k6'
 import execution from 'k6/execution'

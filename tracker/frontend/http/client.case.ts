@@ -160,6 +160,9 @@ export function sweepAfter(front: object, ms: number, nearLimit = false): void {
   for (const each of connections) each.sweep(monotonicMs() + ms, nearLimit)
 }
 
+/** Returns the number of bytes that count against the front end's buffer limit. */
+export const bufferedBytesOf = (front: object): number => (front as { bufferedBytes: number }).bufferedBytes
+
 export const peerPorts = (reply: AnnounceReply) => reply.peers.map((peer) => peer.port).sort()
 
 /**

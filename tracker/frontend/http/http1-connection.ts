@@ -245,6 +245,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     socket.off('close', this.onClose)
     this.disconnected = true
     this.exchange?.abort()
+    this.updateBufferedBytes()
     this.owner.upgrade(this, socket, rest, to)
   }
 
@@ -281,6 +282,7 @@ export class Http1Connection implements Responder, ConnectionSource {
         exchange,
         owner.router.route({ head, body: exchange.takeBody(), source: this, signal }),
       )
+    else this.updateBufferedBytes()
     return at
   }
 
@@ -295,6 +297,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     if (this.streaming && this.clientEnded) this.socket.destroy()
     await exchange.send(response, (close) => {
       this.exchange = null
+      this.updateBufferedBytes()
       this.streaming = false
       this.closeAfterResponse = close
       this.completeRequest('')
@@ -413,8 +416,9 @@ export class Http1Connection implements Responder, ConnectionSource {
   }
 
   private updateBufferedBytes(): void {
-    const bufferedBytes =
-      this.input.length + (this.backpressured || this.closing ? this.socket.writableLength : 0)
+    const unsentBytes = this.backpressured || this.closing ? this.socket.writableLength : 0
+    const requestBytes = this.input.length + (this.exchange?.retainedBytes ?? 0)
+    const bufferedBytes = this.disconnected ? 0 : requestBytes + unsentBytes
     const delta = bufferedBytes - this.bufferedBytes
     this.bufferedBytes = bufferedBytes
     if (delta === 0 || this.owner.trackBuffered(delta) || delta < 0) return

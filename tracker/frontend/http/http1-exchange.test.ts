@@ -7,7 +7,17 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import fc from 'fast-check'
 import { ANNOUNCE } from './announce/tracker.ts'
-import { hash, query, rawGetRequest, sendRaw, setUp, statusCodesIn, sweepAfter } from './client.case.ts'
+import {
+  bufferedBytesOf,
+  hash,
+  query,
+  rawGetRequest,
+  sendRaw,
+  setUp,
+  statusCodesIn,
+  sweepAfter,
+  waitUntil,
+} from './client.case.ts'
 import { headerValue } from './common/messages.ts'
 import { FastPathParser } from './fast-path.ts'
 import { Http1Exchange } from './http1-exchange.ts'
@@ -168,4 +178,29 @@ test('times out a request whose body does not arrive', async () => {
   await once(socket, 'data')
   sweepAfter(front, 11_000)
   assert.match(Buffer.concat(await socket.toArray()).toString(), /^HTTP\/1\.1 408 /)
+})
+
+test('keeps an incomplete body in one buffer, however many chunks it has', () => {
+  const exchange = new Http1Exchange((_bytes, done) => done())
+  const text = SCRAPE + chunkedBody(...'abc', '\r\n').slice(0, -'0\r\n'.length)
+  exchange.readBody(text, exchange.readHead(text, 0))
+  const { request } = exchange as unknown as { request: { readableBuffer: Buffer[] } }
+  assert.deepEqual(request.readableBuffer.filter(Boolean).map(String), ['abc\r\n'])
+  exchange.abort()
+})
+
+test('counts parsed headers against the buffer limit until the request ends', async (t) => {
+  const { port, front } = await setUp(t)
+  for (const ending of ['body', 'reset']) {
+    const socket = connect(port, '127.0.0.1')
+    t.after(() => socket.destroy())
+    socket.write(
+      `${SCRAPE}${'A:\r\n'.repeat(3000)}Expect: 100-continue\r\nContent-Length: ${BODY.length}\r\n\r\n`,
+    )
+    await once(socket, 'data')
+    assert(bufferedBytesOf(front) > 200_000)
+    if (ending === 'body') socket.write(BODY)
+    else socket.resetAndDestroy()
+    await waitUntil(() => bufferedBytesOf(front) === 0)
+  }
 })

@@ -12,6 +12,8 @@ import { parseTarget } from './routes.ts'
 const BLANK_LINE = '\r\n\r\n'
 /** Maximum size of a chunked body including its framing, in bytes. */
 const MAX_CHUNKED_BYTES = 8 * MAX_CALL_BYTES
+/** Approximate memory of one parsed header field, in bytes. */
+const PARSED_FIELD_BYTES = 128
 
 /** The server never listens. Each exchange connects to it with its own stream. */
 const server = createServer({
@@ -76,12 +78,18 @@ export class Http1Exchange {
     return this.head !== null && this.request.complete
   }
 
+  /** Approximate memory of the parsed request, in bytes. It is 0 once the exchange has ended. */
+  get retainedBytes(): number {
+    if (this.head === null || this.stream.destroyed) return 0
+    return this.head.fields.length * PARSED_FIELD_BYTES + this.request.readableLength
+  }
+
   /** Aborted when the client disconnects before the response is complete. */
   get signal(): AbortSignal {
     return this.aborter.signal
   }
 
-  /** Returns the request body. Call it once. */
+  /** Removes and returns the body that has been parsed so far. */
   takeBody(): Buffer<ArrayBuffer> {
     return (this.request.read(this.request.readableLength) as Buffer<ArrayBuffer> | null) ?? Buffer.alloc(0)
   }
@@ -124,6 +132,8 @@ export class Http1Exchange {
       this.bodyTooLarge = request.readableLength > MAX_CALL_BYTES
       if (this.bodyTooLarge || this.errorStatus !== 0) break
     }
+    // Node allocates a buffer for each chunk. Merge them, because one-byte chunks would take megabytes.
+    if (at > from && !request.complete) request.unshift(this.takeBody())
     return at
   }
 

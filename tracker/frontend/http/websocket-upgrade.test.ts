@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
-import { announce, sendRaw, setUp, waitUntil } from './client.case.ts'
+import { announce, bufferedBytesOf, rawGetRequest, sendRaw, setUp, waitUntil } from './client.case.ts'
 import type { HttpOptions } from './server.ts'
 import type { WebSocketShare } from './websocket-upgrade.ts'
 
@@ -79,4 +79,16 @@ test('WebSockets from one address share its time slice and do not affect other a
   assert.deepEqual([same!.hasRoom(), other!.hasRoom()], [false, true])
   await new Promise<void>((resolve) => same!.defer({ runTimeSlice: resolve }))
   assert(one!.hasRoom())
+})
+
+test('an upgrade releases the unsent responses from the buffer limit', async (t) => {
+  const { taken, front, want } = await setUpWebSockets(t)
+  const { socket } = await want(rawGetRequest('/scrape?a'))
+  // A corked socket behaves like one whose client does not read.
+  const { connections } = front as unknown as { connections: Set<{ socket: Socket }> }
+  for (const connection of connections) connection.socket.cork()
+  socket.write(rawGetRequest('/scrape?a').repeat(50) + upgradeRequest())
+  await waitUntil(() => taken.length === 1)
+  assert.equal(front.counters().backpressure, 1)
+  assert.equal(bufferedBytesOf(front), 0)
 })

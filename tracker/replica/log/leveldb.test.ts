@@ -165,7 +165,8 @@ test('a directory written with lmdb is left unchanged, and the error says how to
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
     await assert.rejects(openLog(levelDisk(dir), OPTIONS), {
       name: 'LogFormatUnsupported',
-      message: /--log-store lmdb.*replace this member.*snapshot save.*snapshot restore/,
+      message:
+        /--log-store lmdb.*replace this member.*snapshot save.*snapshot restore.*passkey URLs and tokens stop working/,
     })
     const after = (await readdir(dir)).map(async (name) => [name, await readFile(join(dir, name), 'utf8')])
     assert.deepEqual(Object.fromEntries(await Promise.all(after)), files)
