@@ -1,6 +1,6 @@
-// Implements `Api` (api/clients.ts) against a real API server. Reads come from watch caches, and writes use
-// server-side apply with a single field manager. Only Skep's custom resources and objects with its cluster
-// label are cached. Other Secrets and ConfigMaps are read by name.
+// Implements `KubernetesApi` (api/clients.ts) against a real API server. Reads come from watch caches, and
+// writes use server-side apply with a single field manager. Only Skep's custom resources and objects with its
+// cluster label are cached. Other Secrets and ConfigMaps are read by name.
 
 import {
   ApiError,
