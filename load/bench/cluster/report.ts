@@ -40,15 +40,11 @@ const MIN_SNAPSHOT_SPEED_RELATIVE_TO_TCP_COPY = 0.5
 const MAX_EVENT_LOOP_PAUSE_MS = 50
 
 export function clusterGoals(results: ClusterResults): Goal[] {
-  const {
-    newPeerAnnounces = [],
-    etcd,
-    mixedWorkload = [],
-    replicationBytes = [],
-    leaderKillOutages,
-    leadershipTransfers,
-    snapshotTransfer,
-  } = results
+  return [...replicationCostGoals(results), ...failoverAndTransferGoals(results)]
+}
+
+function replicationCostGoals(results: ClusterResults): Goal[] {
+  const { newPeerAnnounces = [], etcd, mixedWorkload = [], replicationBytes = [] } = results
   const goals: Goal[] = []
   // Use the better of the two saturated rows (leader only, or all replicas), because clients can choose.
   const saturated = newPeerAnnounces.filter(({ name }) => name.startsWith('saturated'))
@@ -93,6 +89,12 @@ export function clusterGoals(results: ClusterResults): Goal[] {
     goals.push(goalAtMost(`${name}: in the log`, logBytesPerAnnounce, limit, 'bytes'))
     goals.push(goalAtMost(`${name}: on a link`, linkBytesPerAnnounce, limit, 'bytes'))
   }
+  return goals
+}
+
+function failoverAndTransferGoals(results: ClusterResults): Goal[] {
+  const { leaderKillOutages, leadershipTransfers, snapshotTransfer } = results
+  const goals: Goal[] = []
   for (const { keepaliveMs, writeOutageMs } of leaderKillOutages)
     goals.push(
       goalAtMost(

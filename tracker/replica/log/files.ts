@@ -34,7 +34,8 @@ const formatError = (dir: string, found: string): LogFormatUnsupported =>
       ? `${dir} was written with --log-store lmdb, which this version does not support. The log is unchanged. ` +
           'In a cluster, replace this member with one that has an empty data directory. For a single replica, ' +
           'run `skep ctl snapshot save FILE` with version 0.4.0, then `skep ctl snapshot restore FILE` with ' +
-          'this version and an empty --data-dir. See docs/operations/upgrades.md.'
+          'this version and an empty --data-dir. That creates a new cluster, so existing passkey URLs and tokens ' +
+          'stop working. See docs/operations/upgrades.md.'
       : `${dir} has the log format "${found}", but this version reads "${FORMAT_LINE.trim()}". ` +
           'Run the version that wrote it.',
   )
