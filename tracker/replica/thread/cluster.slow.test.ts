@@ -95,7 +95,7 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
       }
     }
     const first = await leading()
-    assert.match(await first.handle.drain(true), /^r\d leads$/)
+    assert.match(await first.handle.drain(true), /^r\d is the leader$/)
     const next = await leading()
     assert.notEqual(next, first)
     await addPeersAndAssertApplied(first, 8, 0, 20)
