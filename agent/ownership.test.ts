@@ -248,7 +248,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles({})
   })
 
-  test('deletes an incomplete download', async (t) => {
+  test('removing an incomplete torrent with its data deletes its files', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)
     await f.fetch(torrent, 3)

@@ -80,7 +80,7 @@ test('`export` of a public torrent keeps only the tracker URLs that have no room
   assert.equal(ordinary.torrent, ordinary.original)
 })
 
-test('a magnet link cannot be exported while it is unknown whether the torrent is private', async (t) => {
+test('a torrent added by magnet link cannot be exported before its metadata has arrived', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
   const magnet = `magnet:?xt=urn:btih:${'ab'.repeat(20)}&tr=${encodeURIComponent(PERSONAL_TRACKER_URLS[0]!)}`
   const { infoHash: torrent } = await client.request({ command: 'add', source: { kind: 'magnet', magnet } })

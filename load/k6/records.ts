@@ -20,6 +20,8 @@
 //   [0] action u8, status u8   [1] ID   [2] answered   [3] lost   [4] errors   [5] held
 //   [6] violations   [7] retransmissions   [8] peers   [9] maximum latency f32, ms
 //   [10] number of latencies that follow
+//
+// `held` counts the requests that the bridge never sent because it was overloaded.
 
 export const RECORD_WORDS = 8
 export const RECORD_BYTES = 32

@@ -135,7 +135,7 @@ const writeTerminationMessage = (text: string): void => {
   try {
     writeFileSync(TERMINATION_LOG, text)
   } catch {
-    // The file is not writable outside a pod.
+    // Ignore the error: the Kubernetes termination log may not be writable outside a pod.
   }
 }
 

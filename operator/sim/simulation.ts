@@ -104,7 +104,7 @@ export class Simulation {
     this.faults = {
       random: this.random,
       requestFailureProbability: noFaults ? 0 : this.random.pick([0, 0, 0.01, 0.05]),
-      crashPointsRemaining: o.crashAtPoint ?? this.chooseCrashPoint(),
+      crashPointsRemaining: o.crashAtPoint ?? this.chooseWriteBoundariesUntilCrash(),
     }
     this.invariants = new Invariants(this.server, this.raftGroup, () => this.nowMs)
     this.environment = {
@@ -130,7 +130,11 @@ export class Simulation {
     this.options.trace?.(`${((this.nowMs - START_MS) / 1000).toFixed(2).padStart(8)} ${line}`)
   }
 
-  private chooseCrashPoint(): number {
+  /**
+   * Returns the number of crash points until the operator crashes, or Infinity for never. Each write has one
+   * crash point before it and one after it.
+   */
+  private chooseWriteBoundariesUntilCrash(): number {
     if (this.options.noFaults === true || this.options.crashAtPoint !== undefined)
       return Number.POSITIVE_INFINITY
     return this.random.chance(0.6) ? this.random.between(1, 40) : Number.POSITIVE_INFINITY
@@ -295,7 +299,7 @@ export class Simulation {
     this.operatorCrashCount++
     this.reconcileCount += this.operator.reconcileCount
     this.operatorDownUntilMs = this.nowMs + this.random.between(0, 8000)
-    this.faults.crashPointsRemaining = this.chooseCrashPoint()
+    this.faults.crashPointsRemaining = this.chooseWriteBoundariesUntilCrash()
     if (this.options.noFaults !== true && this.random.chance(0.3))
       this.staleOperator = {
         operator: this.operator,

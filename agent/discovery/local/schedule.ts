@@ -46,8 +46,8 @@ export class LsdSchedule {
 
   /** Returns the torrents for the next message, or an empty list if nothing is due. */
   takeNextBatch(nowMs: number): string[] {
-    const dueRepeat = this.dueRepeat(nowMs)
-    if (dueRepeat.length > 0) return dueRepeat
+    const torrentsToResend = this.takeTorrentsDueForResend(nowMs)
+    if (torrentsToResend.length > 0) return torrentsToResend
     this.messageTokens = Math.min(
       MAX_BURST_MESSAGES,
       this.messageTokens + (nowMs - this.tokensRefilledAtMs) / MESSAGE_INTERVAL_MS,
@@ -87,7 +87,10 @@ export class LsdSchedule {
     return due
   }
 
-  private dueRepeat(nowMs: number): string[] {
+  /**
+   * Returns the torrents of a first announce that is due to be repeated, or an empty list if there is none.
+   */
+  private takeTorrentsDueForResend(nowMs: number): string[] {
     for (const repeat of this.pendingRepeats) {
       if (repeat.dueMs > nowMs) continue
       repeat.dueMs = nowMs + REPEAT_INTERVAL_MS

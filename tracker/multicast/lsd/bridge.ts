@@ -32,8 +32,9 @@ const LSD_GROUPS = {
   group: { host: LSD_GROUP_4, port: LSD_PORT },
   group6: { host: LSD_GROUP_6, port: LSD_PORT },
 }
-/** The `key` and peer ID prefix by which the tracker recognizes bridged peers. */
+/** The `key` field (BEP 15) of every announce that the bridge sends for an LSD peer. */
 const BRIDGED_ANNOUNCE_KEY = 0xb14
+/** Prefix of the peer IDs that the bridge generates for LSD peers. */
 const PEER_ID_PREFIX = '-LS0014-'
 /** Limit and timeout for pending requests. A replica that is not the leader does not respond. */
 const MAX_PENDING = 1024

@@ -161,6 +161,7 @@ export class Node {
     return this.replica.status.leader === to ? '' : 'the leadership transfer timed out'
   }
 
+  /** Runs the replica until it is idle, then the transfers once. Returns true if the replica did any work. */
   async runPendingWork(): Promise<boolean> {
     let didWork = false
     for (

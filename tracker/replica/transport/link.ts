@@ -220,7 +220,7 @@ export class Link {
     const route = routesTo(security, this.currentAddress, tlsPort())[0]
     if (usesTrustedCertificate || route?.auth !== 'certificate' || nowMs < this.certificatesNotBeforeMs)
       return
-    // Allow only one such dial at a time.
+    // Block further attempts to upgrade to a certificate connection until this attempt ends.
     this.certificatesNotBeforeMs = Number.POSITIVE_INFINITY
     const socket = dial(
       {

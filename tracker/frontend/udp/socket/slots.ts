@@ -65,7 +65,7 @@ const int32View = (bytes: Uint8Array): Int32Array =>
 const uint16View = (bytes: Uint8Array): Uint16Array =>
   new Uint16Array(bytes.buffer, bytes.byteOffset, bytes.byteLength >> 1)
 
-/** Word offset of the arrival time (a float64) in a route. */
+/** Word offset, within a datagram's route data, of its arrival time (a float64, in milliseconds). */
 export const ROUTE_ARRIVED = 18
 
 /** The received datagrams of one socket. */
