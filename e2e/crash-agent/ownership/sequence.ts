@@ -164,6 +164,8 @@ export class Sequence {
     const left = this.user
       .scan()
       .filter((path) => !this.user.wrote(path) && !this.isEmptyCopy(path) && !this.isSuspect(path))
+      // A download stays if another torrent used it through the user's symlink.
+      .filter((path) => !this.user.isSymlinkTarget(path))
     if (left.length > 0) throw new Error(`remove --data left ${left.join(', ')}`)
     this.context.count('checked that no download remains')
   }
@@ -511,7 +513,7 @@ export class Sequence {
 
   /**
    * The agent cannot tell an in-place write from its own while it downloads the same file, or after it was
-   * killed doing so (see docs/agent.md). Incomplete files are therefore written only while paused.
+   * killed doing so (see docs/agent/files.md). Incomplete files are therefore written only while paused.
    */
   private async write(kind: 'edit' | 'append', file: string): Promise<void> {
     const torrents = this.isStable(file) ? [] : (await this.idle()).map(({ infoHash }) => infoHash)

@@ -116,6 +116,11 @@ export class UserFiles {
     this.symlinks.set(path, target)
   }
 
+  /** Returns whether one of the user's symlinks points at `path`. */
+  isSymlinkTarget(path: string): boolean {
+    return this.symlinks.values().some((target) => target === path)
+  }
+
   /** Allows the agent to delete the user's copies of `data`, complete or partial, except below `outside`. */
   release(data: Buffer, outside: string): void {
     this.files = this.files.filter((file) => !holds(file, data) || file.paths[0]!.startsWith(outside))
