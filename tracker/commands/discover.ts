@@ -12,7 +12,7 @@ import { currentLinks } from '../multicast/common/links.ts'
 import { DISCOVER_KEYS, OPTION_TABLE } from '../multicast/common/options.ts'
 import { discoverTrackers } from '../multicast/discovery/discover.ts'
 
-/** Default timeout. It outlasts an election, during which no sidecar responds. */
+/** Default of `--timeout`. It outlasts a leader election, during which no multicast sidecar responds. */
 const DEFAULT_TIMEOUT = '5s'
 const MAX_TIMEOUT_MS = 600_000
 

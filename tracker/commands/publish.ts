@@ -27,9 +27,9 @@ import { formatPublishResult, matchesPublication, publishRequest } from './swarm
 
 /** Default listen port of BitTorrent clients. */
 const DEFAULT_PEER_PORT = 6881
-const MAX_FILES = 10_000
+const MAX_TORRENT_FILES = 10_000
 
-/** Flags for shell completion. */
+/** The flags of `skep publish`, for shell completion. */
 export const PUBLISH_COMPLETIONS = [
   '--http',
   '--port',
@@ -46,7 +46,7 @@ type Options = {
   readonly replace?: true
   readonly json?: true
 }
-type Outcome = { readonly exitCode: number; readonly json: readonly object[] }
+type PublishFileResult = { readonly exitCode: number; readonly json: readonly object[] }
 
 export async function publishCommand(args: string[]): Promise<number> {
   const command = addConnectionFlags(
@@ -70,9 +70,9 @@ export async function publishCommand(args: string[]): Promise<number> {
   addFlagAliases(command, ALIASES.publish).parse(args, { from: 'user' })
   for (const warning of flagWarnings(command)) printErrorLines(warning)
   const options = command.opts<Options>()
-  if (command.args.length > MAX_FILES)
-    throw new UsageError(`at most ${MAX_FILES} files can be published at once`)
-  const outcomes: Outcome[] = []
+  if (command.args.length > MAX_TORRENT_FILES)
+    throw new UsageError(`at most ${MAX_TORRENT_FILES} files can be published at once`)
+  const outcomes: PublishFileResult[] = []
   try {
     const publisher = await openPublisher(connectionOptionsOf(command, process.env), options)
     for (const path of command.args) outcomes.push(await publishFile(publisher, path, options))
@@ -126,12 +126,12 @@ async function openPublisher(connection: ConnectionOptions, { replace }: Options
   }
 }
 
-/** Errors that a token can overcome: publishing requires one, or this address is rate-limited. */
+/** An anonymous publish is retried with a token if the tracker requires one or rate-limits this address. */
 const CODES_TO_RETRY_WITH_TOKEN: readonly Code[] = [Code.Unauthenticated, Code.ResourceExhausted]
 
 /**
- * Publishes with the token. That would overwrite an existing registration, so check for a conflicting one
- * first.
+ * Publishes a torrent with the control token. An authenticated call overwrites an existing registration, so
+ * this first rejects with `CallError` if the torrent is registered with different metadata.
  */
 async function publishWithToken(
   connection: ConnectionOptions,
@@ -159,7 +159,7 @@ async function publishFile(
   { publish, urls }: Publisher,
   file: string,
   { port, passkey, json }: Options,
-): Promise<Outcome> {
+): Promise<PublishFileResult> {
   const results: object[] = []
   const lines: string[] = []
   try {
@@ -196,7 +196,7 @@ async function publishFile(
 /** Reads and parses a .torrent file. Rejects with `CallError`. */
 async function readTorrent(path: string): Promise<Metainfo> {
   const invalidFile = (reason: string): CallError => new CallError(reason, FAILURE, Code.InvalidArgument)
-  // Read as a stream so that pipes work. At most one byte beyond the size limit is read.
+  // Read the .torrent file as a stream so that pipes work. At most one byte beyond the size limit is read.
   const bytes = await Array.fromAsync(createReadStream(path, { end: METAINFO_LIMITS.bytes }))
     .then((chunks) => Buffer.concat(chunks))
     .catch((error: unknown) => {

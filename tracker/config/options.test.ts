@@ -92,7 +92,7 @@ test('config files may be YAML or JSON, with strings, numbers, lists and boolean
   )
 })
 
-test('all unknown names are reported together, each with the closest match', () => {
+test('all unknown option names are reported together, each with the closest match', () => {
   const found = errorsOf({
     environment: { SKEP_UPD_PORT: '1', SKEP_MEMROY: '1GiB' },
     file: yamlFile('udpPort: 1\nqqqqqqqq: 2\n'),
@@ -134,7 +134,7 @@ test('malformed config files are rejected with the location of the error', () =>
   assert.deepEqual(errorsOf({ file: yamlFile('# nothing\n') }), [])
 })
 
-test('values at the limits are accepted and values beyond them are rejected', () => {
+test('option values at the limits are accepted and values beyond them are rejected', () => {
   const cases: readonly (readonly [string, readonly string[], readonly string[]])[] = [
     ['name', ['a', 'r-0', 'x'.repeat(63)], ['', '-a', 'a_b', 'x'.repeat(64), 'a.b']],
     ['host', ['::', '1.2.3.4,::1'], ['', 'localhost', '1.2.3', ',', '1.2.3.4:80']],
@@ -257,7 +257,7 @@ test('sizes and durations round-trip, and their parsers never throw', () => {
   )
 })
 
-test('any file content is either accepted or rejected with a message', () => {
+test('any config file content is either accepted or rejected with a message', () => {
   fc.assert(
     fc.property(fc.oneof(fc.string(), fc.json()), (text) => {
       const layered = mergeLayers(OPTION_TABLE, inputsWith({ file: yamlFile(text) }))

@@ -18,13 +18,13 @@ const OVERRIDABLE_KEYS = ['id', 'hosts', 'udpPort', 'httpPort'] as const satisfi
 export type OptionValue = {
   /** Flag name without the leading hyphens. */
   readonly name: string
-  /** Empty if the option is unset. */
+  /** The option's value as it is written on the command line, or '' if the option is unset. */
   readonly value: string
   readonly origin: string
   readonly limits: string
 }
 
-/** An override. An undefined `value` removes it. */
+/** A new value for the option with this flag name. An undefined `value` removes the saved override. */
 export type OptionOverride = { readonly name: string; readonly value?: string | undefined }
 
 /**

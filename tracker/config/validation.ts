@@ -5,7 +5,14 @@ import type { TrackerConfig } from './types.ts'
 
 /** Returns a message for the first conflict between options, or null if there is none. */
 export function configError(config: TrackerConfig): string | null {
-  const checks = [valueConflictError, portError, engineError, tlsError, replicasError, certificatesError]
+  const checks = [
+    valueConflictError,
+    portConflictError,
+    udpEngineError,
+    tlsError,
+    membershipOptionsError,
+    replicaTlsError,
+  ]
   return checks.reduce<string | null>((found, next) => found ?? next(config), null)
 }
 
@@ -20,11 +27,11 @@ function valueConflictError(config: TrackerConfig): string | null {
   return null
 }
 
-function portError(config: TrackerConfig): string | null {
+function portConflictError(config: TrackerConfig): string | null {
   const usedPorts = new Map<number, string>()
   for (const key of ['httpPort', 'controlPort', 'replicaPort', 'replicaTlsPort', 'healthPort'] as const) {
     if (key === 'replicaTlsPort' && config.replicaTlsCert === null) continue
-    // The default health port yields to another listener that is configured on the same port.
+    // The default health port never conflicts: it is not opened if another listener uses the same port.
     if (key === 'healthPort' && config.healthPort === OPTIONS.healthPort.default) continue
     const { flag } = OPTIONS[key]
     const other = usedPorts.get(config[key])
@@ -44,7 +51,7 @@ function portError(config: TrackerConfig): string | null {
  */
 const MAX_UNFRAGMENTED_BYTES = 1232
 
-function engineError({
+function udpEngineError({
   udpEngine,
   udpInterface,
   udpPort,
@@ -79,7 +86,7 @@ export function replicaAddressOf(config: TrackerConfig): string | null {
 export const hasPeers = ({ initialMembers, join, peersFile }: TrackerConfig): boolean =>
   initialMembers.length > 0 || join.length > 0 || peersFile !== null
 
-function replicasError(config: TrackerConfig): string | null {
+function membershipOptionsError(config: TrackerConfig): string | null {
   const { name, initialMembers, join, networkKeyFile } = config
   if (!hasPeers(config)) return null
   const joining = join.length > 0 ? '--join' : '--peers-file'
@@ -102,7 +109,7 @@ function replicasError(config: TrackerConfig): string | null {
   return null
 }
 
-function certificatesError(config: TrackerConfig): string | null {
+function replicaTlsError(config: TrackerConfig): string | null {
   const keys = ['replicaTlsCert', 'replicaTlsKey', 'replicaTlsCa'] as const
   const provided = keys.filter((key) => config[key] !== null)
   const missing = keys.find((key) => config[key] === null)

@@ -8,7 +8,7 @@ import { createEventFd, Poller, signalEventFd } from '../frontend/udp/socket/mms
 import type { Relay } from './relay.ts'
 
 /** Poll timeout. It bounds the exit delay of a process that ends without calling `stop`. */
-const SLEEP_MS = 1000
+const POLL_TIMEOUT_MS = 1000
 
 export class RelayLoop {
   private readonly eventFd = createEventFd()
@@ -52,8 +52,9 @@ export class RelayLoop {
         )
       }
       if (this.stopping) return
-      await poller.waitAsync(SLEEP_MS)
-      // Skip the old relays if they were replaced. The new sockets received the same datagrams.
+      await poller.waitAsync(POLL_TIMEOUT_MS)
+      // Skip the old relays if they were replaced during the poll. The new relays' sockets received the same
+      // datagrams.
       if (this.nextRelays === this.relays) for (const relay of this.relays) this.processPending(relay)
       // Yield to the event loop, so that a flood cannot starve other work.
       await breathe()

@@ -165,7 +165,7 @@ test('a discovery query is answered only if the replica accepts its connect requ
 test('discovery responses are rate-limited per address', { skip }, async () => {
   const w = await setUp(({ request, respond }) => respond(connectResponse(request)))
   for (let i = 0; i < 100; i++) w.send(encodeDiscoveryQuery(i))
-  // This request marks the end, since it is processed after all the queries.
+  // The response to this connect request shows that all earlier discovery queries have been processed.
   w.send(encodeRequest({ kind: 'connect', transactionId: 77 }))
   for (;;) {
     const [bytes] = (await once(w.client, 'message')) as [Uint8Array]

@@ -27,12 +27,12 @@ import { ageMs, type Clocks, openGroupSocket, putEndpoint, SocketError } from '.
 const DISCOVERY_MARKER_PORT = 0
 /** The third 32-bit word of an IPv4-mapped IPv6 address. */
 const IPV4_MAPPED_WORD = -65536
-/** Maximum number of batches read from a socket per iteration. */
-const MAX_BATCHES = 8
+/** Maximum number of datagram batches that one `processPending` call reads from each socket. */
+const MAX_BATCHES_PER_SOCKET = 8
 
 export type RelayOptions = {
   readonly link: Link
-  /** One or two groups, at most one per IP family. */
+  /** The multicast groups to join, at most one per IP family. */
   readonly groups: readonly Endpoint[]
   readonly replica: Endpoint
   readonly counts: Counts
@@ -45,7 +45,7 @@ export type RelayOptions = {
   readonly onUnknownNeighbor: (relay: Relay) => void
 }
 
-/** A socket that has joined a group. */
+/** A socket that has joined a multicast group, with the group's endpoint and its address as 16 bytes. */
 type GroupSocket = { readonly socket: BatchSocket; readonly at: Endpoint; readonly group: Uint8Array }
 
 export class Relay {
@@ -90,13 +90,13 @@ export class Relay {
   /** Processes a bounded number of pending datagrams. Throws if the link is gone. */
   processPending(): void {
     for (const groupSocket of this.groupSockets)
-      for (let b = 0; b < MAX_BATCHES; b++) {
+      for (let b = 0; b < MAX_BATCHES_PER_SOCKET; b++) {
         const n = groupSocket.socket.receive()
         if (n > 0) this.handleBatch(groupSocket, n)
         if (n < groupSocket.socket.inbox.slots) break
       }
     const { socket } = this.upstream
-    for (let b = 0; b < MAX_BATCHES; b++) {
+    for (let b = 0; b < MAX_BATCHES_PER_SOCKET; b++) {
       const n = socket.receive()
       if (n > 0) this.onResponses(n)
       if (n < socket.inbox.slots) break
@@ -221,7 +221,7 @@ export class Relay {
     counts.discovered++
   }
 
-  /** Queues a datagram for the client named in the current header. */
+  /** Queues a datagram for the client named in the proxy header of the replica's last response. */
   private reply(bytes: Uint8Array, from: number, length: number): void {
     const { words, clientPort, addresses } = this.header
     const v4 = isMapped(addresses, 0)

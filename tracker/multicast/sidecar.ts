@@ -1,6 +1,6 @@
 // The multicast sidecar. It waits indefinitely for the network key, the replica and the network links, in any
-// order, and /readyz reports what is missing. It joins the groups once it has authenticated to the replica,
-// and leaves them if it is rejected.
+// order, and /readyz reports what is missing. It joins the multicast groups once it has authenticated to the
+// replica, and leaves them if the replica rejects its key.
 
 import type { Server } from 'node:http'
 import type { Logger } from '@skep/cli/log.ts'
@@ -47,7 +47,7 @@ export class Sidecar {
   private relays: readonly Relay[] = []
   /** Errors from joining the groups, by link name. */
   private readonly linkErrors = new Map<string, string>()
-  private lastLogged = ''
+  private lastLoggedState = ''
   private lastError = ''
   private foreignClusterLogged = false
   private server: Server | null = null
@@ -182,22 +182,22 @@ export class Sidecar {
 
   private heartbeat(): void {
     if (!this.lock.isHeld) void this.lock.tryAcquire()
-    // Retry links that failed. An address may have appeared, or a lost link may be back.
+    // Retry joining the groups on interfaces where that failed. They may have an address or be up again.
     if (this.relays.length < this.links.length && this.replica.state !== null) this.joinGroups()
     for (const relay of this.relays) relay.announce()
     this.counts.socketDrops = this.relays.reduce((sum, relay) => sum + relay.drops, 0)
     this.logState()
   }
 
-  /** Logs state changes. An error is logged only if it is seen twice in a row. */
+  /** Logs changes of the sidecar's readiness. An error is logged only if two calls in a row see it. */
   private logState(): void {
     const error = this.notReadyReason()
     const where = this.relays.map(({ link }) => link.name)
     const now = error === '' ? `serving ${where.join(', ')}` : error
     const transient = error !== '' && error !== this.lastError
     this.lastError = error
-    if (now === this.lastLogged || transient) return
-    this.lastLogged = now
+    if (now === this.lastLoggedState || transient) return
+    this.lastLoggedState = now
     if (error === '')
       this.log.info({ interfaces: where }, 'joined the multicast group; forwarding requests to the replica')
     else this.log.warn(`waiting: ${error}`)

@@ -52,7 +52,10 @@ export const setEntry = (map: number, key: ArrayBufferView, value: ArrayBufferVi
 export const readEntry = (map: number, key: ArrayBufferView, value: ArrayBufferView): void =>
   runEntryCommand(MAP_LOOKUP, map, key, value)
 
-/** The parameters keep the key and value alive during the system call. */
+/**
+ * Looks up or updates a BPF map entry. `key` and `value` are parameters so that they are not
+ * garbage-collected during the system call.
+ */
 function runEntryCommand(command: number, map: number, key: ArrayBufferView, value: ArrayBufferView): void {
   bpf('accessing a BPF map entry', command, (words) => {
     words[0] = map

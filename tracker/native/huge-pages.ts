@@ -35,8 +35,8 @@ class HugePages {
   }
 
   /**
-   * Collapses the whole huge pages within each view. It does one at a time, because the Raft log needs the
-   * other threads of Node's pool.
+   * Backs the whole huge pages within each range with transparent huge pages. It makes one call at a time,
+   * because the Raft log needs the other threads of Node's pool.
    */
   async collapse(ranges: readonly ArrayBufferView[]): Promise<void> {
     const { pageBytes, triedPages } = this
@@ -54,7 +54,8 @@ class HugePages {
 }
 
 /**
- * Periodically collapses the ranges that `getFilledRanges` returns, until the returned function is called.
+ * Periodically moves the memory that `getFilledRanges` returns into transparent huge pages, until the
+ * returned function is called.
  */
 export function keepInHugePages(
   getFilledRanges: () => readonly ArrayBufferView[],

@@ -31,7 +31,7 @@ export const usleep = libc.func('int usleep(uint32_t)')
 export const eventfd = libc.func('int eventfd(uint32_t, int)')
 /** Writes a struct timespec (two 64-bit words). CLOCK_REALTIME is 0 and CLOCK_MONOTONIC is 1. */
 export const clockGettime = libc.func('int clock_gettime(int, uintptr_t)')
-/** Returns 0 if there is no interface with this name. */
+/** Returns the index of a network interface, or 0 if no interface has this name. */
 export const interfaceIndex = libc.func('uint32_t if_nametoindex(const char *)')
 /** Called without address or data, to make an AF_XDP socket transmit its TX ring. */
 export const sendto = libc.func('int64_t sendto(int, uintptr_t, size_t, int, uintptr_t, uint32_t)')
@@ -42,7 +42,7 @@ export const madvise = libc.func('int madvise(uintptr_t, size_t, int)')
 const munmap = libc.func('int munmap(uintptr_t, size_t)')
 const mmap = libc.func('uintptr_t mmap(uintptr_t, size_t, int, int, int, int64_t)')
 export const syscall4 = libc.func('syscall', 'int64_t', ['int64_t', 'int64_t', 'uintptr_t', 'int64_t'])
-/** Null if the C library is not glibc. */
+/** malloc_trim(3), which returns free heap memory to the OS. Null if the C library is not glibc. */
 export const mallocTrim = optionalFunction('int malloc_trim(size_t)')
 
 function optionalFunction(declaration: string): ReturnType<typeof libc.func> | null {

@@ -4,7 +4,7 @@ import { allocatePinned, putAddress, syscall4 } from './libc.ts'
 
 const SCHED_SETATTR = process.arch === 'x64' ? 314 : 274
 
-/** struct sched_attr. */
+/** Buffer for the `struct sched_attr` argument of sched_setattr(2). */
 const attributes = allocatePinned()
 
 /**

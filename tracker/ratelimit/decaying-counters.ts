@@ -2,18 +2,21 @@
 // per epoch. A new key evicts the lowest counter in its set, so heavy hitters stay and no key inherits
 // another's count. Nothing is allocated after construction, and the caller supplies the time.
 
-/** Slots per set. One set fills a cache line. */
+/** Slots per set of the set-associative counter table. One set fills a cache line. */
 const SLOTS_PER_SET = 4
-/** Words per slot: key (0 if free), level, epoch of the level, unused. */
+/**
+ * Words per slot: the key (0 if free), its count, the halving period in which the count was last updated, and
+ * an unused word.
+ */
 const SLOT_WORDS = 4
 const SET_WORDS = SLOTS_PER_SET * SLOT_WORDS
 
 /**
- * Default interval at which levels are halved, in milliseconds. A steady rate of r per second gives a level
- * between 4r and 8r.
+ * Default interval at which all counts are halved, in milliseconds. A steady rate of r per second gives a
+ * count between 4r and 8r.
  */
 export const EPOCH_MS = 4000
-/** Upper bound on a level, so that it decays within minutes even after hours of flooding. */
+/** Upper bound on a decaying count, so that it decays within minutes even after hours of flooding. */
 const MAX_LEVEL = 1 << 24
 
 export class DecayingCounters {

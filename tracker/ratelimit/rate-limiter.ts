@@ -13,24 +13,29 @@ import { SenderCounters } from './senders.ts'
 
 /** Maximum announce interval, in seconds, for a client whose announce was rate-limited and not stored. */
 export const RATE_LIMITED_INTERVAL_SECONDS = 300
-/** Interval between recalculations of the limit, in milliseconds. */
+/** Interval between recalculations of the rate limit, in milliseconds. */
 export const LIMIT_UPDATE_MS = 20
 /** A longer gap between two recalculations means that the limiter was idle, in milliseconds. */
 const IDLE_GAP_MS = 1000
-/** Lowest possible allowance. An allowance of `UNLIMITED` means that no sender is limited. */
+/**
+ * A sender whose decaying request count is at most this is never over the rate limit. A limit of `UNLIMITED`
+ * means that no sender is limited.
+ */
 const MIN_ALLOWANCE = 16
 const UNLIMITED = 2 ** 30
 /**
- * At the onset of a flood its addresses still have low levels. During the first FLOOD_ONSET_MS of an
+ * At the onset of a flood, its addresses still have low request counts. During the first FLOOD_ONSET_MS of an
  * overload, the limiter therefore also detects addresses that send more than MAX_BURST_REQUESTS requests
- * within about BURST_WINDOW_MS. An overload counts as new only after RECOVERY_MS without one. Times are in
- * milliseconds.
+ * within about BURST_WINDOW_MS. An overload counts as new only after RECOVERY_MS without one.
  */
 const FLOOD_ONSET_MS = 1000
 const RECOVERY_MS = 2000
 const MAX_BURST_REQUESTS = 3
 const BURST_WINDOW_MS = 200
-/** Growth of the capacity estimate per recalculation without a backlog. The estimate doubles in 1.4 s. */
+/**
+ * Factor by which the estimated request capacity grows at each recalculation while there is no backlog. The
+ * estimate doubles in 1.4 s.
+ */
 const CAPACITY_GROWTH = 1.01
 /**
  * Fraction of the demand history kept at each recalculation. It is low so that a flood is detected in the
@@ -39,7 +44,10 @@ const CAPACITY_GROWTH = 1.01
 const DEMAND_DECAY = 1 / 2
 /** Number of buckets in the demand histogram: four per power of two. */
 const DEMAND_HISTOGRAM_BUCKETS = 32 * 4
-/** A torrent gets the allowance of 128 addresses, because it may be very popular. */
+/**
+ * A torrent may receive 2^7 = 128 times as many requests as one address may send, because it may be very
+ * popular.
+ */
 const TORRENT_SHIFT = 7
 
 /** A backlog of more requests than this indicates overload, whatever the admitted rate was. */
@@ -65,14 +73,23 @@ export const createRateLimiter = (perSecond: number, seed: number): RateLimiter 
   perSecond === 0 ? null : new RateLimiter(perSecond, seed)
 
 export class RateLimiter {
-  /** Highest sender level that is admitted, or UNLIMITED. */
+  /**
+   * Requests are rejected if the sender's decaying request count ("level") exceeds this. UNLIMITED without
+   * overload.
+   */
   private maxAdmittedLevel = UNLIMITED
-  /** True if the senders with levels up to about MIN_ALLOWANCE exceed the capacity by themselves. */
+  /**
+   * True if even the light senders, with request counts up to about MIN_ALLOWANCE, together exceed the
+   * capacity.
+   */
   private saturated = false
   private readonly senders: SenderCounters
   /** Very recent request counts per address, for burst detection. */
   private readonly burstCounters: DecayingCounters
-  /** Changes per address within a peer lifetime. This is an upper bound on the address's peers. */
+  /**
+   * Number of peer table changes per address within a peer lifetime. This is an upper bound on the address's
+   * peers.
+   */
   private readonly changesPerAddress: DecayingCounters
   /**
    * Maximum number of changes per address within a peer lifetime. Infinity while the peer table has enough
@@ -86,14 +103,17 @@ export class RateLimiter {
   private overloadStartMs = Number.NEGATIVE_INFINITY
   private lastOverloadedAtMs = Number.NEGATIVE_INFINITY
   private lastUpdatedAtMs = -LIMIT_UPDATE_MS
-  /** Estimated capacity, as cost per recalculation interval. `maxCapacity` is its configured upper bound. */
+  /**
+   * Estimated total request cost that can be served per LIMIT_UPDATE_MS. `maxCapacity` is its configured
+   * upper bound.
+   */
   private capacity: number
   private readonly maxCapacity: number
-  /** Total cost admitted since the last recalculation. */
+  /** Total cost of the requests admitted since the rate limit was last recalculated. */
   private admittedCost = 0
   /**
-   * Histogram of recently requested cost by sender level. `demandWeight` is the decayed number of intervals
-   * that it covers.
+   * Histogram of the cost of recent requests, by the decaying request count of their sender. `demandWeight`
+   * is the decayed number of recalculation intervals that it covers.
    */
   private readonly demandHistogram = new Float64Array(DEMAND_HISTOGRAM_BUCKETS)
   private demandWeight = 0
@@ -130,7 +150,7 @@ export class RateLimiter {
     this.changesPerAddress.setTime(nowMs)
     this.changesPerSwarm.setTime(nowMs)
     this.torrentCounters.setTime(nowMs)
-    // The count from an idle period says nothing about capacity. Measuring resumes with the next interval.
+    // The cost admitted during an idle period says nothing about capacity, so it is discarded.
     if (elapsedMs > IDLE_GAP_MS) this.admittedCost = 0
     // A recalculation may be late, so scale by the number of intervals that actually passed.
     const demandWeight = Math.min(elapsedMs, IDLE_GAP_MS) / LIMIT_UPDATE_MS
@@ -145,7 +165,8 @@ export class RateLimiter {
     this.demandWeight += demandWeight
     const cutoff = this.highestFittingLevel(this.capacity * this.demandWeight)
     this.saturated = cutoff < MIN_ALLOWANCE
-    // The levels of a flood's addresses scatter around the cutoff. Half the cutoff is below all of them.
+    // The request counts of a flood's addresses scatter around the cutoff. Half the cutoff is below all of
+    // them.
     this.maxAdmittedLevel = cutoff === UNLIMITED ? UNLIMITED : Math.max(cutoff >> 1, MIN_ALLOWANCE)
     if (this.isLimiting) {
       if (nowMs - this.lastOverloadedAtMs > RECOVERY_MS) this.overloadStartMs = nowMs
@@ -157,8 +178,8 @@ export class RateLimiter {
   }
 
   /**
-   * Shifts the histogram down when the levels are halved at a new epoch. Otherwise a flood would be admitted
-   * for one interval.
+   * Shifts the demand histogram down when the senders' request counts are halved. Otherwise a flood would be
+   * admitted for one interval.
    */
   private ageDemand(nowMs: number): void {
     const epoch = Math.floor(nowMs / EPOCH_MS)
@@ -170,7 +191,8 @@ export class RateLimiter {
   }
 
   /**
-   * Returns the highest level up to which recent demand fits into `capacity`, or UNLIMITED if all of it fits.
+   * Returns the highest request count such that the recent demand of all senders up to that count fits into
+   * `capacity`. Returns UNLIMITED if all demand fits.
    */
   private highestFittingLevel(capacity: number): number {
     let sum = 0
@@ -217,8 +239,8 @@ export class RateLimiter {
     if (this.changesPerAddress.levelOf(addressKey) >= this.maxChangesPerAddress) return true
     const full = this.changesPerSwarm.levelOf(pairKey) >= MAX_CHANGES_PER_SWARM
     if (full && (v6 ? addressClass6(a0, 0, 0, 1) : addressClass4(a0)) === PUBLIC) return true
-    // Count only requests within the caps. Rejected clients retry, so counting them would lock the address
-    // out forever.
+    // Count only requests within the per-address peer limits. Rejected clients retry, so counting them would
+    // lock the address out forever.
     this.changesPerAddress.charge(addressKey, 1)
     this.changesPerSwarm.charge(pairKey, 1)
     return false
@@ -226,8 +248,8 @@ export class RateLimiter {
 }
 
 /**
- * Returns the histogram bucket of a level. Levels below 4 have one bucket each, and higher ones four per
- * power of two.
+ * Returns the demand histogram bucket for a sender's request count ("level"). Counts below 4 have one bucket
+ * each, and higher ones four per power of two.
  */
 const demandBucketOf = (level: number): number => {
   if (level < 4) return level
@@ -235,6 +257,6 @@ const demandBucketOf = (level: number): number => {
   return octave * 4 + ((level >> (octave - 2)) & 3)
 }
 
-/** Returns the lowest level in a histogram bucket. */
+/** Returns the lowest request count ("level") that falls into a bucket of the demand histogram. */
 const lowestLevelInBucket = (bucket: number): number =>
   bucket < 4 ? bucket : (4 + (bucket & 3)) * 2 ** ((bucket >> 2) - 2)

@@ -6,7 +6,7 @@ import { DecayingCounters } from './decaying-counters.ts'
 
 const ADDRESS_COUNTER_SLOTS = 1 << 15
 const NETWORK_COUNTER_SLOTS = 1 << 12
-/** A network has many users, so it gets the allowance of 8 addresses. */
+/** A /24 or /48 network has many users, so it may send 2^3 = 8 times as many requests as one address. */
 const NETWORK_SHIFT = 3
 
 export class SenderCounters {
@@ -14,7 +14,7 @@ export class SenderCounters {
   private readonly networks: DecayingCounters
   private readonly seed: number
 
-  /** `epochMs` is the interval at which levels are halved. */
+  /** `epochMs` is the interval at which the request counts are halved. */
   constructor(seed: number, epochMs: number) {
     this.seed = seed
     this.addresses = new DecayingCounters(ADDRESS_COUNTER_SLOTS, seed, epochMs)

@@ -20,7 +20,10 @@ import { Control, controlBuffer } from '../threads/state.ts'
 
 /** Maximum number of uncommitted changes per front end. Must be a power of two. */
 const MAX_PENDING_COMMITS = 32_768
-/** Maximum number of refreshes that a front end can queue for the replica thread. Must be a power of two. */
+/**
+ * Maximum number of refreshes (announces that only keep a known peer from expiring) that a front end can
+ * queue for the replica thread. Must be a power of two.
+ */
 const MAX_QUEUED_REFRESHES = 65_536
 /** Maximum number of HTTP requests that may wait for a leader. */
 const MAX_HTTP_WAITING = 4096
@@ -28,15 +31,13 @@ const MAX_HTTP_WAITING = 4096
 /** Thrown if `--udp-engine mmsg` is requested but not available. */
 export class UdpEngineUnavailable extends Error {}
 
-/**
- * Limits on uncommitted changes and queued refreshes for the WebSocket front end. Both must be powers of two.
- */
+/** Maximum number of uncommitted changes of the WebSocket front end. Must be a power of two. */
 const MAX_WEB_PENDING_COMMITS = 8192
 const MAX_WEB_QUEUED_REFRESHES = 16_384
 
 /**
- * Allocates what the threads share: the control words, three ring buffers per front end, and a message
- * channel for WebRTC signaling.
+ * Allocates what the threads share: a buffer with the replica's serving state, three ring buffers per front
+ * end, and a message channel for WebRTC signaling.
  */
 export async function allocateSharedMemory(config: TrackerConfig) {
   if (config.udpEngine === 'mmsg' && !(await hasNativeUdp()))
@@ -90,8 +91,8 @@ export const udpOptionsOf = (
 })
 
 /**
- * Returns the UDP endpoint for proxies, or null if it is disabled. It is optional unless it was configured
- * explicitly.
+ * Returns the UDP endpoint for proxies, or null if it is disabled. Startup continues if its port is in use,
+ * unless it was configured explicitly.
  */
 const proxiedEndpointOf = (config: TrackerConfig, sources: ReadonlyMap<ConfigKey, Source>) =>
   config.proxiedUdpPort === 0
@@ -109,8 +110,8 @@ export const udpWarnings = (
   xdpError = '',
 ): string[] => [
   ...xdpWarnings(config, udp.xdp, xdpError),
-  ...bufferWarnings(config, udp.receiveBufferBytes),
-  ...proxiedWarnings(config, udp.ports.proxiedUdp),
+  ...receiveBufferWarnings(config, udp.receiveBufferBytes),
+  ...proxiedUdpPortWarnings(config, udp.ports.proxiedUdp),
 ]
 
 /** Returns warnings about AF_XDP, including that it bypasses the firewall. */
@@ -136,7 +137,7 @@ const xdpWarnings = (
           ...errors.map((error) => `using an ordinary socket for ${error}`),
         ]
 
-const proxiedWarnings = (config: TrackerConfig, port: number): string[] =>
+const proxiedUdpPortWarnings = (config: TrackerConfig, port: number): string[] =>
   config.proxiedUdpPort === port
     ? []
     : [
@@ -251,7 +252,7 @@ export function bootstrapWarnings(
   return warnings
 }
 
-function bufferWarnings(config: TrackerConfig, granted: readonly number[]): string[] {
+function receiveBufferWarnings(config: TrackerConfig, granted: readonly number[]): string[] {
   const smallest = Math.min(...granted)
   if (smallest >= config.udpReceiveBufferBytes) return []
   return [

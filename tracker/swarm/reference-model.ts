@@ -12,7 +12,9 @@ export type ModelPeer = {
   /** The peer_id if the table stores details, otherwise ''. */
   readonly peerId: string
 }
-/** `owners` holds the member incarnations that have a socket of this browser, as `member/incarnation`. */
+/**
+ * A WebSocket peer. `owners` holds the replica processes that have a socket of it, as `member/incarnation`.
+ */
 type ModelBrowser = { seeder: boolean; readonly owners: Set<string> }
 export type ModelSwarm = {
   readonly peers: Map<string, ModelPeer>
@@ -42,7 +44,7 @@ export class Model {
     const peer = this.swarms.get(hash)?.peers.get(address)
     if (event || peer === undefined || peer.seeder !== seeder) return true
     if (peer.tag !== tag && (peer.tag === 0 || peer.peerId !== peerId)) return true
-    // In the last quarter of the lifetime (two intervals), a lost refresh would expire the peer.
+    // A peer lives for two intervals. In the last quarter of that time, a lost refresh would let it expire.
     return (this.bucket - peer.bucket) * BUCKET_MS > intervalSeconds * 1500
   }
 
@@ -100,7 +102,7 @@ export class Model {
     if (browser?.owners.size === 0) browsers!.delete(peerId)
   }
 
-  /** Removes all sockets of a member incarnation. */
+  /** Removes all WebSocket connections of one run of a member's process. */
   removeOwner(owner: string): void {
     for (const [hash, { browsers }] of this.swarms)
       for (const peerId of [...browsers.keys()]) this.leaveBrowser(hash, peerId, owner)

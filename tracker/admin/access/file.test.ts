@@ -74,7 +74,7 @@ const createEmptyFile = (path: string): string => {
 
 const denyListPath = (folder: string): string => join(folder, 'deny.txt')
 
-test('commits the list at startup and on change, but not when only comments or order change', async (t) => {
+test('commits the access list at startup and on change, but not when only comments or order change', async (t) => {
   const w = await setUp(t, denyListPath, (folder) =>
     writeFileSync(denyListPath(folder), `# mine\n${HASH_A}\n`),
   )
@@ -143,7 +143,7 @@ test('rejects pipes, devices, directories and oversized files without blocking',
   assert.deepEqual(w.commits, [HASH_A])
 })
 
-test('detects a file that is replaced by a rename, without an explicit check', async (t) => {
+test('detects a file that is replaced by a rename, without waiting for the next poll', async (t) => {
   const w = await setUp(t, denyListPath, (folder) => writeFileSync(denyListPath(folder), HASH_A))
   await w.start()
   writeFileSync(join(w.folder, 'new'), HASH_B)

@@ -19,7 +19,7 @@ import {
 /** Polling interval in milliseconds. Polling is needed because some file systems emit no change events. */
 const POLL_INTERVAL_MS = 10_000
 /** Delay before a failed commit is retried, in milliseconds. */
-const RETRY_MS = 2000
+const COMMIT_RETRY_MS = 2000
 
 export type AccessFileOptions = {
   readonly path: string
@@ -32,7 +32,7 @@ export type AccessFileOptions = {
   readonly digestPath: string
   /** The cluster ID. The stored digest is valid only for this cluster. */
   readonly clusterId: string
-  /** Commits the list. If the promise rejects, the commit is retried. */
+  /** Commits the parsed list to the Raft log. If the promise rejects, the commit is retried. */
   readonly commit: (hashes: InfoHashes) => Promise<void>
   readonly entryType: ListEntryType
   /** Returns the number of entries in the active list. */
@@ -88,7 +88,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     log.info({ file: path, entries: hashes.count }, `${options.option}: list applied`)
   }
 
-  // Checks run one at a time. All callers that arrive during a check share the next one.
+  // Checks of the list file run one at a time. All callers that arrive during a check share the next one.
   let running: Promise<void> = Promise.resolve()
   let waiting: Promise<void> | null = null
   const checkNow = (): Promise<void> => {
@@ -100,7 +100,10 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
             if (stopped) return
             lastError = `${error instanceof Error ? error.message : String(error)}; retrying`
             log.warn({ file: path }, `${options.option} ${path}: ${lastError}`)
-            void wait(RETRY_MS, undefined, { ref: false, signal: stopping.signal }).then(checkNow, () => {})
+            void wait(COMMIT_RETRY_MS, undefined, { ref: false, signal: stopping.signal }).then(
+              checkNow,
+              () => {},
+            )
           })
       return running
     })
@@ -146,7 +149,7 @@ function watchFolders(
           watchers.set(folder, watcher)
           watcher.on('error', () => unwatch(folder))
         } catch {
-          // The directory does not exist yet. The next check tries again.
+          // The directory may not exist yet. The next check of the list file tries to watch it again.
         }
       }
     },

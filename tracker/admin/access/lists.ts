@@ -103,7 +103,8 @@ export async function openAccessFiles(
       await Promise.race([replica.serving, replica.failed, whenAborted(until)])
       for (const initial of initialLists) {
         if (until.aborted) return
-        // A newly bootstrapped cluster has empty lists, even if an earlier cluster committed this file.
+        // A newly bootstrapped cluster has empty lists, even if an earlier cluster committed this file. The
+        // digest of the committed list is therefore stored with the cluster ID.
         const clusterId = clusterIdOf(store)
         const digestPath = join(config.dataDir, `${initial.name}-list.seen`)
         await commitInitialList(initial, { clusterId, digestPath }, changes, replica, until, log)
@@ -162,7 +163,8 @@ const isApplied = (changes: Changes, list: AnyList, bytes: Uint8Array): boolean 
   changes.access(list).active && Buffer.concat(changes.entries(list)).equals(bytes)
 
 async function commitList(changes: Changes, list: AnyList, bytes: Uint8Array): Promise<void> {
-  // The leader may have committed the same list from its own file already. Only the leader can change lists.
+  // Skip the commit if the leader already committed the same list from its own file. On a follower the commit
+  // would fail, because only the leader can change lists.
   if (isApplied(changes, list, bytes)) return
   const changed = await changes.changeAccess(list, 'replace', null, bytes)
   if (changed.kind !== 'done') throw new Error(changed.reason)

@@ -41,8 +41,8 @@ export function isHostAllowed(host: string | undefined, names: readonly string[]
 }
 
 /**
- * Authenticates a request. `find` looks up a token. `open` is true for a path that needs none, such as
- * /health.
+ * Authenticates a request. `find` looks up a token. `names` are the allowed host names. `isPublic` is true
+ * for a path that needs no token, such as /health.
  */
 export function authenticate(
   headers: Headers,

@@ -64,7 +64,7 @@ async function callOutcome(client: ClusterClient, call: keyof typeof METHOD_RULE
   }
 }
 
-test('a role permits its own and lower calls, and a denial names the required role', async (t) => {
+test('a role permits the calls that require it or a lower role, and a denial names the required role', async (t) => {
   const { add, root } = await startFixture(t)
   const clients = ROLES.map((role) => [role, add(`a-${role}`, role)] as const)
   for (const [call, { role: required }] of Object.entries(METHOD_RULES)) {

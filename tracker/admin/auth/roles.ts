@@ -25,7 +25,7 @@ type MethodRule = {
 const unauditedRule = (role: Role): MethodRule => ({ role, audited: false })
 const auditedRule = (role: Role): MethodRule => ({ role, audited: true })
 
-/** Rules by the method's JavaScript name. */
+/** The required role and audit flag of each control API method, by the method's JavaScript name. */
 export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: MethodRule } = {
   status: unauditedRule('reader'),
   watch: unauditedRule('reader'),
@@ -36,16 +36,16 @@ export const METHOD_RULES: { readonly [K in keyof (typeof Cluster)['method']]: M
   listPasskeys: unauditedRule('reader'),
   listKeys: unauditedRule('reader'),
 
-  // Reveals which client networks request which torrents.
+  // Top needs the operator role, because it reveals the busiest client networks and torrents.
   top: unauditedRule('operator'),
   changeSettings: auditedRule('operator'),
   changeAccess: auditedRule('operator'),
   snapshot: auditedRule('operator'),
-  // The backup contains all peers.
+  // SaveSnapshot needs the operator role and is audited, because a backup contains all peers.
   saveSnapshot: auditedRule('operator'),
   drain: auditedRule('operator'),
   transferLeadership: auditedRule('operator'),
-  // Returns the secret passkey.
+  // GetPasskey needs the operator role and is audited, because it returns the secret passkey.
   getPasskey: auditedRule('operator'),
   addPasskey: auditedRule('operator'),
   revokePasskey: auditedRule('operator'),

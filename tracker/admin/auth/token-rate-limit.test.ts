@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { INVALID_TOKEN_BURST, InvalidTokenLimiter } from './token-rate-limit.ts'
 
-test('the wait grows with each invalid token, decays over time and is per address', () => {
+test('the Retry-After time grows with each invalid token, decays over time and is per address', () => {
   let now = 0
   const limiter = new InvalidTokenLimiter(() => now)
   const waits = (count: number) =>
@@ -23,7 +23,7 @@ test('the wait grows with each invalid token, decays over time and is per addres
   assert.equal(limiter.recordFailure('192.0.2.1').retryAfterSeconds, 0)
 })
 
-test('the wait and the response delay are capped', () => {
+test('the Retry-After time and the response delay for invalid tokens have a maximum', () => {
   const limiter = new InvalidTokenLimiter(() => 0)
   let last = limiter.recordFailure('2001:db8::1')
   for (let i = 0; i < 100_000; i++) last = limiter.recordFailure(`2001:db8::${(i % 9999) + 1}`)

@@ -6,15 +6,17 @@ import { networkOf } from '../../replica/transport/handshake-limits.ts'
 
 /** Burst of invalid tokens allowed per address. During key rotation a client may try up to eight keys. */
 export const INVALID_TOKEN_BURST = 20
-/** Refill interval of the bucket. Each attempt beyond the limit adds this much to the wait. */
+/**
+ * An address regains one attempt per interval. Each attempt beyond the limit adds this much to Retry-After.
+ */
 const REFILL_MS = 6000
-/** Maximum wait for an address. */
+/** Maximum Retry-After time for an address that keeps sending invalid tokens. */
 const MAX_RETRY_AFTER_MS = 3_600_000
-/** Beyond the limit, the response is delayed by this fraction of the wait, up to the maximum. */
+/** Beyond the limit, the response is delayed by this fraction of the Retry-After time, up to MAX_DELAY_MS. */
 const DELAY_FRACTION = 1 / 60
 const MAX_DELAY_MS = 5000
 /** Maximum number of tracked addresses. The least recently seen is evicted first. */
-const MAX_ADDRESSES = 256
+const MAX_TRACKED_ADDRESSES = 256
 /** How long an address is reported in warnings after its last invalid token. */
 const WARNING_TTL_MS = 60_000
 
@@ -38,7 +40,7 @@ export class InvalidTokenLimiter {
     this.serviceName = serviceName
   }
 
-  /** Records an invalid token from this address and returns the resulting wait. */
+  /** Records an invalid token from this address and returns its Retry-After time and response delay. */
   recordFailure(address: string): Penalty {
     const network = networkOf(address)
     const now = this.now()
@@ -47,7 +49,8 @@ export class InvalidTokenLimiter {
     const remaining = Math.max(refilled - 1, -MAX_RETRY_AFTER_MS / REFILL_MS)
     this.buckets.delete(network)
     this.buckets.set(network, { remaining, count: before.count + 1, atMs: now })
-    for (const first of this.buckets.keys()) if (this.buckets.size > MAX_ADDRESSES) this.buckets.delete(first)
+    for (const first of this.buckets.keys())
+      if (this.buckets.size > MAX_TRACKED_ADDRESSES) this.buckets.delete(first)
     if (remaining >= 0) return { retryAfterSeconds: 0, delayMs: 0 }
     const waitMs = -remaining * REFILL_MS
     return {

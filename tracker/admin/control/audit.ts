@@ -32,7 +32,7 @@ export type CallerInfo = { readonly caller: Caller; readonly address: string }
 /** Context key for the authenticated caller. It is set before each request is handled. */
 export const CALLER_KEY = createContextKey<CallerInfo>({ caller: { name: '', role: 'reader' }, address: '' })
 
-/** Maximum length of `request`, and maximum number of list elements that are logged. */
+/** Maximum number of characters in the summary of a request in the audit log. */
 const MAX_SUMMARY_LENGTH = 300
 const MAX_LOGGED_ELEMENTS = 3
 

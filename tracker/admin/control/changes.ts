@@ -21,7 +21,7 @@ export type ChangeResult =
   | { readonly kind: 'done' }
   /** The request was rejected, and retrying it unchanged will not help. */
   | { readonly kind: 'invalid' | 'conflict' | 'full' | 'missing'; readonly reason: string }
-  /** Nothing changed. A later retry may succeed. */
+  /** The change was not applied, for example because this replica is a follower. A retry may succeed. */
   | { readonly kind: 'refused'; readonly reason: string }
   /** The change may or may not have been applied. */
   | { readonly kind: 'unknown'; readonly reason: string }

@@ -301,7 +301,7 @@ test('access lists support replace, add, remove and off, with revision and capac
   assert.deepEqual([off.active, off.entries], [false, 0])
 })
 
-test('concurrent changes are serialized', async () => {
+test('concurrent administrative changes are applied one at a time', async () => {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const store = new Store(allocate(limits, true))
   const log = new EntryApplier(store, { onPart() {}, onBatch() {} })
@@ -378,7 +378,7 @@ test('an oversized request body is rejected', async (t) => {
   await assert.rejects(large, failsWith(Code.ResourceExhausted, /larger/))
 })
 
-test('membership requests and their errors are passed through unchanged', async (t) => {
+test('membership calls reach the replica, and its error messages reach the client unchanged', async (t) => {
   const { url, told: recorded } = await startFixture(t)
   const cluster = client(url)
   assert.equal((await cluster.promoteMembers({ members: ['r1', 'r2'] })).message, 'r1 is now a voter')

@@ -27,7 +27,7 @@ export type StatusMessage = MessageInitShape<typeof StatusResponseSchema>
 export type MemberOperations = {
   readonly changes: Changes
   readonly members: MemberCalls
-  /** Returns the current top clients and torrents. */
+  /** Returns the client networks and torrents that currently have the most requests. */
   top(): TopTalkersReport
   /** Takes a snapshot. Resolves with its index once it is on disk. */
   snapshot(): Promise<number>
@@ -59,7 +59,7 @@ export type ControlledReplica = {
   readonly setup: Pick<LiveConfig, 'listOptions' | 'change'>
 }
 
-/** A lifecycle request to the replica's process. */
+/** A control API request to stop the replica, or to start it again from standby. */
 export type LifecycleRequest =
   | { readonly kind: 'stop'; readonly purge: boolean; readonly keepControl: boolean }
   | { readonly kind: 'start' }
@@ -167,8 +167,8 @@ function lifecycleHandlers(
           'this replica is stopped and cannot leave its cluster: start it first (skep ctl start)',
           Code.FailedPrecondition,
         )
-      // Throws if the replica is not a member yet: others may be waiting for it to bootstrap, and it has no
-      // state to restart from.
+      // Only a cluster member may enter standby. Other replicas may be waiting for a non-member to bootstrap,
+      // and it has no state to restart from.
       if (keepControl && !replica.stopped()) requireMember()
       replica.stop(purge, keepControl)
       return {}

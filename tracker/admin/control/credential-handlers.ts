@@ -36,7 +36,10 @@ export const TOKEN_ROLES: { readonly [R in Role]: TokenRole } = {
   admin: TokenRole.ADMIN,
 }
 
-/** Returns the handlers. `cluster` throws the client-facing error if the replica is not a member yet. */
+/**
+ * Returns the control API handlers for passkeys, client keys and tokens. `cluster` throws the client-facing
+ * error if the replica is not a member yet.
+ */
 export function credentialHandlers(cluster: () => Credentials): Handlers {
   const revoke = async (kind: 'passkey' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
     assertChanged(await cluster().revoke(kind, name))
@@ -105,7 +108,7 @@ export function credentialHandlers(cluster: () => Credentials): Handlers {
   }
 }
 
-const commonFields = ({ name, expirySeconds, madeSeconds: createdSeconds }: Credential) => ({
+const nameAndTimeFields = ({ name, expirySeconds, madeSeconds: createdSeconds }: Credential) => ({
   name,
   expiresAt: BigInt(expirySeconds),
   createdAt: BigInt(createdSeconds),
@@ -115,7 +118,7 @@ const lastSeenField = ({ seenSecondsAgo }: Credential) =>
   seenSecondsAgo === null ? {} : { seenSecondsAgo: BigInt(seenSecondsAgo) }
 
 const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySchema> => ({
-  ...commonFields(passkey),
+  ...nameAndTimeFields(passkey),
   ...lastSeenField(passkey),
   infoHash: new Uint8Array(passkey.infoHash ?? []),
   maxPeers: passkey.maxPeers,
@@ -126,11 +129,11 @@ const passkeyMessage = (passkey: Credential): MessageInitShape<typeof PasskeySch
 })
 
 const keyMessage = (key: Credential): MessageInitShape<typeof KeySchema> => ({
-  ...commonFields(key),
+  ...nameAndTimeFields(key),
   ...lastSeenField(key),
 })
 
 const tokenMessage = (token: Credential): MessageInitShape<typeof TokenSchema> => ({
-  ...commonFields(token),
+  ...nameAndTimeFields(token),
   role: TOKEN_ROLES[token.role ?? 'reader'],
 })

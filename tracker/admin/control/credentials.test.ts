@@ -67,7 +67,7 @@ test('pagination returns each passkey once, even if the list changes between pag
   await assert.rejects(root.listPasskeys({ pageToken: 'x' }), failsWith(Code.InvalidArgument, /page_token/))
 })
 
-test('names are compared after Unicode normalization', async (t) => {
+test('credential names are compared after Unicode normalization', async (t) => {
   const { root } = await startFixture(t)
   await root.addPasskey({ name: 'Zo\u00eb' })
   await assert.rejects(root.addPasskey({ name: 'Zoe\u0308' }), failsWith(Code.Aborted, /already/))

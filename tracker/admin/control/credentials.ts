@@ -39,7 +39,7 @@ export type AddedCredential = {
   readonly text: string
 }
 
-/** The table, and the functions that serialize and commit changes. */
+/** The swarm table, and the functions that run changes one at a time and commit them to the Raft log. */
 type CredentialDependencies = {
   readonly store: Store
   readonly serialize: <T>(change: () => Promise<T>) => Promise<T>
@@ -52,7 +52,10 @@ type CredentialDependencies = {
 const TOKEN_BYTES = 32
 /** Maximum number of tokens. Authentication compares against all of them. */
 const MAX_TOKENS = 256
-/** Maximum page size. A full page takes on the order of ten milliseconds to read and serialize. */
+/**
+ * Maximum number of credentials per page. A full page takes on the order of ten milliseconds to read and
+ * serialize.
+ */
 const MAX_PAGE_SIZE = 1000
 /** Prefix that lets people and secret scanners recognize a leaked token. */
 const TOKEN_PREFIX = 'skep_'
@@ -73,7 +76,8 @@ export class Credentials {
   }
 
   /**
-   * Returns one page, starting at `slot`. Listing all passkeys or keys at once would block the event loop.
+   * Returns one page of passkeys or client keys, starting at index `slot` of the credential table. Listing
+   * all passkeys or keys at once would block the event loop.
    */
   page(kind: 'passkey' | 'key', slot: number, limit = MAX_PAGE_SIZE): CredentialPage {
     return readCredentialPage(this.dependencies.store, kind, slot, Math.min(limit, MAX_PAGE_SIZE))

@@ -16,17 +16,20 @@ type Handlers = Pick<
   'promoteMembers' | 'demoteMembers' | 'removeMember' | 'transferLeadership' | 'events' | 'injectFault'
 >
 
-/** Polling interval for new events. */
+/** Interval at which an Events stream polls the replica's event log for new events. */
 const EVENT_POLL_MS = 200
 /** Maximum duration of an injected fault, so that it ends even if the client is gone. */
 const MAX_FAULT_MS = 600_000
-const MAX_DELAY_MS = 60_000
+const MAX_INJECTED_DELAY_MS = 60_000
 
 const FAULTS_DISABLED_MESSAGE = 'fault injection is disabled; start this replica with --allow-faults'
 
 const CUT_DIRECTIONS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'both' } as const
 
-/** Returns the handlers. `replica` throws the client-facing error if the replica is not a member yet. */
+/**
+ * Returns the control API handlers for membership, the event log and fault injection. `replica` throws the
+ * client-facing error if the replica is not a member yet.
+ */
 export function membershipHandlers(replica: () => MemberCalls): Handlers {
   const submit = async (request: Parameters<MemberCalls['members']>[0]): Promise<{ message: string }> => {
     const { ok, message, retryable } = await replica().members(request)
@@ -58,9 +61,9 @@ export function membershipHandlers(replica: () => MemberCalls): Handlers {
         ...(loss > 0 && { loss }),
         untilMs: monotonicMs() + durationMs,
       }
-      if (durationMs > MAX_FAULT_MS || delayMs > MAX_DELAY_MS || !(loss >= 0 && loss <= 1))
+      if (durationMs > MAX_FAULT_MS || delayMs > MAX_INJECTED_DELAY_MS || !(loss >= 0 && loss <= 1))
         throw new ConnectError(
-          `duration_ms must be at most ${MAX_FAULT_MS}, delay_ms at most ${MAX_DELAY_MS}, and loss from 0 to 1`,
+          `duration_ms must be at most ${MAX_FAULT_MS}, delay_ms at most ${MAX_INJECTED_DELAY_MS}, and loss from 0 to 1`,
           Code.InvalidArgument,
         )
       if (own !== OwnFault.UNSPECIFIED) {

@@ -41,7 +41,7 @@ export const PASSKEY_METRICS: readonly PasskeyMetric[] = [
 
 /**
  * Yields the metrics in Prometheus text format 0.0.4, returning to the event loop between pages. `page`
- * returns the passkeys from a slot onward.
+ * returns the passkeys from an index of the credential table onward.
  */
 export async function* passkeyMetrics(page: (slot: number) => CredentialPage): AsyncGenerator<string> {
   for (const { name, help, kind, read } of PASSKEY_METRICS) {

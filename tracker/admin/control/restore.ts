@@ -15,11 +15,11 @@ import { monotonicMs } from '../../threads/state.ts'
 import type { ChangeResult, Propose } from './changes.ts'
 
 /**
- * How long to keep retrying one entry. The state machine discards an unfinished restore after twice this
- * time.
+ * How long to keep proposing one Raft log entry of a restore. The state machine discards an unfinished
+ * restore after twice this time.
  */
 const PROPOSE_TIMEOUT_MS = 30_000
-const RETRY_MS = 50
+const PROPOSE_RETRY_MS = 50
 
 export type RestoreRequest = {
   readonly replaceClusterId: string
@@ -143,7 +143,7 @@ class RestoreOperation {
       const leader = await this.leaderHint()
       if (leader !== '') return `the leader changed: ${leader}`
       if (monotonicMs() > untilMs) return 'the cluster cannot store changes now'
-      await wait(RETRY_MS)
+      await wait(PROPOSE_RETRY_MS)
     }
   }
 }

@@ -76,11 +76,12 @@ for (const [summary, bytes] of [
     if (!bytes.endsWith('{')) assert.ok(server.counts.unauthenticatedEvicted >= 200 - 64)
   })
 
-test('a client is told when all authenticated slots are busy, and gets in once one is free', async (t) => {
+test('a client gets an error at the limit of authenticated connections, and connects once one is free', async (t) => {
   const { port, owner } = await startFixture(t)
   const unfinished = `${requestHead}authorization: Bearer ${TOKEN}\r\ncontent-type: application/json\r\ncontent-length: 9\r\n\r\n{`
   const busySockets = await openConnections(t, port, 64, unfinished)
-  // All authenticated slots are in use, so the request fails immediately instead of timing out.
+  // The limit of authenticated connections is reached, so the request fails immediately instead of timing
+  // out.
   await assert.rejects(owner.status({}, { timeoutMs: 5000 }), /limit of 64 authenticated connections/)
   busySockets[0]!.destroy()
   for (;;)
@@ -143,7 +144,7 @@ test('an HTTP/2 session with an invalid token gets 401 and is closed', async (t)
   await once(session, 'close')
 })
 
-test('open streams end when the key of their token is removed', async (t) => {
+test('open streams end when the network key that their token was derived from is removed', async (t) => {
   const { owner, tokens } = await startFixture(t)
   const watched = (async () => {
     for await (const { status } of owner.watch({ periodMs: 100 }))

@@ -41,7 +41,7 @@ const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 /** Timeout for receiving a request body. For a streamed restore, it is an idle timeout instead. */
 const BODY_TIMEOUT_MS = 60_000
 const RESTORE_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
-/** The second path is deprecated. */
+/** URL paths of the per-passkey metrics. /metrics/tickets is a deprecated alias. */
 const PASSKEY_METRICS_PATHS = ['/metrics/passkeys', '/metrics/tickets']
 /** Idle timeout between requests, including the next request's headers. */
 const IDLE_TIMEOUT_MS = 60_000
@@ -52,7 +52,10 @@ const TOKEN_RECHECK_MS = 100
 export type ControlServerOptions = {
   readonly controlHost: string
   readonly controlPort: number
-  /** Consulted on every request, because tokens can be revoked and keys rotated at runtime. */
+  /**
+   * Validates bearer tokens. It is called for every request, because tokens can be revoked and keys rotated
+   * at runtime.
+   */
   readonly tokens: Pick<Tokens, 'authenticate' | 'isStillValid'>
   /** Called with each audit record. */
   readonly audit: (audited: AuditRecord) => void
@@ -111,7 +114,7 @@ type DirectResponse = {
   readonly delayMs?: number
 }
 
-/** State of one connection. */
+/** State of one client connection to the control API. */
 type Connection = {
   readonly socket: Socket
   readonly address: string
@@ -183,7 +186,7 @@ class ControlListener {
       readMaxBytes: MAX_REQUEST_BYTES,
       grpcWeb: true,
       contextValues: (request) => createContextValues().set(CALLER_KEY, this.callers.get(request)!),
-      // Authorize before the body is read.
+      // Check the caller's role before the request body is read.
       requestGate: createAuthorizer(options.audit),
       interceptors: [createAuditInterceptor(options.audit)],
     })
@@ -353,7 +356,9 @@ class ControlListener {
     clearTimeout(connection.idle)
     connection.requests++
     const body =
-      request.url === RESTORE_PATH ? idleTimeout(socket) : setTimeout(() => socket.destroy(), BODY_TIMEOUT_MS)
+      request.url === RESTORE_PATH
+        ? destroyWhenIdle(socket)
+        : setTimeout(() => socket.destroy(), BODY_TIMEOUT_MS)
     request.once('end', () => clearTimeout(body))
     request.once('close', () => clearTimeout(body))
     response.once('close', () => {
@@ -364,9 +369,9 @@ class ControlListener {
   }
 
   /**
-   * Sends a direct response, and closes the connection if it is unauthenticated. The rest of the request is
-   * drained, within the limit for unauthenticated connections, so that the client sees the response instead
-   * of a reset.
+   * Sends an error or /health response, which bypasses the RPC handlers, and closes the connection if it is
+   * unauthenticated. The rest of the request is drained, within the time limit for unauthenticated
+   * connections, so that the client sees the response instead of a reset.
    */
   private respond(
     connection: Connection,
@@ -415,7 +420,7 @@ class ControlListener {
 }
 
 /** Destroys the socket if no bytes arrive during one timeout interval. */
-function idleTimeout(socket: Socket): NodeJS.Timeout {
+function destroyWhenIdle(socket: Socket): NodeJS.Timeout {
   let seen = socket.bytesRead
   return setInterval(() => {
     if (socket.bytesRead === seen) socket.destroy()

@@ -33,9 +33,9 @@ export class DataDirError extends Error {
 const FOLDER_MODE = 0o700
 const FILE_MODE = 0o600
 const GROUP_OTHER_BITS = 0o077
-/** Size of the test write, in bytes. */
+/** Size of the temporary file that is written at startup to test that the data directory is writable. */
 const TEST_WRITE_BYTES = 16 * 1024
-/** Maximum number of files and directories to check. */
+/** Maximum number of files and directories whose permissions are checked at startup. */
 const MAX_CHECKED_PATHS = 10_000
 /**
  * Matches the entries of a data directory. A directory with any other entry is shared, so its own mode is not
@@ -61,7 +61,7 @@ export function prepareDataDir(path: string): number {
     for (let i = 0; i < paths.length && i < MAX_CHECKED_PATHS; i++) {
       at = paths[i]!
       const found = lstatSync(at, { throwIfNoEntry: false })
-      // A running replica may delete old log files meanwhile. Do not follow symlinks or enter lost+found.
+      // Skip symlinks, lost+found, and log files that a running replica deleted after they were listed.
       if (found === undefined || found.isSymbolicLink() || at.endsWith('lost+found')) continue
       if (restrictToOwner(at, found)) fixed++
       accessSync(at, constants.R_OK | constants.W_OK | (found.isDirectory() ? constants.X_OK : 0))

@@ -122,7 +122,7 @@ export class WatchedKeys extends WatchedFile<readonly string[]> {
     })
   }
 
-  /** The current keys. */
+  /** The current network keys, with the active key first. */
   get keys(): readonly string[] {
     return this.value
   }

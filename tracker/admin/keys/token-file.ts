@@ -10,7 +10,7 @@ const TOKEN_PATTERN = /^[\w.~+/=-]{16,4096}$/
 const MAX_TOKEN_FILE_BYTES = 4200
 const NEVER_ABORTED = new AbortController().signal
 
-/** The option definition for commander. */
+/** The flag syntax and help text of `--token-file`, as arguments for commander's `option()`. */
 export const TOKEN_FILE_OPTION = [
   '--token-file <file>',
   `Read the token from this file instead of deriving it from the network key. [${TOKEN_VARIABLE}]`,

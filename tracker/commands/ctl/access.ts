@@ -40,7 +40,7 @@ const ACCESS_LISTS_BY_NAME: Readonly<Record<string, AccessList>> = {
   deny: AccessList.DENY,
   networks: AccessList.NETWORKS,
 }
-const OPERATIONS: Readonly<Record<string, AccessOperation>> = {
+const ACCESS_OPERATIONS_BY_NAME: Readonly<Record<string, AccessOperation>> = {
   add: AccessOperation.ADD,
   remove: AccessOperation.REMOVE,
   replace: AccessOperation.REPLACE,
@@ -83,10 +83,10 @@ async function runAccess(
     for (const hash of hashes) print(hash)
     return
   }
-  const operation = OPERATIONS[action]
+  const operation = ACCESS_OPERATIONS_BY_NAME[action]
   if (operation === undefined)
     throw new UsageError(
-      `access ${listName} ${action}: expected list, add, remove, replace or off${formatSuggestion(action, ['list', ...Object.keys(OPERATIONS)])}`,
+      `access ${listName} ${action}: expected list, add, remove, replace or off${formatSuggestion(action, ['list', ...Object.keys(ACCESS_OPERATIONS_BY_NAME)])}`,
     )
   const entryType = list === AccessList.NETWORKS ? NETWORK_ENTRY_TYPE : INFO_HASH_ENTRY_TYPE
   const hashes =

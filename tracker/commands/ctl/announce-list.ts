@@ -48,7 +48,8 @@ async function runAnnounceList(
   let endpoints = hosts.map((host) => parseAnnounceEndpoint(host, ports))
   if (hosts.length === 0) {
     const status = await client.status({})
-    // Use the ports that the replica reports. Older versions do not report them.
+    // Use the announce ports that the replica reports, or the configured ones if an older replica reports
+    // none.
     endpoints = memberEndpoints(status.raft, status.udpPort === 0 ? ports : portsOf(status))
     if (endpoints.length === 0) {
       note(

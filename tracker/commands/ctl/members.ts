@@ -77,7 +77,7 @@ async function listMembers({ client, json, print }: CtlContext): Promise<undefin
     )
 }
 
-const KEY_FILE = 'network.key'
+const NETWORK_KEY_FILE_NAME = 'network.key'
 
 /**
  * Prints the command for starting a new replica. It changes nothing: the new replica requests membership
@@ -102,11 +102,11 @@ async function addMember(
   const label = name === '' ? unusedMemberName(members.map((m) => m.name)) : name
   const port = /:(\d+)$/.exec(join[0]!)![1]!
   const args = ['skep', 'tracker', '--name', label, '--join', join.join(',')]
-  args.push('--replica-address', `HOST:${port}`, '--network-key-file', KEY_FILE)
+  args.push('--replica-address', `HOST:${port}`, '--network-key-file', NETWORK_KEY_FILE_NAME)
   if (json) print(JSON.stringify({ name: label, join, command: quoteShellWords(args) }, null, 2))
   else {
     const key = networkKeyPath(configured.config.dataDir, configured.config.networkKeyFile)
-    print(`Copy ${key} to ${KEY_FILE} on the new machine (mode 0600), then run there:`)
+    print(`Copy ${key} to ${NETWORK_KEY_FILE_NAME} on the new machine (mode 0600), then run there:`)
     print(`  ${quoteShellWords(args)}`)
     print(
       'Replace HOST with the name or address at which the other replicas reach the new one. It joins as a learner',

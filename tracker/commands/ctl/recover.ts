@@ -23,7 +23,7 @@ export const RECOVER_COMMANDS: readonly CtlSubcommand[] = [
 ]
 
 /** Memory limit of the Raft core while it replays the log. */
-const CORE_BYTES = 64 * 1024 * 1024
+const RAFT_CORE_MEMORY_BYTES = 64 * 1024 * 1024
 
 /** Prints what a recovery would lose and, with `--force`, performs it. */
 async function runRecover({ configured, options, json, print, note }: CtlContext): Promise<number> {
@@ -40,7 +40,7 @@ async function runRecover({ configured, options, json, print, note }: CtlContext
     try {
       const report = await recover(
         log,
-        await loadCore({ memoryLimitBytes: CORE_BYTES }),
+        await loadCore({ memoryLimitBytes: RAFT_CORE_MEMORY_BYTES }),
         force,
         MAX_CLUSTER_VERSION,
       )

@@ -37,9 +37,12 @@ import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { CtlContext } from './common/subcommand.ts'
 
-/** Required free disk space as a multiple of the file size: one copy in the log and two snapshots. */
+/**
+ * Required free disk space for a restore, as a multiple of the backup's size: one copy in the log and two
+ * snapshots.
+ */
 const FREE_SPACE_FACTOR = 3
-/** Number of torrents whose lost peers are listed. */
+/** Maximum number of torrents for which the restore preview lists the peers that would be removed. */
 const MAX_LISTED_TORRENTS = 10
 
 /** Verifies a backup file and returns its header. On failure, prints the reason and returns an exit code. */
@@ -88,7 +91,8 @@ async function restoreIntoRunningCluster(
     note(`${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`)
     return USAGE
   }
-  // The file lacks the hash key that its table was laid out with, so rehash it to make lookups possible.
+  // The backup file lacks the hash key that its table was laid out with, so rehash it to make lookups
+  // possible.
   const next = rehashTable(await loadTableFromChunks(chunksIn(readFilePieces(file))), {
     level: 1,
     seed: 1,
@@ -121,7 +125,9 @@ async function restoreIntoRunningCluster(
     )
     return TEMPORARY
   }
-  const { torrents, peers } = await client.restoreSwarms(requestsOf(next, id === undefined ? '' : String(id)))
+  const { torrents, peers } = await client.restoreSwarms(
+    restoreRequestsOf(next, id === undefined ? '' : String(id)),
+  )
   const now = { torrents: Number(torrents), peers: Number(peers) }
   if (json) print(JSON.stringify({ file, clusterId: raft.clusterId, replaced: true, ...difference, ...now }))
   else
@@ -131,7 +137,7 @@ async function restoreIntoRunningCluster(
   return
 }
 
-async function* requestsOf(store: Store, replaceClusterId: string) {
+async function* restoreRequestsOf(store: Store, replaceClusterId: string) {
   let chunkCount = 0
   for (const chunk of restoreChunksOf(store)) {
     yield { replaceClusterId, chunk: new Uint8Array(chunk.buffer) }

@@ -30,7 +30,7 @@ export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-/** Settings by the name of their flag. */
+/** Maps the flag name of each cluster setting to its configuration key. */
 const SETTINGS = {
   interval: 'intervalSeconds',
   'interval-max': 'intervalMaxSeconds',

@@ -47,7 +47,7 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
 
 const ACTIONS = ['take', 'save', 'check', 'restore']
 
-/** Dispatches on the action. All actions except `take` need a file. */
+/** Runs `skep ctl snapshot take`, `save`, `check` or `restore`. All actions except `take` need a file. */
 async function runSnapshot(context: CtlContext, action = 'take', file?: string): Promise<number | undefined> {
   if (!ACTIONS.includes(action))
     throw new UsageError(

@@ -38,9 +38,9 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-/** How long `start` waits for the replica, and its polling interval. */
+/** How long `skep ctl start` waits for the replica to serve announces. */
 const START_TIMEOUT_MS = 60_000
-const POLL_MS = 200
+const STATUS_POLL_MS = 200
 /** Default drain duration. */
 const DEFAULT_DRAIN_DURATION = '5s'
 
@@ -51,7 +51,7 @@ async function drainReplica(context: CtlContext): Promise<undefined> {
   const { client, json, options, print } = context
   const undo = options.undo === true
   const { message } = await client.drain({
-    forMs: undo ? 0 : durationOf(options.for ?? DEFAULT_DRAIN_DURATION),
+    forMs: undo ? 0 : parseDrainDurationMs(options.for ?? DEFAULT_DRAIN_DURATION),
     undo,
   })
   print(json ? JSON.stringify({ message }) : message)
@@ -62,7 +62,9 @@ async function stopReplica(context: CtlContext): Promise<undefined> {
   const { client, json, options, print } = context
   if (options.drain !== true && options.for !== undefined) throw new UsageError('--for requires --drain')
   if (options.drain === true) {
-    const { message } = await client.drain({ forMs: durationOf(options.for ?? DEFAULT_DRAIN_DURATION) })
+    const { message } = await client.drain({
+      forMs: parseDrainDurationMs(options.for ?? DEFAULT_DRAIN_DURATION),
+    })
     if (!json) print(message)
   }
   const keepControl = options.standby === true
@@ -91,11 +93,11 @@ async function startReplica({ client, json, print }: CtlContext): Promise<number
       print(json ? JSON.stringify({ name, notReady }) : `${name} is not serving: ${notReady}`)
       return state === State.STOPPED ? FAILURE : TEMPORARY
     }
-    await wait(POLL_MS)
+    await wait(STATUS_POLL_MS)
   }
 }
 
-function durationOf(provided: unknown): number {
+function parseDrainDurationMs(provided: unknown): number {
   const ms = parseMilliseconds(String(provided))
   if (ms === null || !Number.isInteger(ms) || ms > 600_000)
     throw new UsageError(`--for ${provided}: expected a duration of at most 10m, such as 500ms or 10s`)

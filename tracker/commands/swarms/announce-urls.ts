@@ -1,8 +1,8 @@
 // Fetches the announce URLs that replicas advertise at /stats. Replicas that do not respond quickly are
 // skipped.
 
-const TIMEOUT_MS = 3000
-const MAX_URLS = 16
+const STATS_TIMEOUT_MS = 3000
+const MAX_URLS_PER_REPLICA = 16
 
 /**
  * Returns the announce URLs of the replicas at these base URLs, in order and without duplicates. If none
@@ -18,13 +18,13 @@ async function announceUrlsOf(url: string): Promise<readonly string[]> {
   try {
     const response = await fetch(`${url}/stats`, {
       headers: { accept: 'application/json' },
-      signal: AbortSignal.timeout(TIMEOUT_MS),
+      signal: AbortSignal.timeout(STATS_TIMEOUT_MS),
     })
     const { announce } = (await response.json()) as { announce?: unknown }
     const list = Array.isArray(announce) ? announce : []
     return list
       .filter((item): item is string => typeof item === 'string' && URL.canParse(item))
-      .slice(0, MAX_URLS)
+      .slice(0, MAX_URLS_PER_REPLICA)
   } catch {
     return []
   }

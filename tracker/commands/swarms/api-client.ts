@@ -88,7 +88,7 @@ export class FailoverClient {
         for await (const message of call(this.endpoints[this.activeIndex]!.client, either)) {
           clearTimeout(timer)
           started = true
-          // The idle timer is stopped here, so that a slow consumer does not trigger it.
+          // The idle timer does not run during the yield, so that a slow consumer does not trigger it.
           yield message
           timer = setTimeout(() => idleAbort.abort(), STREAM_IDLE_MS)
         }
@@ -116,7 +116,10 @@ export class FailoverClient {
   }
 }
 
-/** Codes that mean this replica has no leader, is stopping, or timed out. */
+/**
+ * RPC error codes after which the next replica is tried: the current one has no leader, is stopping, or timed
+ * out.
+ */
 const FAILOVER_CODES: readonly Code[] = [Code.Unavailable, Code.DeadlineExceeded]
 
 /** Returns the network error's code if the server could not be reached, or null otherwise. */

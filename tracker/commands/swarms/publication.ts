@@ -31,7 +31,7 @@ export const publishRequest = (
     infoHash: Uint8Array.from(infoHash),
     name: sanitizePublishedName(metainfo.name),
     sizeBytes: BigInt(metainfo.sizeBytes),
-    // A random ID suffices: when the seeding client announces, it is matched by address and port.
+    // A random peer ID suffices: when the seeding client announces, it is matched by address and port.
     peerId: Uint8Array.from(Buffer.concat([Buffer.from(peerIdPrefix(VERSION)), randomBytes(12)])),
     port,
     pieceLengthBytes: metainfo.pieceLengthBytes,

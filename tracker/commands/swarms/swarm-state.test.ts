@@ -16,7 +16,7 @@ const swarm = (n: number, seeders: number, name?: string, ageSeconds = 0n) => ({
 const message = (init: MessageInitShape<typeof WatchSwarmsResponseSchema>) =>
   create(WatchSwarmsResponseSchema, init)
 
-test('messages accumulate into the state, which is complete only when `more` is false', () => {
+test('WatchSwarms messages accumulate, and an update is complete only when `more` is false', () => {
   const state = new SwarmState()
   const events = () => state.top('seeders', false, 10).map(({ infoHash, seeders }) => [infoHash[0], seeders])
   assert.equal(state.apply(message({ reset: true, more: true, swarms: [swarm(1, 1)] })), false)
@@ -48,7 +48,7 @@ test('sorting matches the tracker, with unpublished swarms last by name and age'
   assert.deepEqual(state.top('name', false, -3), [])
 })
 
-test('each change becomes a separate JSON object', () => {
+test('each change in a WatchSwarms message becomes a separate JSON object', () => {
   const peer = { peerId: hash(7), address: '', port: 0, leftBytes: 3n }
   const init = message({
     reset: true,

@@ -13,7 +13,7 @@ export class SwarmState {
   readonly swarms = new Map<string, ListedSwarm>()
   readonly peers = new Map<string, SwarmPeers>()
 
-  /** Applies a message. Returns true if the state is now complete, and false if a continuation follows. */
+  /** Applies a WatchSwarms message. Returns false if the update continues in the next message. */
   apply({ reset, more, swarms, gone, peers }: Omit<WatchSwarmsResponse, '$typeName'>): boolean {
     if (reset) this.clear()
     // Apply removals first, because the same message may add a removed swarm again.

@@ -43,11 +43,12 @@ export async function* watch(
       if (!(error instanceof CallError) || !responded || !isTransient(error)) throw error
       yield { kind: 'disconnected', reason: error.message }
     }
-    // A clean end is normal: streams have a limited lifetime, and a stopping replica closes them.
+    // Reopen the stream even if it ended without an error: streams have a limited lifetime, and a stopping
+    // replica closes them.
     await sleep(wait, undefined, { signal }).catch(() => {})
   }
 }
 
-/** Permanent errors. The request succeeded before, so all other errors are considered transient. */
+/** Error codes that end the watch. After any other error, a stream that worked before is reopened. */
 const PERMANENT_CODES: readonly Code[] = [Code.Unauthenticated, Code.PermissionDenied, Code.Unimplemented]
 const isTransient = ({ code }: CallError): boolean => !PERMANENT_CODES.includes(code)

@@ -9,12 +9,12 @@ import type { Endpoint } from '@skep/cli/options/values.ts'
 import { type Discovered, decodeDiscovered, encodeDiscoveryQuery } from '@skep/wire/tracker/discovery.ts'
 import { groupsOnLink, type Link } from './links.ts'
 
-/** Retransmission interval for queries. */
+/** Interval at which a discovery query is resent until a tracker responds. */
 const RETRANSMIT_MS = 500
 /** How long to wait for other clusters after the first response. */
 const WAIT_FOR_OTHER_CLUSTERS_MS = 300
 /** Maximum number of results, since any host on the network can send responses. */
-const MAX_RESULTS = 64
+const MAX_DISCOVERED_CLUSTERS = 64
 
 /** A discovered cluster. `from` lists the addresses that responded. */
 export type DiscoveredCluster = Discovered & { readonly from: readonly string[] }
@@ -22,8 +22,9 @@ export type DiscoveredCluster = Discovered & { readonly from: readonly string[] 
 type Groups = { readonly group: Endpoint | null; readonly group6: Endpoint | null }
 
 /**
- * Queries all links and returns one result per cluster, possibly none. Stops shortly after the first
- * response, at `timeoutMs`, or when `signal` aborts. Rejects if no link can send.
+ * Sends a discovery query on each network interface in `links` and returns one result per cluster, possibly
+ * none. Stops shortly after the first response, at `timeoutMs`, or when `signal` aborts. Rejects if no link
+ * can send.
  */
 export async function queryLinks(
   links: readonly Link[],
@@ -39,7 +40,7 @@ export async function queryLinks(
     const response = decodeDiscovered(bytes)
     if (response === null || response.transaction !== new DataView(query.buffer).getUint32(8)) return
     const known = found.get(response.found.cluster)
-    if (known === undefined && found.size >= MAX_RESULTS) return
+    if (known === undefined && found.size >= MAX_DISCOVERED_CLUSTERS) return
     found.set(
       response.found.cluster,
       known === undefined
@@ -84,7 +85,7 @@ export async function openQuerySocket(
       v6 ? `::%${name}` : addresses.find(({ address }) => !address.includes(':'))!.address,
     )
     socket.setMulticastTTL(1)
-    // Later errors affect single datagrams, which are retransmitted.
+    // Ignore socket errors after the bind. They affect single queries, which are retransmitted.
     socket.on('error', () => {})
     return { socket, group }
   } catch (error) {

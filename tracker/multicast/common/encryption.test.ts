@@ -29,7 +29,7 @@ test('any valid key decrypts an announcement, and other keys and clusters do not
   assert.equal(Buffer.from(bytes).includes('192.0.2.1'), false)
 })
 
-test('any flipped bit or truncation is rejected', () => {
+test('an encrypted announcement with a flipped bit or missing bytes is rejected', () => {
   const bytes = encodeNeighbor(CLUSTER, OLD_KEY, MESSAGE)
   for (let bit = 0; bit < bytes.length * 8; bit++) {
     const damaged = Uint8Array.from(bytes)

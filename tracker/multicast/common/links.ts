@@ -16,8 +16,8 @@ export type Link = {
 
 const native = await import('../../native/libc.ts').catch(() => null)
 
-/** Polling interval. */
-const POLL_MS = 2000
+/** Interval at which the network interfaces are checked for changes. */
+const INTERFACE_POLL_MS = 2000
 
 /**
  * Returns the named interfaces that are up. If `names` is empty, returns the default route's interface, if
@@ -82,7 +82,7 @@ export const defaultInterfaceOf6 = (text: string): string | null =>
       .map((row) => ({ name: row[9] ?? '', metric: Number.parseInt(row[5] ?? '', 16) })),
   )
 
-/** Returns the groups of the IP families that the link has addresses for. */
+/** Returns the multicast groups of the IP families that the link has addresses for. */
 export const groupsOnLink = (
   { addresses }: Link,
   { group, group6 }: { readonly group: Endpoint | null; readonly group6: Endpoint | null },
@@ -92,8 +92,8 @@ export const groupsOnLink = (
 }
 
 /**
- * Calls `onChange` with the current links and again after each change. Returns a function that stops
- * watching.
+ * Calls `onChange` with the current network interfaces and again after each change. Returns a function that
+ * stops watching.
  */
 export function watchLinks(names: readonly string[], onChange: (links: readonly Link[]) => void): () => void {
   let seen = ''
@@ -105,6 +105,6 @@ export function watchLinks(names: readonly string[], onChange: (links: readonly 
     onChange(links)
   }
   poll()
-  const timer = setInterval(poll, POLL_MS)
+  const timer = setInterval(poll, INTERFACE_POLL_MS)
   return () => clearInterval(timer)
 }

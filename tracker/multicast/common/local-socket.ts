@@ -14,13 +14,16 @@ import { openGroupFd } from './sockets.ts'
 const MAX_BYTES_PER_SECOND = 128 << 10
 const SECOND_MS = 1000
 
-/** Datagram handler. `from.address` has no zone suffix. */
+/** Handles a received multicast datagram. `from.address` has no IPv6 zone suffix such as `%eth0`. */
 export type DatagramHandler = (
   bytes: Uint8Array,
   from: { readonly address: string; readonly port: number },
 ) => void
 
-/** Joins a group on a link. `hops` is the TTL of outgoing datagrams. Throws `SocketError`. */
+/**
+ * Opens a socket that joins a multicast group on one network interface. `hops` is the TTL of outgoing
+ * datagrams. Throws `SocketError`.
+ */
 export function openLocalSocket(
   link: Link,
   group: Endpoint,
@@ -52,7 +55,7 @@ export function openLocalSocket(
       onDatagram(bytes, { address, port: from.port })
   })
   socket.bind({ fd: openGroupFd(link, group, hops) })
-  // If the link disappears, the link watcher notices and closes this socket.
+  // Ignore socket errors. If the interface disappears, `watchLinks` reports it and the socket is closed.
   socket.on('error', () => {})
   return socket
 }

@@ -29,7 +29,7 @@ test('two sidecars discover each other in three messages, and expire a silent ne
   assert.deepEqual(b.known(3 + NEIGHBOR_TIMEOUT_MS), [])
 })
 
-test('neighbors stay known across session changes', () => {
+test('sidecars still know each other after their session IDs rotate', () => {
   const [a, b] = [createSidecar('a'), createSidecar('b')]
   for (let nowMs = 0; nowMs < 600_000; nowMs += 2000) {
     const [ofA, ofB] = [a.announcement(nowMs), b.announcement(nowMs)]
@@ -39,7 +39,7 @@ test('neighbors stay known across session changes', () => {
   }
 })
 
-test('duplicates are rejected, while reordering within the window is accepted', () => {
+test('duplicate messages are rejected, while reordered ones within the anti-replay window are accepted', () => {
   const [a, b] = [createSidecar('a'), createSidecar('b')]
   a.core.receive(b.announcement(0), 0)
   const messages = Array.from({ length: 40 }, () => a.announcement(0))

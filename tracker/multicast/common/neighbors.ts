@@ -7,11 +7,11 @@ import { MAX_SEEN_SESSIONS, type Neighbor, type NeighborMessage } from '@skep/wi
 /** Lifetime of this sidecar's session ID. The previous one also stays valid. */
 const SESSION_LIFETIME_MS = 60_000
 /**
- * How long other sessions are remembered. This exceeds the time in which a replay could still echo a valid
- * session ID.
+ * How long the session IDs of other sidecars are remembered. This exceeds the time in which a replay could
+ * still echo a valid session ID.
  */
 const SESSION_RETENTION_MS = 3 * SESSION_LIFETIME_MS
-/** A neighbor expires after this long without a message. */
+/** Another replica's sidecar is forgotten after this long without a message from it. */
 export const NEIGHBOR_TIMEOUT_MS = 7000
 const MAX_SESSIONS = 256
 /** Size of the anti-replay window, which bounds reordering. */

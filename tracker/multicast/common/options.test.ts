@@ -13,7 +13,7 @@ function portsOf(flags: Partial<Record<keyof MulticastConfig, string>>): number[
   return [replica.port, control.port, healthPort]
 }
 
-test('the default ports follow those of replica i of skep start --replicas, unless set explicitly', () => {
+test('the default control and health ports shift by the same offset as the --replica port', () => {
   assert.deepEqual(portsOf({}), [5557, 8169, 8170])
   assert.deepEqual(portsOf({ replica: '127.0.0.1:5577' }), [5577, 8189, 8190])
   const all = { replica: '127.0.0.1:5577', control: '127.0.0.1:8169', healthPort: '8170' }

@@ -15,7 +15,7 @@ import { DISCOVERY_GROUP_4, DISCOVERY_GROUP_6, DISCOVERY_PORT } from '@skep/wire
 import { OPTIONS as TRACKER } from '../../config/options.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 
-/** The port offset between replicas and the maximum number of replicas in `skep start --replicas`. */
+/** The difference between the port numbers of consecutive replicas in `skep start --replicas`. */
 const PORT_STEP = 10
 const MAX_REPLICAS = 9
 
@@ -23,15 +23,17 @@ export type MulticastConfig = Pick<
   TrackerConfig,
   'dataDir' | 'networkKeyFile' | 'healthPort' | 'logLevel' | 'logFormat'
 > & {
-  /** Empty means the interface of the default route. */
+  /** Names of the network interfaces for multicast. Empty means the interface of the default route. */
   readonly interfaces: readonly string[]
   readonly replica: Endpoint
   readonly control: Endpoint
-  /** Null disables this IP family. */
+  /** The IPv4 multicast group and port, or null to disable IPv4. `group6` is the same for IPv6. */
   readonly group: Endpoint | null
   readonly group6: Endpoint | null
   readonly healthHost: string
-  /** If not empty, the process runs as a proxy for local clients instead of as a sidecar. */
+  /**
+   * Loopback addresses for local clients. If any is set, the process runs as a proxy instead of a sidecar.
+   */
   readonly listen: readonly string[]
 }
 
@@ -120,8 +122,8 @@ const OPTIONS: { readonly [K in keyof MulticastConfig]: Option<MulticastConfig[K
 }
 
 /**
- * Returns the port offset of the local replica with this `--proxied-udp-port`, or 0 if the port does not fit
- * the pattern.
+ * Returns the port offset of the local replica with this `--proxied-udp-port`, or 0 if `skep start
+ * --replicas` does not assign that port by default.
  */
 export function portOffset(proxiedUdpPort: number): number {
   const offset = proxiedUdpPort - OPTIONS.replica.default.port
@@ -155,7 +157,7 @@ export const OPTION_TABLE: OptionTable<MulticastConfig> = {
 const flagsOf = (keys: readonly (keyof MulticastConfig)[]): string[] =>
   keys.map((key) => `--${OPTIONS[key].flag}`)
 
-/** Flags for shell completion. */
+/** The flags of `skep multicast`, for shell completion. */
 export const MULTICAST_COMPLETIONS = flagsOf(optionKeys(OPTION_TABLE))
 export const DISCOVER_KEYS = ['interfaces', 'group', 'group6'] as const
 export const DISCOVER_COMPLETIONS = [...flagsOf(DISCOVER_KEYS), '--timeout', '--json']

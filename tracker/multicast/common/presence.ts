@@ -21,10 +21,10 @@ const RESPONSE_CACHE_MS = 1000
 export type PresenceOptions = {
   readonly link: Link
   readonly state: () => ReplicaState | null
-  /** Returns the sealing keys, active key first. */
+  /** Returns the keys that encrypt announcements between sidecars, with the active key first. */
   readonly keys: () => readonly SealingKey[]
   readonly counts: Counts
-  /** Called when another cluster is seen on this group. */
+  /** Called when another cluster is seen on the same multicast group. */
   readonly onForeignCluster: (cluster: string) => void
 }
 
@@ -124,7 +124,7 @@ function announceTiersOf(replicas: readonly Neighbor[], v6: boolean): string[][]
   return [
     ...found.flatMap(({ host, udpPort }) => tier('udp', host, udpPort)),
     ...found.flatMap(({ host, httpPort }) => tier('http', host, httpPort)),
-    // For WebTorrent clients.
+    // The WebSocket URLs are for WebTorrent clients.
     ...found.flatMap(({ host, httpPort }) => tier('ws', host, httpPort)),
   ]
 }

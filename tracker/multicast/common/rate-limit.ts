@@ -2,11 +2,11 @@
 // buckets, so memory is constant. A flooding address can starve another in the same bucket, which then
 // retries.
 
-const BUCKETS = 256
-const PERIOD_MS = 1000
+const ADDRESS_BUCKET_COUNT = 256
+const RATE_LIMIT_PERIOD_MS = 1000
 
 export class QueryRateLimiter {
-  private readonly queriesPerBucket = new Uint8Array(BUCKETS)
+  private readonly queriesPerBucket = new Uint8Array(ADDRESS_BUCKET_COUNT)
   private totalQueries = 0
   private periodStartMs = Number.NEGATIVE_INFINITY
   private readonly perAddressLimit: number
@@ -20,7 +20,7 @@ export class QueryRateLimiter {
 
   /** Counts a query from this address, given as four 32-bit words. Returns false if it exceeds a limit. */
   allow(a0: number, a1: number, a2: number, a3: number, nowMs: number): boolean {
-    if (nowMs - this.periodStartMs >= PERIOD_MS) {
+    if (nowMs - this.periodStartMs >= RATE_LIMIT_PERIOD_MS) {
       this.queriesPerBucket.fill(0)
       this.totalQueries = 0
       this.periodStartMs = nowMs

@@ -18,20 +18,22 @@ import { openReplicaSocket, putEndpoint } from './sockets.ts'
 
 /** Maximum response size, which is the upper limit of `--udp-max-response-size`. */
 export const MAX_RESPONSE_BYTES = 1472
-/** The replica counts as silent after this long. It must exceed the probe interval. */
+/**
+ * The replica counts as unresponsive after this long without a response. It must exceed the probe interval.
+ */
 const SILENCE_TIMEOUT_MS = 5000
-const PROBE = encodeRequest({ kind: 'connect', transactionId: 0 })
+const LIVENESS_PROBE_REQUEST = encodeRequest({ kind: 'connect', transactionId: 0 })
 const LOOPBACK = mappedAddress('127.0.0.1')!
 
 export class ReplicaUpstream {
   readonly socket: BatchSocket
-  /** Header of the last response that was read. */
+  /** The parsed proxy header (SPP) of the last response from the replica, with the client's address. */
   readonly header = new ProxyHeader()
-  private readonly from = new Int32Array(ADDRESS_WORDS)
+  private readonly replicaAddressWords = new Int32Array(ADDRESS_WORDS)
   private lastSeenMs = Number.NEGATIVE_INFINITY
 
   constructor(replica: Endpoint) {
-    putEndpoint(this.from, 0, replica)
+    putEndpoint(this.replicaAddressWords, 0, replica)
     this.socket = openReplicaSocket(
       replica,
       RECEIVE_BYTES + MAX_PROXY_V2_BYTES,
@@ -75,9 +77,9 @@ export class ReplicaUpstream {
   read(i: number, nowMs: number): number {
     const { inbox } = this.socket
     const f = i * ADDRESS_WORDS
-    // An IPv4 address uses two words of the slot. The rest is undefined.
+    // Compare the sender with the replica's address. An IPv4 sockaddr has only two meaningful 32-bit words.
     const words = (inbox.from[f]! & 0xffff) === AF_INET ? 2 : 6
-    for (let w = 0; w < words; w++) if (inbox.from[f + w] !== this.from[w]) return 0
+    for (let w = 0; w < words; w++) if (inbox.from[f + w] !== this.replicaAddressWords[w]) return 0
     const head = this.header.read(inbox.bytes, i * inbox.strideWords * 4, inbox.lengths[i * 16 + 14]!)
     if (head === 0 || this.header.kind !== SPP) return 0
     this.lastSeenMs = nowMs
@@ -86,7 +88,7 @@ export class ReplicaUpstream {
 
   /** Sends a liveness probe. Any replica answers a connect request that was not addressed to a group. */
   probe(nowMs: number): void {
-    this.enqueue(LOOPBACK, 1, LOOPBACK, 1, nowMs, PROBE, 0, CONNECT_BYTES)
+    this.enqueue(LOOPBACK, 1, LOOPBACK, 1, nowMs, LIVENESS_PROBE_REQUEST, 0, CONNECT_BYTES)
     this.send()
   }
 

@@ -26,21 +26,21 @@ export type ReplicaState = {
   readonly lsd: boolean
 }
 
-/** Polling intervals while the state is known, and while it is not. */
-const POLL_MS = 5000
+/** Interval between status requests to the replica while its state is known. */
+const STATUS_POLL_MS = 5000
 const POLL_UNKNOWN_MS = 1000
 /**
  * Polling interval after an authentication failure, slow enough to stay under the invalid token rate limit.
  */
 const POLL_REJECTED_MS = 15_000
-const TIMEOUT_MS = 2000
+const STATUS_TIMEOUT_MS = 2000
 /** The replica counts as down after this long without a response. */
 const DOWN_AFTER_MS = 12_000
 
 export class ReplicaStatePoller {
   /** The replica's state, or null if it is unknown. */
   state: ReplicaState | null = null
-  /** Why the state is unknown, or '' if it is known. */
+  /** Why the replica's state is unknown, or '' if it is known. */
   error = "the replica's status has not been requested yet"
   private readonly url: string
   private readonly keys: () => readonly string[]
@@ -63,7 +63,11 @@ export class ReplicaStatePoller {
     const before = JSON.stringify([this.state, this.error])
     await this.poll()
     if (this.stopping.signal.aborted) return
-    const pauseMs = this.tokenRejected ? POLL_REJECTED_MS : this.state === null ? POLL_UNKNOWN_MS : POLL_MS
+    const pauseMs = this.tokenRejected
+      ? POLL_REJECTED_MS
+      : this.state === null
+        ? POLL_UNKNOWN_MS
+        : STATUS_POLL_MS
     this.timer = setTimeout(() => void this.run(), pauseMs)
     if (JSON.stringify([this.state, this.error]) !== before) this.onChange()
   }
@@ -78,7 +82,7 @@ export class ReplicaStatePoller {
     if (this.client?.keys !== keys)
       this.client = { keys, client: clusterClient(this.url, keys.map(controlToken)) }
     this.tokenRejected = false
-    const options = { timeoutMs: TIMEOUT_MS, signal: this.stopping.signal }
+    const options = { timeoutMs: STATUS_TIMEOUT_MS, signal: this.stopping.signal }
     const found =
       keys.length === 0
         ? 'the network key is not available yet'
@@ -91,7 +95,10 @@ export class ReplicaStatePoller {
     if (typeof found !== 'string') this.lastSeenMs = performance.now()
   }
 
-  /** Describes a failed poll. Returns null within the grace period, since the replica may just be busy. */
+  /**
+   * Describes a failed poll. Returns null if the last response is less than DOWN_AFTER_MS old, since the
+   * replica may just be busy.
+   */
   private describeFailure(error: unknown): string | null {
     this.tokenRejected = ConnectError.from(error).code === Code.Unauthenticated
     if (this.tokenRejected)

@@ -40,8 +40,8 @@ const IPV6_V6ONLY = 26
 const IPV6_MULTICAST_ALL = 29
 
 /** Requested receive buffer size for each socket. */
-const BUFFER_BYTES = 1 << 20
-/** Datagrams per system call. */
+const RECEIVE_BUFFER_BYTES = 1 << 20
+/** Maximum number of datagrams that one system call sends or receives. */
 const BATCH_SIZE = 32
 
 const { words: scratch, address: scratchAddress } = allocatePinned()
@@ -89,7 +89,7 @@ class SocketBuilder {
   }
 }
 
-/** Writes an address slot (udp/socket/slots.ts) of 8 words at `at`. */
+/** Writes a host and port as a sockaddr into the 8 words from `words[at]` (see udp/socket/slots.ts). */
 export function putEndpoint(words: Int32Array, at: number, { host, port }: Endpoint, scope = 0): void {
   const raw4 = parseIPv4(host)
   const bytes = new Uint8Array(words.buffer, words.byteOffset + at * 4, ADDRESS_WORDS * 4)
@@ -119,9 +119,9 @@ export function openGroupFd(link: Link, group: Endpoint, hops: number): number {
   builder.setOption(SOL_SOCKET, SO_REUSEADDR, 'SO_REUSEADDR', 1)
   builder.setTextOption(SOL_SOCKET, SO_BINDTODEVICE, 'SO_BINDTODEVICE', link.name)
   builder.setOption(SOL_SOCKET, SO_TIMESTAMPNS, 'SO_TIMESTAMPNS', 1)
-  builder.setOption(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
+  builder.setOption(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', RECEIVE_BUFFER_BYTES)
   if (family === 4) {
-    // struct ip_mreqn: group, address, interface.
+    // The IPv4 options take a struct ip_mreqn: group address, local address and interface index.
     const address = new Int32Array(parseIPv4(group.host)!.buffer)[0]!
     builder.setOption(IPPROTO_IP, IP_MULTICAST_ALL, 'IP_MULTICAST_ALL', 0)
     builder.setOption(IPPROTO_IP, IP_TTL, 'IP_TTL', hops)
@@ -129,7 +129,7 @@ export function openGroupFd(link: Link, group: Endpoint, hops: number): number {
     builder.setOption(IPPROTO_IP, IP_MULTICAST_IF, 'IP_MULTICAST_IF', 0, 0, link.index)
     builder.setOption(IPPROTO_IP, IP_ADD_MEMBERSHIP, 'IP_ADD_MEMBERSHIP', address, 0, link.index)
   } else {
-    // struct ipv6_mreq: group, interface.
+    // IPV6_JOIN_GROUP takes a struct ipv6_mreq: group address and interface index.
     const address = new Int32Array(parseIPv6(group.host)!.buffer)
     builder.setOption(IPPROTO_IPV6, IPV6_V6ONLY, 'IPV6_V6ONLY', 1)
     builder.setOption(IPPROTO_IPV6, IPV6_MULTICAST_ALL, 'IPV6_MULTICAST_ALL', 0)
@@ -150,7 +150,7 @@ export function openReplicaSocket(
 ): BatchSocket {
   const family = replica.host.includes(':') ? 6 : 4
   const builder = new SocketBuilder(family, 'socket to the replica')
-  builder.setOption(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', BUFFER_BYTES)
+  builder.setOption(SOL_SOCKET, SO_RCVBUF, 'SO_RCVBUF', RECEIVE_BUFFER_BYTES)
   const port = builder.bind(family, { host: family === 4 ? '0.0.0.0' : '::', port: 0 })
   const boxes = { batch: BATCH_SIZE, maxResponseBytes: requestBytes, receiveBytes }
   const socket = new BatchSocket(builder.fd, family, port, { received: false, sent: false }, boxes)
@@ -180,7 +180,7 @@ export class Clocks {
   }
 }
 
-/** Reads a 64-bit seconds value. Its upper half is nonzero from 2106 on. */
+/** Reads the 64-bit seconds field of a struct timespec. Its upper half is nonzero from 2106 on. */
 const secondsAt = (words: Int32Array, at: number): number => (words[at]! >>> 0) + words[at + 1]! * 2 ** 32
 
 /** Returns the milliseconds since datagram `i` arrived, by the real-time clock. */

@@ -7,7 +7,7 @@ import { type DiscoveredCluster, queryLinks } from '../common/discovery-client.t
 import type { Link } from '../common/links.ts'
 import { browseLinks } from '../dns-sd/browsing.ts'
 
-/** Time given to the other method after one has found a tracker. */
+/** Once the multicast query or mDNS has found a tracker, the other method gets this much more time. */
 const WAIT_FOR_OTHER_METHOD_MS = 500
 
 /** Returns the trackers found within `timeoutMs`, possibly none. Rejects if no link can send. */

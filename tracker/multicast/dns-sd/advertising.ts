@@ -18,7 +18,7 @@ import { type MdnsOutput, Responder } from './responder.ts'
  */
 const HOP_LIMIT = 255
 /** Retry interval after a socket failed to open. */
-const RETRY_MS = 10_000
+const SOCKET_RETRY_MS = 10_000
 
 class LinkAdvertiser {
   private readonly link: Link
@@ -44,7 +44,7 @@ class LinkAdvertiser {
       })
       this.send([])
     } catch {
-      this.timer = setTimeout(() => this.open(), RETRY_MS)
+      this.timer = setTimeout(() => this.open(), SOCKET_RETRY_MS)
     }
   }
 
@@ -55,7 +55,7 @@ class LinkAdvertiser {
     this.send(this.responder.advertise(advertisement, performance.now()))
   }
 
-  /** Sends the messages and schedules the responder's next tick. */
+  /** Sends the messages and sets a timer for the mDNS responder's next scheduled message. */
   private send(current: readonly MdnsOutput[]): Promise<unknown> {
     const { socket, group, responder } = this
     if (socket === null) return Promise.resolve()
@@ -90,7 +90,10 @@ export class Advertiser {
     this.counts = counts
   }
 
-  /** Updates the advertisements. Null facts mean that the replica is down, and goodbye packets are sent. */
+  /**
+   * Updates the mDNS advertisements on `links`. A null `state` means that the replica is down, and goodbye
+   * packets are sent.
+   */
   serve(links: readonly Link[], state: ReplicaState | null): void {
     const before = new Set(this.advertisers.keys())
     for (const link of state === null ? [] : links) {

@@ -12,12 +12,12 @@ import { groupsOnLink, type Link } from '../common/links.ts'
 import { MDNS_GROUPS, SKEP_SERVICE_TYPE, TRACKER_SERVICE_TYPE } from './records.ts'
 import { type NamedService, ServiceResolver } from './resolver.ts'
 
-/** Retransmission interval for queries. */
+/** Interval at which an unanswered mDNS query is resent. */
 const RETRANSMIT_MS = 1000
 /** How long to wait for more responses after the last new record. */
 const QUIET_PERIOD_MS = 300
-/** Maximum number of query rounds. */
-const MAX_ROUNDS = 20
+/** Maximum number of times that one search waits for mDNS responses and then queries again. */
+const MAX_QUERY_ROUNDS = 20
 const SERVICE_TYPES = [`${SKEP_SERVICE_TYPE}.local`, `${TRACKER_SERVICE_TYPE}.local`]
 
 /**
@@ -54,7 +54,11 @@ export async function browseLinks(
     const until = performance.now() + timeoutMs
     const services = SERVICE_TYPES.map((name): Question => ({ name, type: 'PTR', unicast: false }))
     query(services)
-    for (let round = 0; round < MAX_ROUNDS && !stopSignal.aborted && performance.now() < until; round++) {
+    for (
+      let round = 0;
+      round < MAX_QUERY_ROUNDS && !stopSignal.aborted && performance.now() < until;
+      round++
+    ) {
       const complete = resolver.services().length > 0 && resolver.missingQuestions().length === 0
       const longest = Math.min(complete ? QUIET_PERIOD_MS : RETRANSMIT_MS, until - performance.now())
       newRecord = new AbortController()

@@ -36,19 +36,22 @@ export type Advertisement = {
   readonly services: readonly Service[]
 }
 
-/** TTLs for records that involve a host name, and for all others (RFC 6762, section 10). */
+/** TTL of the mDNS records that involve a host name: SRV, A, AAAA and NSEC (RFC 6762, section 10). */
 const HOST_TTL_SECONDS = 120
 const OTHER_TTL_SECONDS = 4500
 const SERVICE_ENUMERATION_NAME = '_services._dns-sd._udp.local'
 
-/** True for service type enumeration records. Other responders share them, so they get no goodbye. */
+/**
+ * True for service type enumeration records. Other responders share them, so they are never withdrawn with a
+ * goodbye packet (TTL 0).
+ */
 export const isServiceEnumeration = ({ name }: DnsRecord): boolean => name === SERVICE_ENUMERATION_NAME
 
 /** Maximum length of a DNS label. */
 const MAX_LABEL_BYTES = 63
 /** Number of cluster ID digits used to distinguish clusters on a link. */
 const CLUSTER_ID_DIGITS = 8
-/** Service types: one modeled on BEP 22's tracker name, and Skep's own. */
+/** The DNS-SD service type of any UDP tracker, modeled on the SRV name in BEP 22. */
 export const TRACKER_SERVICE_TYPE = '_bittorrent-tracker._udp'
 export const SKEP_SERVICE_TYPE = '_skep._tcp'
 

@@ -26,24 +26,24 @@ export type MdnsOutput = {
   readonly to: { readonly address: string; readonly port: number } | null
 }
 
-/** Three probes and two announcements, and the intervals between them (sections 8.1 and 8.3). */
+/** Number of probes that check that a name is unused before it is announced (RFC 6762, section 8.1). */
 const PROBE_COUNT = 3
 const PROBE_INTERVAL_MS = 250
 const ANNOUNCEMENT_COUNT = 2
 const ANNOUNCE_INTERVAL_MS = 1000
-/** Delay before probing again after losing a simultaneous probe tiebreak (section 8.2). */
+/** Delay before probing again after losing a simultaneous probe tiebreak (RFC 6762, section 8.2). */
 const TIEBREAK_DELAY_MS = 1000
-/** After this many conflicts within the window, further probing is delayed (section 8.1). */
+/** After this many name conflicts within CONFLICT_WINDOW_MS, probing is delayed (RFC 6762, section 8.1). */
 const MAX_CONFLICTS = 15
 const CONFLICT_WINDOW_MS = 10_000
 const CONFLICT_BACKOFF_MS = 5000
 /**
- * Minimum interval between multicasts of a record. It is shorter when defending a name against a probe
- * (section 6).
+ * Minimum interval between multicasts of a record. It is shorter when defending a name against a probe (RFC
+ * 6762, section 6).
  */
 const MIN_MULTICAST_INTERVAL_MS = 1000
 const MIN_DEFENSE_INTERVAL_MS = 250
-/** Random response delays for shared records, and for truncated queries whose known answers continue. */
+/** Range of the random delay before answering with a record that other responders may also send. */
 const SHARED_RECORD_DELAY_RANGE_MS = [20, 120] as const
 const TRUNCATED_QUERY_DELAY_RANGE_MS = [400, 500] as const
 /** Maximum TTL in responses to legacy queriers, which do not send from port 5353. */
@@ -76,7 +76,7 @@ export class Responder {
   private records: readonly DnsRecord[] = []
   private nsecRecords: readonly DnsRecord[] = []
   private probing = false
-  /** Number of probes or announcements sent, and when the next is due. */
+  /** Number of messages sent so far in the current phase, which is either probing or announcing. */
   private startupMessagesSent = 0
   private nextStartupMessageMs = Number.POSITIVE_INFINITY
   private renameCount = 0
@@ -127,7 +127,7 @@ export class Responder {
       : [toMulticast(response(removed.map((old) => ({ ...old, ttlSeconds: 0 }))))]
   }
 
-  /** Returns the messages that are due. */
+  /** Returns the probes, announcements and delayed responses that must be sent by `nowMs`. */
   tick(nowMs: number): MdnsOutput[] {
     const outputs: MdnsOutput[] = []
     if (nowMs >= this.nextStartupMessageMs) outputs.push(this.nextStartupMessage(nowMs))
@@ -168,7 +168,7 @@ export class Responder {
     this.lastMulticastMs.clear()
   }
 
-  /** True if announcing `now` supersedes `old`, so that `old` needs no goodbye. */
+  /** True if the record `now` replaces `old` in caches, so that `old` needs no goodbye packet (TTL 0). */
   private supersedes(now: DnsRecord, old: DnsRecord): boolean {
     return sameRecord(now, old) || (old.flush && now.type === old.type && sameName(now.name, old.name))
   }
@@ -202,8 +202,8 @@ export class Responder {
   }
 
   /**
-   * Handles another responder's records: suppresses duplicate answers (section 7.4) and detects name
-   * conflicts (section 9).
+   * Handles another responder's records: suppresses duplicate answers (RFC 6762, section 7.4) and detects
+   * name conflicts (section 9).
    */
   private onResponse({ answers, additionals }: DnsMessage, nowMs: number): void {
     const outputs = [...answers, ...additionals].filter(({ ttlSeconds }) => ttlSeconds > 0)
@@ -232,7 +232,9 @@ export class Responder {
     this.beginStartupPhase(true, nowMs + schedule)
   }
 
-  /** Runs the tiebreak when another host probes for the same name at the same time (section 8.2). */
+  /**
+   * Runs the tiebreak when another host probes for the same name at the same time (RFC 6762, section 8.2).
+   */
   private tiebreak({ authorities }: DnsMessage, nowMs: number): void {
     for (const { name } of this.nsecRecords) {
       const of = (records: readonly DnsRecord[]): Uint8Array[] =>
@@ -254,7 +256,7 @@ export class Responder {
       answers.some((item) => sameRecord(item, record) && item.ttlSeconds * 2 >= record.ttlSeconds),
     )
     const isKnownAnswer = (record: DnsRecord): boolean => known.includes(record)
-    // A query without questions continues that querier's known-answer list (section 7.2).
+    // A query without questions continues that querier's known-answer list (RFC 6762, section 7.2).
     if (questions.length === 0)
       for (const [record, { querier }] of this.scheduled)
         if (querier === address && isKnownAnswer(record)) this.scheduled.delete(record)
@@ -264,7 +266,7 @@ export class Responder {
       for (const record of this.answersTo(question)) {
         if (isKnownAnswer(record)) continue
         const outputs = this.lastMulticastMs.get(record) ?? Number.NEGATIVE_INFINITY
-        // Unicast only if the record was multicast within a quarter of its TTL (section 5.4).
+        // Unicast only if the record was multicast within a quarter of its TTL (RFC 6762, section 5.4).
         const fresh = nowMs - outputs < record.ttlSeconds * 250
         if (legacy || (question.unicast && fresh)) direct.add(record)
         else {

@@ -36,18 +36,21 @@ const LSD_GROUPS = {
 const BRIDGED_ANNOUNCE_KEY = 0xb14
 /** Prefix of the peer IDs that the bridge generates for LSD peers. */
 const PEER_ID_PREFIX = '-LS0014-'
-/** Limit and timeout for pending requests. A replica that is not the leader does not respond. */
-const MAX_PENDING = 1024
+/**
+ * Maximum number of requests that wait for the replica's response. A replica that is not the leader does not
+ * respond.
+ */
+const MAX_PENDING_REQUESTS = 1024
 const PENDING_TIMEOUT_MS = 5000
-/** Interval of the sweep for departed peers, and the maximum number reported per sweep. */
-const SWEEP_MS = 5000
+/** Interval at which unanswered requests expire and silent LSD peers are announced as stopped. */
+const EXPIRY_CHECK_INTERVAL_MS = 5000
 const MAX_DEPARTURES_PER_SWEEP = 64
 
 type Request = {
   readonly peer: PeerWithSwarms
   readonly hasLeft: boolean
   readonly atMs: number
-  /** Empty for a connect request. */
+  /** The hexadecimal info hash of an announce, or '' for a connect request. */
   readonly infoHash: string
 }
 
@@ -83,7 +86,7 @@ export class LsdBridge {
       this.sockets.get(key)!.close()
       this.sockets.delete(key)
     }
-    if (this.sockets.size > 0) this.open()
+    if (this.sockets.size > 0) this.openReplicaSocket()
   }
 
   /**
@@ -105,12 +108,12 @@ export class LsdBridge {
         ),
       )
     } catch {
-      // Retried at the next change of links or replica state. Readiness depends only on the tracker's own
-      // group.
+      // Opening the LSD socket is retried when the interfaces or the replica's state change. The failure does
+      // not affect readiness, which depends only on the tracker's own multicast group.
     }
   }
 
-  private open(): void {
+  private openReplicaSocket(): void {
     if (this.replicaSocket !== null) return
     const socket = createSocket(this.options.replica.host.includes(':') ? 'udp6' : 'udp4')
     socket.on('message', (bytes, { port }) => {
@@ -118,7 +121,7 @@ export class LsdBridge {
     })
     socket.on('error', () => {})
     this.replicaSocket = socket
-    this.timer = setInterval(() => this.sweep(), SWEEP_MS)
+    this.timer = setInterval(() => this.expireRequestsAndPeers(), EXPIRY_CHECK_INTERVAL_MS)
   }
 
   private nowMs(): number {
@@ -143,7 +146,7 @@ export class LsdBridge {
   }
 
   /** Expires unanswered requests, and sends `stopped` for peers that went silent. */
-  private sweep(): void {
+  private expireRequestsAndPeers(): void {
     const atMs = this.nowMs()
     for (const [transaction, request] of this.pendingRequests) {
       if (atMs - request.atMs < PENDING_TIMEOUT_MS) break
@@ -155,7 +158,7 @@ export class LsdBridge {
 
   private send(request: Request, connectionId: bigint): void {
     const { replica, counts } = this.options
-    if (this.pendingRequests.size >= MAX_PENDING) {
+    if (this.pendingRequests.size >= MAX_PENDING_REQUESTS) {
       counts.lsdRateLimited++
       return
     }

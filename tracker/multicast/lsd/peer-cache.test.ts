@@ -8,7 +8,7 @@ const MINUTE = 60_000
 const peer = { address: '192.168.1.5', port: 6881 }
 const [A, B] = ['a'.repeat(40), 'b'.repeat(40)]
 
-test('a peer silent for two intervals is reported as gone once per swarm', () => {
+test('an LSD peer expires from a swarm once, after 11 minutes without announcing it', () => {
   const peerCache = new LsdPeerCache()
   peerCache.recordAccepted(peer, A, 0)
   peerCache.recordAccepted(peer, B, 0)
@@ -24,7 +24,7 @@ test('a peer silent for two intervals is reported as gone once per swarm', () =>
   )
 })
 
-test('departures are returned in limited batches, each peer with all its swarms', () => {
+test('expired peers are returned in limited batches, each peer with all its swarms', () => {
   const peerCache = new LsdPeerCache()
   for (let port = 1; port <= 5; port++)
     for (const infoHash of [A, B]) peerCache.recordAccepted({ ...peer, port }, infoHash, port)

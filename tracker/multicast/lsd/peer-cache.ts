@@ -8,7 +8,7 @@ import { QueryRateLimiter } from '../common/rate-limit.ts'
 const SILENCE_TIMEOUT_MS = 660_000
 /** Maximum number of tracked peer and swarm pairs. */
 const MAX_PEERS = 16_384
-/** Messages per second, per address and in total. */
+/** Maximum number of BEP 14 messages per second that are forwarded to the tracker from one address. */
 const MAX_PER_ADDRESS_PER_SECOND = 32
 const MAX_TOTAL_PER_SECOND = 128
 
@@ -31,8 +31,8 @@ export class LsdPeerCache {
   }
 
   /**
-   * Refreshes a tracked peer. This also applies after a leader change, when another sidecar forwards its
-   * announces.
+   * Updates the time at which a tracked peer was last heard. The peer stays tracked after a leader change,
+   * although the tracker then accepts its announces through another sidecar.
    */
   refresh({ address, port, infoHashes }: PeerWithSwarms, nowMs: number): void {
     for (const infoHash of infoHashes) {

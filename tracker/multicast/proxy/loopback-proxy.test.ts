@@ -99,7 +99,7 @@ test('a lost request is retransmitted for the client and answered once', () => {
   assert.deepEqual([w.proxy.size, w.proxy.silentSinceMs], [0, null])
 })
 
-test('a rejected connection ID is renewed and delays the response by one second', () => {
+test('if the cluster ignores a stale connection ID, the proxy renews it and responds a second later', () => {
   const w = setUp()
   w.request('a', announce(2))
   w.cluster.id = 2n
@@ -117,7 +117,7 @@ test('a retransmission by the client does not create a second request', () => {
   assert.deepEqual(w.wait(250, 3000), ['1000 ms a: announce 2'])
 })
 
-test('pending requests are resent after switching to another upstream', () => {
+test('pending requests are resent after switching to another tracker address', () => {
   const w = setUp()
   w.request('a', announce(1))
   w.cluster.silent = true
@@ -133,7 +133,7 @@ test('pending requests are resent after switching to another upstream', () => {
   assert.equal(w.proxy.handleResponse(response, 4000).length, 1)
 })
 
-test('pending requests are bounded and expire', () => {
+test('the number of unanswered requests is limited, and they expire', () => {
   const w = setUp()
   w.cluster.silent = true
   for (let i = 0; i < 5000; i++) w.request(`client ${i}`, announce(i))

@@ -15,9 +15,9 @@ import {
   SCRAPE,
 } from '@skep/wire/tracker/udp-tracker.ts'
 
-/** Maximum number of pending requests. */
-const MAX_PENDING = 1024
-/** How long a request stays pending. Clients wait for up to a minute. */
+/** Maximum number of client requests that wait for the cluster's response. */
+const MAX_PENDING_REQUESTS = 1024
+/** How long an unanswered request is retransmitted. Clients wait for up to a minute. */
 const PENDING_TIMEOUT_MS = 60_000
 /** Retransmission backoff, which doubles from the initial to the maximum delay. */
 const INITIAL_RETRY_MS = 1000
@@ -69,7 +69,10 @@ export class LoopbackProxy {
     return this.pending.size
   }
 
-  /** Resets the connection ID after the upstream changes, and reconnects for the pending requests. */
+  /**
+   * Resets the connection ID after a switch to another tracker address or interface, and reconnects for the
+   * pending requests.
+   */
   resetUpstream(nowMs: number): Datagram[] {
     this.connectionId = this.pendingConnect = null
     this.silentSinceMs = this.pending.size > 0 ? nowMs : null
@@ -99,7 +102,7 @@ export class LoopbackProxy {
     const key = `${client} ${transaction}`
     const before = this.byClient.get(key)
     if (before !== undefined) return this.retransmit(before, this.pending.get(before)!, nowMs)
-    if (this.pending.size >= MAX_PENDING) {
+    if (this.pending.size >= MAX_PENDING_REQUESTS) {
       this.droppedCount++
       return []
     }

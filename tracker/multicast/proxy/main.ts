@@ -13,16 +13,19 @@ import type { MulticastConfig } from '../common/options.ts'
 import { discoverTrackers } from '../discovery/discover.ts'
 import { type Datagram, LoopbackProxy } from './loopback-proxy.ts'
 
-const TICK_MS = 250
-/** Fall back after this long without a response. An election takes less time. */
+const RETRANSMIT_CHECK_MS = 250
+/**
+ * After this long without a response, the proxy switches between the multicast group and a unicast tracker. A
+ * leader election takes less time.
+ */
 const SILENCE_TIMEOUT_MS = 4000
-/** Timeout of a discovery attempt, and the minimum interval between attempts. */
+/** How long one attempt to discover a unicast tracker may take. */
 const DISCOVERY_TIMEOUT_MS = 5000
 const DISCOVERY_INTERVAL_MS = 30_000
 
 type ProxyConfig = Pick<MulticastConfig, 'interfaces' | 'group' | 'group6' | 'listen'>
 
-/** One listen address for local clients. */
+/** A UDP tracker endpoint on one loopback address, which forwards local clients' requests to the cluster. */
 class LocalTracker {
   readonly at: Endpoint
   private readonly options: ProxyConfig
@@ -52,7 +55,8 @@ class LocalTracker {
     })
     this.clientSocket.bind(this.at.port, this.at.host)
     await once(this.clientSocket, 'listening')
-    // Later errors affect single datagrams, for example to a client that has exited.
+    // Ignore socket errors after the bind. They affect single datagrams, for example to a client that has
+    // exited.
     this.clientSocket.on('error', () => {})
   }
 
@@ -73,7 +77,7 @@ class LocalTracker {
       this.send(this.proxy.handleResponse(bytes, performance.now()))
     }).catch(() => null)
     if (opened === null) return
-    // The links changed or the tracker stopped while the socket was opening.
+    // Discard the socket if the interfaces changed or the proxy stopped while it was opening.
     if (this.links !== links || this.stopped) {
       opened.socket.close()
       return
@@ -90,7 +94,7 @@ class LocalTracker {
       if (client !== null) this.clientSocket.send(bytes, client.port, client.host, () => {})
       else if (upstream !== null) this.upstreamSocket?.send(bytes, upstream.port, upstream.host, () => {})
     }
-    if (this.proxy.size > 0) this.timer ??= setInterval(() => this.tick(), TICK_MS)
+    if (this.proxy.size > 0) this.timer ??= setInterval(() => this.tick(), RETRANSMIT_CHECK_MS)
   }
 
   private tick(): void {
@@ -116,7 +120,7 @@ class LocalTracker {
       .filter((url) => url.startsWith('udp://'))
       .flatMap((url) => parseEndpoint(new URL(url).host) ?? [])
       .filter(({ host }) => host.includes(':') === v6)
-    // The group may have responded in the meantime.
+    // Switch to unicast only if the multicast group did not respond during the discovery.
     if (!this.stopped && endpoints[0] !== undefined && this.proxy.silentSinceMs !== null)
       this.switchTo(endpoints[0])
   }

@@ -19,7 +19,7 @@ const RETRY_AFTER_FAILURE_MS = 60_000
 const RETRY_NOT_SERVING_MS = 5000
 
 export type BackupStats = {
-  /** Age of this replica's latest backup. It and `bytes` are null if there is no backup. */
+  /** Age of this replica's latest backup. It is null if there is no backup, and so is `bytes`. */
   readonly ageSeconds: number | null
   readonly bytes: number | null
   readonly failures: number
@@ -40,9 +40,7 @@ export type PeriodicBackupOptions = Pick<
   'name' | 'backupDir' | 'backupIntervalMs' | 'backupKeep' | 'backupMaxAgeMs'
 >
 
-/**
- * Starts periodic backups. The callback returns true while the replica is serving and its data is current.
- */
+/** Starts periodic backups. `isServing` returns true while the replica is serving and its data is current. */
 export function startPeriodicBackups(
   { name, backupDir, backupIntervalMs, backupKeep, backupMaxAgeMs }: PeriodicBackupOptions,
   replica: Pick<ReplicaHandle, 'backup'>,
@@ -117,15 +115,15 @@ const pause = (ms: number): Promise<void> =>
 
 const roundMinutes = (ms: number): number => Math.max(1, Math.round(ms / 60_000)) * 60_000
 
-const EXTENSION = '.skep'
+const BACKUP_FILE_EXTENSION = '.skep'
 const PARTIAL_SUFFIX = '.part'
 
 /** Returns a backup file name such as `20260131T120000Z-r0.skep`. Names sort by time across replicas. */
 export const backupFileName = (name: string, atMs: number): string =>
-  `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${EXTENSION}`
+  `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${BACKUP_FILE_EXTENSION}`
 
 const isBackupOf = (file: string, name: string): boolean =>
-  /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${EXTENSION}`
+  /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${BACKUP_FILE_EXTENSION}`
 
 /**
  * Returns this replica's files to delete once `written` is complete, including partial files left by a crash.
@@ -138,7 +136,7 @@ export const expiredBackups = (
   keep: number,
   oldest = '',
 ): readonly string[] => {
-  // Always keep the new file, even if the clock went backwards.
+  // Always keep the backup that was just written, even if the clock went backwards.
   const own = files.filter((file) => isBackupOf(file, name) && file !== written).sort()
   const parts = files.filter(
     (file) => file.endsWith(PARTIAL_SUFFIX) && isBackupOf(file.slice(0, -PARTIAL_SUFFIX.length), name),

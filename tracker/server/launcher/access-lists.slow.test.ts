@@ -79,7 +79,7 @@ test(
 )
 
 test(
-  'a list stays active when its file breaks, the error is reported, and shutdown does not block',
+  'an access list stays active when its file becomes unusable, the error is reported, and shutdown does not block',
   POSIX_ONLY,
   async (t) => {
     const dataDir = tempDir(t)

@@ -35,7 +35,7 @@ const KEY_CREDENTIAL: CredentialKind = {
   revoke: (client, name) => client.revokeKey({ name }),
   add: (client, name) => client.addKey({ name }),
 }
-/** An admin token is appropriate, because the user already has the network key in the same directory. */
+/** The token for the agent's web UI. The admin role adds no risk, as the user already has the network key. */
 const TOKEN_CREDENTIAL: CredentialKind = {
   file: 'agent-cluster-token',
   list: async (client) => (await client.listTokens({})).tokens,

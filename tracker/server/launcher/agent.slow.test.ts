@@ -11,7 +11,7 @@ import { get, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.case.ts'
 
 test('skep start runs an agent; it reports a taken port, and restarts the agent with backoff', async (t) => {
   const dataDir = tempDir(t)
-  // If another process already holds the port, that works as well.
+  // Occupy the agent's default control port. The test also works if another process already holds it.
   const taken = createServer().listen(5550, '127.0.0.1')
   await once(taken, 'listening').catch(() => {})
   t.after(() => taken.close())
@@ -43,7 +43,7 @@ test('skep start runs an agent; it reports a taken port, and restarts the agent 
   const pids = [...text().matchAll(/"pid":(\d+)/g)].map(([, pid]) => Number(pid))
   process.kill(pids.at(-1)!, 'SIGKILL')
   await waitForOutput(/the agent crashed \(SIGKILL\); restarting it in 2 s/)
-  // Stopping does not wait for the pending restart.
+  // `skep start` must exit without waiting for the agent's scheduled restart.
   child.kill('SIGTERM')
   assert.equal((await ended).code, 0)
 })

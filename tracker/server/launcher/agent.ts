@@ -23,7 +23,9 @@ const STOP_TIMEOUT_MS = 15_000
 /** The delay before a restart doubles with each crash. An agent that ran for the max delay resets it. */
 const MIN_RESTART_DELAY_MS = 1000
 const MAX_RESTART_DELAY_MS = 60_000
-/** Exit codes without a restart: the user stopped the agent (130: forced), or has to fix its setup. */
+/**
+ * The agent is not restarted after these exit codes: the user stopped it (130: forced) or must fix its setup.
+ */
 const FINAL_EXIT_CODES = new Set<number | null>([OK, 130, USAGE, NO_PERMISSION])
 
 /** Flags of `skep start` that are forwarded to the agent, with the agent's names for them. */
@@ -94,8 +96,8 @@ type AgentReady = {
 const print = (text: string): void => STANDARD_OUTPUT.write(`skep: ${text}\n`)
 
 /**
- * Starts the agent. `trackers` are the local tracker's announce URLs, the third argument describes its
- * replica, and `httpPorts` are the HTTP ports of all replicas.
+ * Starts the agent. `trackers` are the local tracker's announce URLs, `replica` describes the local replica,
+ * and `httpPorts` are the HTTP ports of all replicas.
  */
 export async function startAgent(
   args: readonly string[],
@@ -131,8 +133,8 @@ export class LocalAgent {
     this.process = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT, ...args], {
       stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
       env: { ...process.env, ...variables },
-      // Use a separate process group. Otherwise Ctrl-C would signal the agent directly, in addition to our
-      // own signal.
+      // Run the agent in a separate process group. Otherwise Ctrl-C would signal the agent directly, in
+      // addition to our own signal.
       detached: process.platform !== 'win32',
       windowsHide: true,
     })

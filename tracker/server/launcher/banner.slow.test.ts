@@ -39,7 +39,7 @@ test('skep start prints progress, marks URLs whose clients are rejected, and war
   assert.match(again.text(), /^skep: starting r0 with the existing data in .*data/)
 })
 
-test('the cluster banner marks rejected URLs and omits other addresses that would be rejected', () => {
+test('the cluster banner marks URLs whose clients would be rejected, and omits such extra addresses', () => {
   const command = addConfigFlags(newCommand('skep start', '')).parse([], { from: 'user' })
   const { config } = configOf(command, {})
   const banner = (hosts: string[], allowPrivate: 'off' | 'auto'): string => {

@@ -28,7 +28,7 @@ export function singleReplicaBanner(running: RunningReplica, id: number, config:
   const urls = ['udp', `http${s}`].flatMap((kind) =>
     names.map((host) => urlLine(kind, host, kind === 'udp' ? ports.udp : ports.http, allowPrivate)),
   )
-  urls.push(webLine(s, names[0]!, ports.http))
+  urls.push(webSocketUrlLine(s, names[0]!, ports.http))
   return `
   Skep ${version()} is running: one tracker replica, ${config.name} (ID ${id}).
 
@@ -84,8 +84,10 @@ export const startingMessage = (config: TrackerConfig): string =>
 const urlLine = (kind: string, host: string, port: number, allowPrivate: Settings['allowPrivate']): string =>
   `    ${kind}://${host}:${port}/announce${addressRejectionNote(host, allowPrivate)}`
 
-/** WebTorrent peers have no IP address that could be rejected, so this line is never marked. */
-const webLine = (s: string, host: string, port: number): string =>
+/**
+ * Formats the WebSocket announce URL. It needs no rejection note, because WebTorrent peers have no address.
+ */
+const webSocketUrlLine = (s: string, host: string, port: number): string =>
   `    ws${s}://${host}:${port}/announce   (browsers: WebTorrent)`
 
 /** Returns a warning if announces from this address would be rejected, or '' otherwise. */
@@ -107,7 +109,9 @@ export type ClusterRow = {
   readonly http: number
   readonly control: number
   readonly replicaPort: number
-  /** 0 if the port is disabled or was chosen by the system. */
+  /**
+   * The UDP port for proxies and the multicast sidecar, or 0 if it is disabled or was chosen by the system.
+   */
   readonly proxiedUdpPort: number
   readonly dataDir: string
   readonly hosts: readonly string[]
@@ -131,7 +135,7 @@ export function clusterBanner(rows: readonly ClusterRow[], config: TrackerConfig
   const urls = (['udp', 'http'] as const).flatMap((kind) =>
     rows.map((row) => urlLine(kind === 'http' ? `http${s}` : kind, names[0]!, row[kind], row.allowPrivate)),
   )
-  urls.push(...rows.map((row) => webLine(s, names[0]!, row.http)))
+  urls.push(...rows.map((row) => webSocketUrlLine(s, names[0]!, row.http)))
   return `
   Skep ${version()} is running: a cluster of ${rows.length} replicas, one process each.
 

@@ -16,7 +16,7 @@ export type ReplicaPlan = {
   readonly dataDir: string
   readonly replicaPort: number
   readonly proxiedUdpPort: number
-  /** Arguments for `skep`. */
+  /** The command-line arguments of `skep` that start this replica. */
   readonly args: readonly string[]
 }
 
@@ -116,14 +116,14 @@ const flagArgs = (key: ConfigKey, value: unknown): string[] =>
   value === null ? [] : [`--${OPTIONS[key].flag}=${Array.isArray(value) ? value.join(',') : String(value)}`]
 
 function checkPorts(config: TrackerConfig, numbers: readonly number[]): void {
-  checkDistinct(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])
+  assertPortsDistinct(config, numbers, ['httpPort', 'healthPort', 'controlPort', 'replicaPort'])
   if (config.replicaTlsCert !== null)
-    checkDistinct(config, numbers, ['controlPort', 'replicaPort', 'replicaTlsPort'])
-  checkDistinct(config, numbers, ['udpPort', 'proxiedUdpPort'])
+    assertPortsDistinct(config, numbers, ['controlPort', 'replicaPort', 'replicaTlsPort'])
+  assertPortsDistinct(config, numbers, ['udpPort', 'proxiedUdpPort'])
 }
 
 /** Throws if any of these ports collide. All `keys` must be of the same transport protocol. */
-function checkDistinct(
+function assertPortsDistinct(
   config: TrackerConfig,
   numbers: readonly number[],
   keys: readonly (

@@ -21,7 +21,7 @@ import { ctl as ctlHere, LOCAL_JSON_FLAGS, spawnSkep, tempDir } from './process.
 const HASH = Buffer.from('0123456789abcdef0123456789abcdef01234567', 'hex')
 /** Retransmission interval, shorter than in BEP 15. */
 const RETRANSMIT_MS = 500
-/** Shorter than the age at which the client renews its connection ID. */
+/** How long a client waits for a response. It ends before the client would renew its connection ID. */
 const RESPONSE_TIMEOUT_MS = 40_000
 
 type Row = { name: string; pid: number; udp: number; http: number; control: number }
@@ -38,7 +38,7 @@ async function startCluster(t: TestContext) {
     '--prefer-highest=off',
     '--allow-faults',
   ]
-  // This hook comes first, so that the launcher can stop its replicas before it is killed.
+  // Register this cleanup first, so that `skep start` can stop its replicas before it is killed.
   t.after(async () => {
     child.kill('SIGTERM')
     await ended

@@ -149,12 +149,12 @@ const reportedExits = new WeakSet<ReplicaProcess>()
 function spawnReplica(plan: ReplicaPlan): ReplicaProcess {
   const child = spawn(process.execPath, [...process.execArgv, SKEP_SCRIPT, ...plan.args], {
     stdio: ['ignore', 'pipe', 'pipe', 'ipc'],
-    // Use a separate process group. Otherwise Ctrl-C would signal each replica twice, which forces an unclean
-    // stop.
+    // Run each replica in a separate process group. Otherwise Ctrl-C would signal each replica twice, which
+    // forces an unclean stop.
     detached: process.platform !== 'win32',
     windowsHide: true,
   })
-  // Log lines already include the replica's name.
+  // Standard output needs no prefix, because log lines already include the replica's name.
   createInterface({ input: child.stdout! }).on('line', (line) => STANDARD_OUTPUT.write(`${line}\n`))
   createInterface({ input: child.stderr! }).on('line', (line) =>
     process.stderr.write(`${plan.name}: ${line}\n`),

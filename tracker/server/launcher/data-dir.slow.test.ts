@@ -40,7 +40,7 @@ const pathsOpenToOthers = (path: string): string[] =>
   listRecursively(path).filter((p) => (lstatSync(p).mode & 0o077) !== 0)
 
 test(
-  'a new data directory is private, and an open one is made private at startup with a log message',
+  'a new data directory is private, and one that others can read is made private at startup with a log message',
   POSIX_ONLY,
   async (t) => {
     const path = join(tempDir(t), 'a', 'b')
@@ -138,7 +138,7 @@ function fillDisk(path: string): void {
 }
 
 test(
-  'a full disk exits with 75 and a fix, and startup works again once space is freed',
+  'a full disk exits with 75 and a suggested fix, and startup works again once space is freed',
   NEEDS_MOUNT,
   async (t) => {
     const disk = mountFileSystem(t, 'size=8m')

@@ -37,7 +37,7 @@ export const trackerCommand = (args: string[]): Promise<number> =>
       const { ports, hosts } = running
       log.info({ id, ...ports, hosts, dataDir: config.dataDir }, 'serving')
       const { allowPrivate, passkeys } = running.settings()
-      // `skep start --replicas` waits for this message.
+      // Tell the parent process, `skep start --replicas`, that this replica is serving.
       process.send?.({ id, ...ports, hosts, allowPrivate, passkeys } satisfies ReplicaReady)
     },
   )

@@ -114,7 +114,7 @@ test('a replica joins through a peers file, and one with the wrong key is reject
   assert.match(twice.text(), /ID 7 is already used by r1: start r3 with another --id, or without --id/)
 })
 
-test('members that all moved find each other through the peers file, and an invalid file is reported', {
+test('members that all changed their addresses find each other through the peers file, and an invalid file is reported', {
   timeout: 90_000,
 }, async (t) => {
   const { dir, start, until } = setUpReplicas(t)

@@ -23,7 +23,7 @@ import { announceUrl, ctl, HASH, LOCAL_JSON_FLAGS, spawnSkep, startServing, temp
 const OTHER_HASH = 'f'.repeat(40)
 const KEY = 'k'.repeat(40)
 
-test('restoring into a running cluster previews the loss and requires the cluster ID', async (t) => {
+test('restoring into a running cluster previews the peers that would be lost and requires the cluster ID', async (t) => {
   const dir = tempDir(t)
   const [file, data] = [join(dir, 'table.skep'), join(dir, 'data')]
   const { control, get } = await startServing(t, data)
@@ -232,7 +232,7 @@ test('a restore interrupted by killing the leader changes nothing, and a retry r
   assert.deepEqual(await differenceAt(again, table), expected)
 })
 
-test('with --restore-from, all initial members form one cluster that holds the loaded table', {
+test('with --restore-from, all initial members form one cluster that holds the swarms of the backup', {
   timeout: 300_000,
 }, async (t) => {
   const dir = tempDir(t)

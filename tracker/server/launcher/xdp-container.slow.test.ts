@@ -57,7 +57,7 @@ for (const [label, name, warning] of [
     skip,
   }, async (t) => {
     const dataDir = tempDir(t)
-    // This file is read early, together with the options.
+    // The saved option overrides are read early in startup, together with the command-line options.
     writeFileSync(join(dataDir, 'changed.json'), '{}', { mode: 0o600 })
     for (const path of [dataDir, join(dataDir, 'changed.json')]) chownSync(path, CONTAINER_UID, CONTAINER_UID)
     const words = [

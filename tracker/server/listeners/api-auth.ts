@@ -35,7 +35,7 @@ export class ApiAuthenticator {
   permissionOf(authorization: string, address: string): RpcPermission {
     if (authorization === '') return 'anonymous'
     const bearerToken = parseBearerToken(authorization) ?? ''
-    // Always check both kinds of token, regardless of which one matches.
+    // Always check the value both as a control API token and as a listing token, whichever one matches.
     const [token, isListingToken] = [
       this.tokens.authenticate(bearerToken),
       includesDigest(digestOf(bearerToken), this.listingDigests),

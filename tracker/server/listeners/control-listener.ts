@@ -68,7 +68,7 @@ class ControlListener implements ControlledReplica {
   private inStandby = false
   /** Error of the last failed start, or ''. */
   private startError = ''
-  /** True once a final stop has been requested. */
+  /** True once a stop without standby has been requested, after which the process exits. */
   private isExiting = false
   /** The control server, or null until it is listening. */
   server: ControlServer | null = null
@@ -99,8 +99,8 @@ class ControlListener implements ControlledReplica {
   }
 
   /**
-   * Enters standby after the member has stopped. Tokens that were valid at that time stay valid. `startError`
-   * is the error of a failed start, or ''.
+   * Enters standby, in which the replica is stopped but the control API can start it again. Tokens that were
+   * valid at that time stay valid. `startError` is the error of a failed start, or ''.
    */
   enterStandby(startError: string): void {
     const { runningMember: member } = this
@@ -119,7 +119,9 @@ class ControlListener implements ControlledReplica {
     this.notMemberReason = startError === '' ? STANDBY_REASON : `${STANDBY_REASON}; ${this.startError}`
   }
 
-  /** Sets the reason why this replica is not a member yet. '' means that it is only reading its log. */
+  /**
+   * Sets the reason why this replica is not a member yet. An empty reason is shown as "reading the Raft log".
+   */
   setPendingReason(reason: string): void {
     this.notMemberReason = reason === '' ? 'reading the Raft log' : reason
   }

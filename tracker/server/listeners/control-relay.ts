@@ -21,7 +21,9 @@ import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
  * Maximum number of concurrent calls. It is below the control API's limit, to leave capacity for `skep ctl`.
  */
 const MAX_CONCURRENT_CALLS = 40
-/** Idle timeout of outgoing connections. It is shorter than the server's, so that this side closes first. */
+/**
+ * Idle timeout of outgoing connections. It is shorter than the control API's, so that this side closes first.
+ */
 const IDLE_TIMEOUT_MS = 30_000
 const LOOPBACK = /^127\.|^::1$/
 /** Request headers that are forwarded to the control API. */
@@ -81,7 +83,7 @@ export class ControlRelay {
   /** Returns an error response if the call is not allowed, or null if it may be forwarded. */
   private checkAccess(request: CallRequest): CallResponse | null {
     const address = request.client === null ? '' : addressText(request.client)
-    // A request from a local proxy may have originated anywhere.
+    // A proxied request counts as remote even if it comes from loopback, because its client may be anywhere.
     const proxied = headerOf(request, 'x-forwarded-for') !== '' || headerOf(request, 'forwarded') !== ''
     if (request.secure !== true && (proxied || !LOOPBACK.test(address)))
       return permissionDeniedResponse('managing the cluster from another machine requires HTTPS')

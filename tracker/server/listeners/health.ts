@@ -8,7 +8,7 @@ import { type Health, type Probes, startHealth } from '../../frontend/http/healt
 
 export type OpenHealth = Health & { readonly warnings: readonly string[] }
 
-/** Returns a placeholder with a warning, for when the default port is unavailable. */
+/** Returns a health listener that serves nothing and only carries a warning that its port is unavailable. */
 const withoutHealthPort = (warning: string): OpenHealth => ({
   port: 0,
   failed: new Promise(() => {}),

@@ -6,7 +6,7 @@ import { createServer, type RequestListener, type Server } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { ListenError } from '../../frontend/http/common/listen-error.ts'
 
-/** Delay before the server opens. A faster startup never opens it. */
+/** Delay before the temporary HTTP server opens. It never opens if the replica starts faster than this. */
 const OPEN_DELAY_MS = 300
 const REQUEST_TIMEOUT_MS = 5000
 const MAX_CONNECTIONS = 64
@@ -82,7 +82,7 @@ async function openServers(
       handleRequest,
     )
     server.maxConnections = MAX_CONNECTIONS
-    // Respond to clients that have half-closed the connection.
+    // Respond even to clients that have half-closed the connection.
     Object.assign(server, { httpAllowHalfOpen: true })
     const at = portOf(servers) || port
     try {

@@ -5,7 +5,7 @@ import type { Logger } from '@skep/cli/log.ts'
 import { openCertificate, type WatchedCertificate } from '@skep/cli/tls/certificates.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 
-/** Same shape as the HTTP front end's `TlsOptions`. */
+/** The TLS mode, certificate and HSTS setting that the HTTP port and the control API use. */
 export type Tls = {
   /** With `required`, plaintext connections are rejected. */
   readonly mode: 'optional' | 'required'

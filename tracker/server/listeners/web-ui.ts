@@ -8,7 +8,7 @@ import type { Page } from '../../frontend/http/pages/pages.ts'
 const PAGES: Readonly<Record<string, string>> = { '/app': '/tracker.html', [AGENTS_PATH]: '/index.html' }
 const ASSET_PATHS = /^\/(assets\/|icon)/
 
-/** Loaded on first use, because most trackers only receive announces. */
+/** The web UI's static files. They are loaded on first use, because most trackers only receive announces. */
 let files: WebUiFiles | null = null
 
 /** Returns the web UI file at `path`, or null if there is none. */

@@ -46,7 +46,7 @@ export async function openBaseServices(options: RunOptions): Promise<BaseService
     stops.push(() => tls?.certificate.stop())
 
     // The control API starts early so that it can report what startup is waiting for. It closes late so that
-    // it can respond to Stop.
+    // it can still respond to the call that stops the replica.
     const controlListener = await openControlListener(setup, version, networkKey.watchedFiles, tls, log)
     stops.push(() => controlListener.close())
 

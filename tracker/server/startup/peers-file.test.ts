@@ -25,6 +25,6 @@ for (const [text, expectedError] of [
   ['["a:1", "b:1", {"address": "a:1"}]', /entry 3: a:1 is listed twice/],
   [JSON.stringify(Array.from({ length: 65 }, (_, i) => `h${i}:1`)), /65 entries, but the limit is 64/],
 ] as const)
-  test(`rejects ${text.slice(0, 40)}`, () => {
+  test(`rejects a peers file that contains ${text.slice(0, 40)}`, () => {
     assert.throws(() => parsePeers(text, 'p'), expectedError)
   })

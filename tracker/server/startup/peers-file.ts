@@ -8,7 +8,7 @@ import { parseMemberAddress } from '../../replica/directory/directory.ts'
 import { ReplicaFailed } from '../../replica/thread/handle.ts'
 
 /** Maximum number of addresses in the file. */
-const MAX_PEERS = 64
+const MAX_REPLICA_ADDRESSES = 64
 const MAX_FILE_BYTES = 64 * 1024
 
 /** Returns the `host:port` addresses in the file. Throws an error that names the problem and its position. */
@@ -24,8 +24,8 @@ export function parsePeers(text: string, path: string): readonly string[] {
   }
   if (!Array.isArray(all)) return fail('expected an array such as ["10.0.0.1:5560", "10.0.0.2:5560"]')
   if (all.length === 0) return fail('the array is empty: at least one address is needed')
-  if (all.length > MAX_PEERS)
-    return fail(`the array has ${all.length} entries, but the limit is ${MAX_PEERS}`)
+  if (all.length > MAX_REPLICA_ADDRESSES)
+    return fail(`the array has ${all.length} entries, but the limit is ${MAX_REPLICA_ADDRESSES}`)
   const addresses = all.map((entry: unknown, i) =>
     parseEntry(entry, (problem) => fail(`entry ${i + 1}: ${problem}`)),
   )
@@ -45,7 +45,7 @@ function parseEntry(entry: unknown, fail: (problem: string) => never): string {
   const unknownField = Object.keys(rest)[0]
   if (unknownField !== undefined)
     return fail(`unknown field ${quote(unknownField)}: expected "name" or "address"`)
-  // The name is only documentation. Each replica reports its own name.
+  // The "name" field is only a note for people who read the file. Each replica reports its own name.
   if (name !== undefined && typeof name !== 'string')
     return fail(`"name" must be a string, not ${quote(name)}`)
   if (typeof address !== 'string') return fail('"address" is required: the host:port of a replica')

@@ -63,7 +63,7 @@ type StopCallbacks = ((purge: boolean) => unknown)[]
 
 /**
  * Starts a replica. If a part fails to start, stops those already started and rejects. When restarting from
- * standby, the second argument holds the base services that are still running; they stay up on failure.
+ * standby, `existingBase` holds the base services that are still running; they stay up on failure.
  */
 export async function runReplica(
   options: RunOptions,
@@ -76,7 +76,7 @@ export async function runReplica(
     for (const each of stops.splice(0).reverse()) await each(purge)
   }
   try {
-    const core = await startCore(options, base, stops)
+    const core = await startReplicaThreadAndUdp(options, base, stops)
     const { replica, store, udp } = core
     const { report, warnings } = startReporting(options, base, core, stops)
     const http = await startApis(options, base, core, report, stops)
@@ -110,17 +110,22 @@ export async function runReplica(
   }
 }
 
-type Core = Awaited<ReturnType<typeof startCore>>
+type ReplicaThreadAndUdp = Awaited<ReturnType<typeof startReplicaThreadAndUdp>>
 
 /** Starts the replica thread and the UDP workers, and allocates the memory that they share. */
-async function startCore(options: RunOptions, { controlListener }: BaseServices, stops: StopCallbacks) {
+async function startReplicaThreadAndUdp(
+  options: RunOptions,
+  { controlListener }: BaseServices,
+  stops: StopCallbacks,
+) {
   const { setup, version, log, signal } = options
   const { config, sources } = setup
   const hosts = listenHostsOf(config, sources)
   const lists = await openAccessFiles(config, log, signal)
   stops.push(lists.stop)
 
-  // Memory shared by all threads: a few control words, and three ring buffers for each front end.
+  // Memory shared by all threads: a buffer with the replica's serving state, and three ring buffers for each
+  // front end.
   const { buffer, control, workers, main, relays, useDgram, close } = await allocateSharedMemory(config)
   stops.push(close)
 
@@ -144,7 +149,7 @@ async function startCore(options: RunOptions, { controlListener }: BaseServices,
   const talkers = talkersBuffer()
   const shared = { talkers, store: replica.store, buffers: replica.store, control: buffer, hosts, version }
 
-  // UDP workers respond from the table. Requests that change it wait for their commit.
+  // UDP workers respond from the shared swarm table. Requests that change it wait for their Raft commit.
   const xdp = options.xdp?.takeAttachment() ?? null
   const udp = await startUdpWorkers({ ...shared, ...udpOptionsOf(config, sources, workers), useDgram, xdp })
   stops.push(() => udp.stop())
@@ -154,7 +159,12 @@ async function startCore(options: RunOptions, { controlListener }: BaseServices,
 /**
  * Starts periodic backups, metrics, status, probes and the once-per-second tick. Collects startup warnings.
  */
-function startReporting(options: RunOptions, base: BaseServices, core: Core, stops: StopCallbacks) {
+function startReporting(
+  options: RunOptions,
+  base: BaseServices,
+  core: ReplicaThreadAndUdp,
+  stops: StopCallbacks,
+) {
   const { setup, version, log } = options
   const { config, sources } = setup
   const { controlListener, health, networkKey } = base
@@ -190,7 +200,7 @@ function startReporting(options: RunOptions, base: BaseServices, core: Core, sto
 async function startApis(
   { setup: { config }, log }: RunOptions,
   { controlListener, tls }: BaseServices,
-  { main, replica, httpPort, store, shared, udp }: Core,
+  { main, replica, httpPort, store, shared, udp }: ReplicaThreadAndUdp,
   report: Report,
   stops: StopCallbacks,
 ) {
@@ -205,7 +215,7 @@ async function startApis(
   report.attachHttp(http, udp.ports.udp)
   stops.push(() => http.stop())
 
-  // Enable the full control API.
+  // Attach the running member, so that the control API serves all calls, not only status, drain and stop.
   const changes = createChanges(store, replica.propose, () => redirectToLeader(replica))
   const top = () => topOf([...udp.talkers, shared.talkers], named, monotonicMs())
   const { snapshot, backup } = replica

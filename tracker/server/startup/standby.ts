@@ -14,9 +14,9 @@ import { createControlRelay, type Member } from '../listeners/http.ts'
 import { webUiFile } from '../listeners/web-ui.ts'
 import type { BaseServices, RunOptions } from './base-services.ts'
 
-/** Size of the placeholder table, which is never accessed. */
-const TABLE_BYTES = 1024 * 1024
-/** Capacity of the placeholder ring buffers, which stay empty. */
+/** Size of the empty swarm table that the HTTP server requires in standby, when it serves no announces. */
+const PLACEHOLDER_TABLE_BYTES = 1024 * 1024
+/** Capacity of the ring buffers that the HTTP server requires in standby. They stay empty. */
 const PLACEHOLDER_RING_CAPACITY = 64
 
 /** The replica's state at the time it stopped. */
@@ -34,7 +34,7 @@ type LastRunState = {
 /** A replica in standby. `T` is the type of a running replica. */
 export type StandbyReplica<T> = {
   readonly lifecycleRequested: Promise<LifecycleRequest>
-  /** Resolves if one of the remaining listeners fails. */
+  /** Resolves if the standby HTTP server or the health listener fails. */
   readonly failed: Promise<Error>
   /** Starts the replica with the current configuration. On failure, rejects and stays in standby. */
   start(): Promise<T>
@@ -94,7 +94,7 @@ async function openStandbyHttp(
     version,
     tls,
     control,
-    store: allocate(limitsFor(TABLE_BYTES, false), true),
+    store: allocate(limitsFor(PLACEHOLDER_TABLE_BYTES, false), true),
     producer: producerBuffers(PLACEHOLDER_RING_CAPACITY, PLACEHOLDER_RING_CAPACITY),
     rpc: trackerRpc({
       publish: async () => 'refused',

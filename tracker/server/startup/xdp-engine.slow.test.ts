@@ -14,7 +14,7 @@ import { LOCAL_JSON_FLAGS, spawnSkep, tempDir } from '../launcher/process.case.t
 const UNPRIVILEGED_UID = 65534
 const PORT = 6969
 const CAPABILITIES = ['net_admin', 'net_raw', 'bpf']
-/** Bit mask of those capabilities and CAP_PERFMON. */
+/** Bit mask of CAP_NET_ADMIN, CAP_NET_RAW, CAP_PERFMON and CAP_BPF. */
 const CAPABILITY_BITS = (1n << 12n) | (1n << 13n) | (1n << 38n) | (1n << 39n)
 
 const { reason, atServer, server, close } = await openNamespaces()
@@ -101,8 +101,8 @@ for (const [description, uid] of [
     assert.equal((await client.announce({ infoHash: hashFromNumber(1) })).kind, 'announce')
     assert.equal(Number(await kernelDatagramCount()), before + 1, 'an announce bypasses the kernel')
 
-    // The deny list reaches the XDP program without capabilities. Once it does, the kernel sees only one of
-    // the two datagrams.
+    // The tracker passes the denied networks to the XDP program without needing capabilities. Once it has,
+    // the kernel sees the allowed client's connect request but not the denied client's datagram.
     const denied = await UdpClient.open(TEST_ADDRESSES.server, PORT, TEST_ADDRESSES.other)
     t.after(() => denied.close())
     for (let seen = 2; seen > 1; ) {

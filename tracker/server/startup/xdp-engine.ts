@@ -6,7 +6,7 @@ import { originalUmask } from '@skep/cli/process-setup.ts'
 import type { TrackerConfig } from '../../config/types.ts'
 import type { XdpAttachment } from '../../frontend/udp/xdp/attach.ts'
 
-/** An attached AF_XDP interface that can be taken once. */
+/** The result of setting up AF_XDP: an attachment for one start of the UDP workers, or an error. */
 export class XdpSetup {
   /** Why AF_XDP is unavailable. */
   error: string

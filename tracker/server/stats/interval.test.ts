@@ -31,21 +31,21 @@ function simulate(peers: number, hours: number): { state: IntervalState; rate: n
   return { state, rate: last.reduce((sum, n) => sum + n, 0) / last.length }
 }
 
-test('the interval is unchanged below the target rate', () => {
+test('the announce interval is unchanged while the response rate is below its target', () => {
   assert.equal(simulate(150_000, 10).state.seconds, 1800)
 })
 
-test('above the target rate the interval grows until the target is met', () => {
+test('the announce interval grows until the response rate falls to its target', () => {
   const { state, rate } = simulate(270_000, 40)
   assert.ok(Math.abs(state.seconds - 2700) < 200, `interval ${state.seconds}`)
   assert.ok(Math.abs(rate - 100) < 10, `rate ${rate}`)
 })
 
-test('the interval never exceeds the maximum', () => {
+test('the announce interval never exceeds --interval-max', () => {
   assert.equal(simulate(100_000_000, 10).state.seconds, 3600)
 })
 
-test('the interval stays within its limits and changes gradually', () => {
+test('the announce interval stays within its limits and changes gradually', () => {
   fc.assert(
     fc.property(fc.array(fc.tuple(fc.nat(1_000_000), fc.nat(20)), { maxLength: 200 }), (steps) => {
       let state = startInterval(limits)

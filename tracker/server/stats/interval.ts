@@ -11,13 +11,13 @@ export type IntervalLimits = {
 
 export type IntervalState = {
   /**
-   * Responses per second, smoothed over one interval. With a shorter window, the bursts caused by each change
-   * would make it oscillate.
+   * Responses per second, smoothed over one announce interval. With a shorter window, the bursts of announces
+   * after each change would make the announce interval oscillate.
    */
   readonly rate: number
-  /** The interval that the currently announcing peers were given, smoothed over its own length. */
+  /** Moving average of the announce intervals that were sent to the peers that are announcing now. */
   readonly assignedSeconds: number
-  /** The interval to return now. */
+  /** The announce interval to send to clients now. */
   readonly seconds: number
 }
 

@@ -76,7 +76,7 @@ function parseSamples(text: string): Map<string, number> {
   return found
 }
 
-test('every value is exported under its name, also on a second scrape', async () => {
+test('every metric is exported under its name, also on a second scrape', async () => {
   const metrics = createMetrics(sources(async () => REPLICA))
   try {
     await metrics.text()

@@ -49,7 +49,7 @@ export type TableStats = {
   /** Number of WebTorrent peers. They use the IPv6 peer capacity. */
   readonly peersWeb: number
   readonly bytes: number
-  /** Event counts by the names in `COUNTERS`. */
+  /** How often each swarm table event has occurred, keyed by the event names in `COUNTERS`. */
   readonly events: Record<string, number>
 }
 
@@ -70,11 +70,14 @@ export type MetricSources = {
   readonly certificates: () => Readonly<Record<string, CertificateState>>
   /** Returns the number of log lines that could not be written since startup. */
   readonly lostLines: () => number
-  /** Returns each list file's load error by list, or '' if it loaded. */
+  /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
   readonly listErrors: () => Readonly<Record<string, string>>
   /** Returns statistics of the periodic backups (`--backup-dir`), or null if they are disabled. */
   readonly backups: () => BackupStats | null
-  /** Rejects if the replica thread does not respond. Its metrics are then omitted. */
+  /**
+   * Returns the replica thread's statistics. Rejects if the thread does not respond; its metrics are then
+   * omitted.
+   */
   readonly replica: () => Promise<ReplicaStats>
 }
 

@@ -49,7 +49,7 @@ export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => v
     const rejected = rejectedConnections
       .filter((dial) => dial.wrongKey || dial.certificate)
       .map((dial) => ({ dial, who: connectionKeyOf(dial) }))
-    // Forget replicas that the transport no longer lists.
+    // Forget replicas that are no longer among the rejected connections, so that they can be logged again.
     for (const description of logged)
       if (!rejected.some((k) => k.who === description)) logged.delete(description)
     const next = rejected.find(({ who: description }) => !logged.has(description))

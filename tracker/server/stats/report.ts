@@ -23,7 +23,7 @@ import { startTicker } from './tick.ts'
 
 /** The ports and addresses on which announces are accepted. */
 type Ports = { readonly udpPort: number; readonly httpPort: number; readonly hosts: string[] }
-type HttpPart = {
+type HttpFrontEndStats = {
   counters(): Record<string, number>
   /** Returns warnings about clients that flood the HTTP front end. */
   warnings(): readonly string[]
@@ -44,14 +44,14 @@ export type ReportOptions = {
   readonly floodWarnings: () => string[]
   /** Returns the control API server's counters. */
   readonly controlApi: Counts
-  /** Returns the active certificates by use. */
+  /** Returns the active TLS certificates, keyed by purpose: `public` or `replica`. */
   readonly certificates: () => Readonly<Record<string, CertificateState>>
   readonly log: Logger
   /** Warnings about the configuration and the host, collected once at startup. */
   readonly startupWarnings: readonly string[]
-  /** True if the replica is draining. */
+  /** True if the replica is preparing to shut down: it fails readiness but keeps serving. */
   readonly isDraining: () => boolean
-  /** Returns each list file's load error by list, or '' if it loaded. */
+  /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
   readonly listErrors: () => Readonly<Record<string, string>>
   readonly backups: Pick<PeriodicBackups, 'stats' | 'error'>
 }
@@ -68,7 +68,7 @@ export type Report = {
   readonly status: () => Promise<StatusMessage>
   readonly live: () => Probe
   /** Registers the HTTP front end, which starts after the report is created. */
-  attachHttp(http: HttpPart, udpPort: number): void
+  attachHttp(http: HttpFrontEndStats, udpPort: number): void
   stop(): void
 }
 

@@ -72,7 +72,7 @@ test('the table scan counts seeders, leechers and torrents without a seeder', ()
   assert.deepEqual([peerTotals.seeders, peerTotals.leechers, peerTotals.unseededTorrents], [290, 610, 10])
 })
 
-test('warns when the log overrides an explicit option, but not a default', () => {
+test('warns when a replicated setting overrides an explicit option, but not when it overrides a default', () => {
   const { store } = setUp()
   const warningsFor = (environment: Record<string, string>) => {
     const provided = config(environment)
@@ -83,7 +83,7 @@ test('warns when the log overrides an explicit option, but not a default', () =>
   assert.match(warningsFor({ SKEP_PEER_DETAILS: 'on' })[0]!, /--peer-details/)
 })
 
-test('a small receive buffer produces a warning with a fix', () => {
+test('a UDP receive buffer that is smaller than requested produces a warning with a suggested fix', () => {
   const { config: defaults } = config()
   const udp = {
     xdp: { queues: 0, errors: [] },

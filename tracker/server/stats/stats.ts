@@ -36,7 +36,7 @@ export type StatsSources = {
   /** Returns the WebSocket front end's counters. */
   readonly web: () => Readonly<Record<string, number>>
   readonly controlApi: () => Readonly<Record<string, number>>
-  /** Returns the active certificates by use. */
+  /** Returns the active TLS certificates, keyed by purpose: `public` or `replica`. */
   readonly certificates: () => Readonly<Record<string, CertificateState>>
   /** Returns the result of the readiness probe. */
   readonly ready: () => { readonly ok: boolean; readonly reason: string }
@@ -44,7 +44,7 @@ export type StatsSources = {
   readonly rate: () => number
   /** Warnings about the configuration and the host, collected once at startup. */
   readonly startupWarnings: readonly string[]
-  /** Returns each list file's load error by list, or '' if it loaded. */
+  /** Returns the load error of each access list file (allow, deny, networks), or '' for one that loaded. */
   readonly listErrors: () => Readonly<Record<string, string>>
   /** State of the periodic backups (`--backup-dir`). */
   readonly backups: Pick<PeriodicBackups, 'stats' | 'error'>

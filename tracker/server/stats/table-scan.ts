@@ -4,7 +4,7 @@
 import { C_TORRENT_TOP, T_STATE, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
-/** Number of torrents per step, which takes about a millisecond. */
+/** Number of torrent records scanned per step, which takes about a millisecond. */
 const TORRENTS_PER_STEP = 65_536
 
 export type PeerTotals = {
@@ -12,7 +12,7 @@ export type PeerTotals = {
   readonly leechers: number
   /** Number of torrents that have leechers but no seeder. */
   readonly unseededTorrents: number
-  /** Scans the next slice. The totals are updated when a full scan completes. */
+  /** Scans the next slice of the torrent table. The totals are updated when a full scan completes. */
   step(): void
 }
 

@@ -18,8 +18,8 @@ import type { PeerTotals } from './table-scan.ts'
 
 const SECOND_MS = 1000
 /**
- * A replica stays ready this long after its last lease, so that an election does not remove it from load
- * balancers.
+ * A replica stays ready this long after it last held a lease to serve announces, so that an election does not
+ * remove it from load balancers.
  */
 const READY_GRACE_MS = 10_000
 /**
@@ -32,8 +32,8 @@ const MIN_PARTITION_MS = 3000
 const LIVENESS_TIMEOUT_MS = 30_000
 /** Age, in cluster time, at which the leader rotates the connection ID key. */
 export const ID_KEY_MAX_AGE_MS = 86_400_000
-/** Interval between checks of the key's age, and thus between retries of a failed rotation. */
-const KEY_CHECK_SECONDS = 60
+/** Interval between checks of the connection ID key's age, and thus between retries of a failed rotation. */
+const ID_KEY_CHECK_INTERVAL_SECONDS = 60
 
 /** Minimum interval between warnings about a copied data directory. */
 const DUPLICATE_MEMBER_WARNING_INTERVAL_MS = 60_000
@@ -141,7 +141,7 @@ export function startTicker(options: TickerOptions): Ticker {
           warnOfCopies(status)
           warnOfRejectedPeers(status)
           if (status.role !== 'leader') return
-          if (ticks++ % KEY_CHECK_SECONDS === 0) void rotateIdKey(options)
+          if (ticks++ % ID_KEY_CHECK_INTERVAL_SECONDS === 0) void rotateIdKey(options)
           if (status.versionUpgrade.to > 0)
             void raiseClusterVersion(options, status.clusterVersion, status.versionUpgrade.to)
         },

@@ -57,8 +57,8 @@ const IN_USE_COUNT_WORD = C_ACCOUNTS + 2
 const SWEEP_CURSOR_WORD = C_ACCOUNTS + 3
 
 /**
- * Bytes that a 100 Gbit/s link carries in one time bucket. Faster growth of a total is ignored as
- * implausible.
+ * Bytes that a 100 Gbit/s link carries in one 16-second time bucket. If a client's reported byte total grows
+ * faster, the growth is ignored as implausible.
  */
 const MAX_BYTES_PER_BUCKET = (12.5e9 * BUCKET_MS) / 1000
 /**
@@ -66,7 +66,9 @@ const MAX_BYTES_PER_BUCKET = (12.5e9 * BUCKET_MS) / 1000
  * two minutes.
  */
 const MAX_DELAY_BUCKETS = 8
-/** The two announces of a hybrid torrent arrive within this many time buckets. */
+/**
+ * A client announces both info_hashes of a hybrid torrent (BEP 52) within this many 16-second time buckets.
+ */
 const HYBRID_WINDOW_BUCKETS = 1
 /** Approximate duration of a full sweep over the accounts, in milliseconds of cluster time. */
 const SWEEP_ROUND_MS = 60_000
@@ -81,7 +83,10 @@ const CREDENTIALS_BUFFER = bufferNumber('credentials')
  * Maximum fraction of all accounts for one passkey, so that one user cannot stop accounting for the others.
  */
 const MAX_PASSKEY_SHARE = 0.25
-/** Time buckets of traffic that a peer's first announce may plausibly report: two hours. */
+/**
+ * A peer's first announce may plausibly report the traffic of this many 16-second time buckets, which is two
+ * hours.
+ */
 const FIRST_ANNOUNCE_MAX_BUCKETS = 450
 
 export class Accounting extends Accounts {
@@ -94,8 +99,8 @@ export class Accounting extends Accounts {
   }
 
   /**
-   * True if the peer of the logged record at words[at] may join or stay. Called only when passkeys are
-   * enabled. `hash` is the offset of the record's info_hash.
+   * True if the passkey rules let the peer of the change record at words[at] join or stay in its swarm.
+   * Called only when passkeys are enabled. `hash` is the offset of the record's info_hash.
    */
   isAdmitted(words: Int32Array, at: number, hash: number): boolean {
     if ((words[at]! & HAS_PASSKEY) === 0) return passkeyMode(this.store) !== PASSKEYS_REQUIRED
@@ -103,7 +108,7 @@ export class Accounting extends Accounts {
     if (r < 0) return false
     const C = this.store.credentials
     const maxPeers = C[r + R_MAX_PEERS]!
-    // If the passkey is below the limit over all torrents, it is below it in this one.
+    // If the passkey is below its per-torrent peer limit over all torrents, it is below it in this torrent.
     if (maxPeers === 0 || C[r + R_PEERS]! < maxPeers) return true
     return (
       this.findAccount(words, hash, clientHashOf(words, hash + PEER_ID)) >= 0 ||
@@ -146,7 +151,10 @@ export class Accounting extends Accounts {
     return r >= 0 && (this.store.credentials[r + R_KIND]! & 0xff) !== KIND_TOKEN ? r : -1
   }
 
-  /** Accounts for the applied record at words[at]. `leaving` is true if the peer stopped. */
+  /**
+   * Credits the traffic of the applied announce at words[at] to its passkey. `leaving` is true if the peer
+   * stopped.
+   */
   recordAnnounce(words: Int32Array, at: number, hash: number, leaving: boolean): void {
     const r = this.credentialOf(words, at, hash)
     if (r < 0) return
@@ -200,7 +208,10 @@ export class Accounting extends Accounts {
     if (!again && !hybridDuplicate) this.creditPasskey(r, downloadedDelta, uploadedDelta)
   }
 
-  /** Returns `amount`, or the previous total if no link could have carried the difference in `buckets`. */
+  /**
+   * Returns the reported byte total `amount`, or `previous` if no link could have carried the difference
+   * within `buckets` time buckets of 16 seconds.
+   */
   private plausibleAmount(amount: number, previous: number, buckets: number): number {
     if (amount - previous <= MAX_BYTES_PER_BUCKET * buckets) return amount
     this.store.count('implausible_byte_counts')

@@ -32,7 +32,7 @@ import {
 import type { Store } from '../table/store.ts'
 import { credentialOffsetOf, R_MAX_PEERS } from './credentials.ts'
 
-/** Word offsets in a change record, relative to its info_hash. */
+/** Word offsets of the fields of an announce's change record, relative to its info_hash. */
 export const PEER_ID = 6
 const DOWNLOADED = 12
 const LEFT = 14
@@ -49,7 +49,10 @@ export const A_STAMP = 13
 export const A_CHAINED = 14
 export const A_ENDPOINT = 15
 
-/** Maximum number of accounts visited in a chain. Only a read that races with the writer can reach it. */
+/**
+ * Maximum number of accounts that a lookup visits in one hash chain. Only a read that races with the writer
+ * can reach it.
+ */
 const MAX_CHAIN_LENGTH = 4096
 
 export class Accounts {
@@ -109,8 +112,8 @@ export class Accounts {
   }
 
   /**
-   * Returns the client part of the chain key. It is 0 for a passkey with a peer limit, so that all its
-   * clients in a torrent share a chain and can be counted.
+   * Returns the client's part of the key that selects an account's hash chain. It is 0 for a passkey with a
+   * peer limit, so that all its clients in a torrent share a chain and can be counted.
    */
   protected chainKeyOf(passkey: number, client: number): number {
     const r = credentialOffsetOf(this.store, passkey)
@@ -127,16 +130,16 @@ export class Accounts {
 }
 
 /**
- * Returns a nonzero hash of the peer_id. The `hashInput` parameter is left out, because some clients change
- * it with every announce.
+ * Returns a nonzero hash of the peer_id. The announce's `key` parameter is left out, because some clients
+ * change it with every announce.
  */
 export const clientHashOf = (words: Int32Array, at: number): number =>
   peerTag(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
 
 /**
- * Returns the tag that identifies a client across addresses, for the logged record at words[at]. With a
- * passkey, the tag is derived from the passkey instead of the client's `hashInput`. That lets a revocation
- * find the peer, and no other user can produce the same tag.
+ * Returns the tag that identifies a client across addresses, for the change record at words[at]. With a
+ * passkey, the tag is derived from the passkey instead of the announce's `key` parameter. That lets a
+ * revocation find the peer, and no other user can produce the same tag.
  */
 export const peerTagIn = (words: Int32Array, at: number, hash: number): number =>
   (words[at]! & (HAS_PASSKEY | DETAILS)) === (HAS_PASSKEY | DETAILS)
@@ -155,7 +158,7 @@ const amountAt = (words: Int32Array, at: number): number =>
 const toHostByteOrder = (w: number): number =>
   ((w << 24) | ((w & 0xff00) << 8) | ((w >>> 8) & 0xff00) | (w >>> 24)) >>> 0
 
-/** Returns a hash of the three totals of a change record. */
+/** Returns a hash of an announce's `downloaded`, `uploaded` and `left` byte totals. */
 export const reportHashOf = (words: Int32Array, hash: number): number =>
   peerTag(
     words[hash + DOWNLOADED]!,

@@ -9,16 +9,19 @@
 import { C_ID_KEYS, C_TIME } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
-/** Length of a window, in milliseconds of cluster time. */
+/** Length of the time window that a connection ID is bound to, in milliseconds of cluster time. */
 export const WINDOW_MS = 120_000
 
 /**
- * How long a provisional ID stays valid on the member that issued it, however far the window moves, in
- * milliseconds.
+ * How long a provisional connection ID (one issued without a read lease) stays valid on the member that
+ * issued it, even if cluster time jumps ahead. In milliseconds.
  */
 const PROVISIONAL_MS = WINDOW_MS
 
-/** Words at C_ID_KEYS: the current key (2), the previous key (2), and the first window of the current key. */
+/**
+ * Size of the connection ID key state at C_ID_KEYS: the current key (2 words), the previous key (2), and the
+ * first time window of the current key.
+ */
 export const ID_KEY_WORDS = 5
 
 export class ConnectionIds {
@@ -33,7 +36,10 @@ export class ConnectionIds {
   private previousKey1 = 0
   private keySinceWindow = 0
   private nowMs = 0
-  /** The window of the most recent provisional IDs, and the time until which they are accepted. */
+  /**
+   * The time window of the latest connection IDs issued without a read lease, and the time until which they
+   * are accepted.
+   */
   private provisionalWindow = 0
   private provisionalUntilMs = Number.NEGATIVE_INFINITY
 
@@ -43,8 +49,9 @@ export class ConnectionIds {
   }
 
   /**
-   * Reloads the window and the keys. Call once per batch. `graceWindows` is how many windows older than the
-   * previous one are also accepted. `nowMs` comes from any monotonic clock.
+   * Reloads the current time window and the connection ID keys. Call once per batch of datagrams. IDs from
+   * the previous window are always accepted, and `graceWindows` is the number of older windows that are too.
+   * `nowMs` comes from any monotonic clock.
    */
   refresh(graceWindows: number, nowMs = 0): void {
     const c = this.store.control
@@ -63,20 +70,27 @@ export class ConnectionIds {
     return (this.currentKey0 | this.currentKey1) !== 0
   }
 
-  /** Records that provisional IDs are being issued without a lease. */
+  /**
+   * Records that connection IDs are being issued without a read lease, so that they stay valid if cluster
+   * time jumps.
+   */
   markProvisional(): void {
     this.provisionalWindow = this.currentWindow
     this.provisionalUntilMs = this.nowMs + PROVISIONAL_MS
   }
 
-  /** Computes the ID for an address in the current window and stores it in `lo` and `hi`. */
+  /**
+   * Computes the connection ID for an address in the current time window and stores its two words in `lo` and
+   * `hi`.
+   */
   generate(a0: number, a1: number, a2: number, a3: number): void {
     this.hashAddress(this.currentWindow, a0, a1, a2, a3)
   }
 
   /**
-   * True if the ID was issued for this address in the next, the current, the previous or a grace window, or
-   * is a valid provisional ID.
+   * True if the connection ID was issued for this address in the next, current or previous time window or in
+   * one of `graceWindows` older ones. Also true for an ID that this member recently issued without a read
+   * lease.
    */
   check(lo: number, hi: number, a0: number, a1: number, a2: number, a3: number): boolean {
     const behind = ((this.currentWindow + 1) & 0xff) - ((hi >>> 24) & 0xff)

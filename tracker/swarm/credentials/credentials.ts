@@ -65,7 +65,10 @@ export const R_NAME = 22
 export const R_FREE = 30
 const HASH_WORDS = 5
 const NAME_WORDS = 8
-/** Maximum number of read attempts during a concurrent write. It far outlasts the write of one record. */
+/**
+ * Maximum number of attempts to read a credential record while it is being written. These attempts take far
+ * longer than the write.
+ */
 const MAX_READ_TRIES = 1 << 16
 
 export type Credential = {
@@ -105,7 +108,10 @@ export type CredentialKeys = {
 
 export const passkeyMode = (store: Store): number => store.control[PASSKEY_MODE_WORD]!
 
-/** Returns a revision that changes with every add, revoke and rotate, but not with accounting. */
+/**
+ * Returns the revision of the credential table. It changes when a credential is added or revoked or the
+ * signing key is rotated, but not with traffic accounting.
+ */
 export const credentialsRevision = (store: Store): number => Atomics.load(store.control, C_CREDENTIALS)
 
 /**

@@ -41,7 +41,7 @@ const IN_USE_COUNT_WORD = C_CREDENTIALS + 3
 const KEY_WORDS = 8
 const PREVIOUS_KEY_OFFSET = C_CREDENTIAL_KEYS + KEY_WORDS
 const CLIENT_SECRET_OFFSET = C_CREDENTIAL_KEYS + 2 * KEY_WORDS
-/** Number of times that a slot can be used. */
+/** Number of times that a slot of the credential table can be used before it is retired. */
 const MAX_SLOT_GENERATIONS = 0xffff
 const CREDENTIALS_BUFFER = bufferNumber('credentials')
 
@@ -190,7 +190,7 @@ function releaseCredentialSlot(number: number, control: Int32Array): Int32Array 
   return words
 }
 
-/** Returns a copy of whole records with the token hashes zeroed. */
+/** Returns a copy of credential records with the hashes of API tokens zeroed. */
 export function withoutTokens(records: Uint8Array): Uint8Array {
   const copy = Uint8Array.from(records)
   const words = new Int32Array(copy.buffer)

@@ -2,16 +2,16 @@
 // little-endian words. Callers validate a change before they encode it.
 //
 //   all entries    word 0: kind | version << 8
-// words 1-2: cluster time in milliseconds (low, high), 0 for none
-//   BATCH          word 3: number of sections, then the sections
+//                  words 1-2: cluster time in milliseconds (low, high), 0 for none
+//   BATCH          word 3: number of sections, then one section per member's batch
 //     section      member ID (low, high), incarnation, batch number, total words, number of parts
 //     part         producer | type << 16, first sequence, count, payload words, then the payload
 //     payload      type 0: change records (tracker/swarm/table/change.ts)
-// type 1: packed refreshes (tracker/swarm/entries/refreshes.ts) type 2: publications
-// (tracker/swarm/table/publications.ts), from cluster version 3
-//   RESTORE_CHUNK  word 3: chunk number from 0; words 4-5: restore ID; then the chunk (tracker/swarm/snapshot/restore-chunks.ts)
+//                  type 1: packed refreshes (refreshes.ts)
+//                  type 2: publications (tracker/swarm/table/publications.ts), from cluster version 3
+//   RESTORE_CHUNK  word 3: chunk number from 0; words 4-5: restore ID; then the chunk
 //   REPLACE        word 3: number of chunks; words 4-5: restore ID
-// word 6: 1 to replace only an empty table
+//                  word 6: 1 to replace only an empty table
 //   ACCESS         word 3: list | operation << 8; word 4: revision; then five words per info_hash
 //   NETWORKS       word 3: operation; word 4: revision; then five words per network
 //   other kinds    word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
@@ -99,7 +99,8 @@ export class BatchWriter {
   }
 
   /**
-   * Adds up to `count` ring records in compact form, starting at sequence `first`. Returns how many fitted.
+   * Adds up to `count` change records from a front end's ring buffer to the batch, starting at sequence
+   * number `first`. Returns how many fitted.
    */
   addChanges(
     producer: number,
@@ -119,7 +120,7 @@ export class BatchWriter {
     return n
   }
 
-  /** Adds refresh words. Returns how many fitted. */
+  /** Adds `count` peer refreshes, one word each, to the batch. Returns how many fitted. */
   addRefreshes(producer: number, words: Int32Array, count: number): number {
     const part = this.writeOffset
     const from = (part + PART_WORDS) * 4
@@ -163,7 +164,9 @@ export class BatchWriter {
     this.writeOffset = end
   }
 
-  /** Returns the encoded section as a view, which is valid until the next `begin`. */
+  /**
+   * Returns this member's encoded batch, ready for `batchEntry`. The view is valid until the next `begin`.
+   */
   bytes(): Uint8Array {
     this.words[4] = this.writeOffset
     return new Uint8Array(this.words.buffer, 0, this.writeOffset * 4)
@@ -178,7 +181,10 @@ function allocateEntry(kind: number, timeMs: number, words: number): { bytes: Ui
   return { bytes: new Uint8Array(view.buffer), view }
 }
 
-/** Combines the sections of several members into one entry. `timeMs` is the leader's cluster time. */
+/**
+ * Combines the encoded batches (`sections`) of several members into one log entry. `timeMs` is the leader's
+ * cluster time.
+ */
 export function batchEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array {
   let words = ENTRY_WORDS
   for (const s of sections) words += s.length >>> 2
@@ -231,8 +237,8 @@ export type AuditEvent = {
 export const auditEventEntry = (note: AuditEvent): Uint8Array => jsonEntry(AUDIT_EVENT, 0, note)
 
 /**
- * Returns the entry that rotates the connection ID key. The new key applies from the next window, and the old
- * one stays valid for earlier windows.
+ * Returns the entry that rotates the connection ID key. The new key applies from the next two-minute window,
+ * and the old one stays valid for IDs from earlier windows.
  */
 export const idKeyEntry = (key: readonly [number, number]): Uint8Array => jsonEntry(ID_KEY, 0, { key })
 

@@ -7,9 +7,9 @@ import type { Family } from '../table/family.ts'
 export const REFRESH_IPV6 = 1 << 25
 
 /**
- * Returns the refresh word of a unit: its number (bits 0-24), its family (bit 25), and a 6-bit hash of its
- * endpoint that detects when another peer has taken the unit. In a family with more than 2^25 units, the
- * lowest of those six bits hold the rest of the number.
+ * Encodes the refresh of a stored peer as one word: its position `unit` in the table (bits 0-24), its address
+ * family (bit 25), and a 6-bit hash of its endpoint that detects when another peer has taken the position.
+ * With more than 2^25 positions, the lowest of those six bits hold the rest of the position.
  */
 export function refreshWordOf(family: Family, unit: number): number {
   const u = family.units
@@ -24,17 +24,21 @@ export const refreshedUnit = (family: Family, word: number): number =>
   (word & (REFRESH_IPV6 - 1)) | (((word >>> 26) & family.highUnits) << 25)
 
 /**
- * Maximum size of one packed refresh in bytes. In a part with thousands of them, the average is at most 3.
+ * Maximum size of one delta-encoded peer refresh in bytes. In a batch with thousands of them, the average is
+ * at most 3.
  */
 export const MAX_REFRESH_BYTES = 5
 
 const VARINT_CONTINUATION_BIT = 0x80
-/** Pads the last word. It is a continuation byte, so it cannot be read as a complete refresh. */
+/**
+ * Pads encoded refreshes to a multiple of 4 bytes. It is a varint continuation byte, so it cannot be read as
+ * a complete refresh.
+ */
 export const PADDING_BYTE = VARINT_CONTINUATION_BIT
 
 /**
- * Rotates a refresh word so that family and unit are the high bits, which makes neighbors in the table
- * numerically close.
+ * Rotates an encoded peer refresh so that the address family and the table position are the high bits.
+ * Neighbors in the table then sort next to each other.
  */
 const toSortKey = (word: number): number => (word << 6) | (word >>> 26)
 const fromSortKey = (key: number): number => (key >>> 6) | (key << 26)

@@ -75,12 +75,12 @@ export const MAX_CLOCK_STEP_MS = 2000
 
 export type ApplierEvents = {
   /**
-   * Called when a part of a batch was applied. It holds `count` changes of one of the member's producers,
-   * numbered from `first`.
+   * Called after `count` changes from one front end (`producer`) of a member were applied. Their sequence
+   * numbers start at `first`. `incarnation` identifies the run of the member's process.
    */
   onPart(member: number, incarnation: number, producer: number, first: number, count: number): void
   /**
-   * Called for each batch. `accepted` is false if it was ignored because it is not the member's next batch.
+   * Called for each batch of changes. `accepted` is false if it was ignored as a duplicate or out of order.
    */
   onBatch(member: number, incarnation: number, number: number, accepted: boolean): void
   /** Receives entries for the event log. If absent, they are dropped. */
@@ -98,7 +98,10 @@ export class EntryApplier {
   /** A byte view of `words`. */
   private bytes = new Uint8Array(this.words.buffer)
 
-  /** Omit `staging` if there is no log. Restores are then impossible. */
+  /**
+   * `staging` collects the chunks of a backup restore from the Raft log. Without it, restore entries cannot
+   * be applied.
+   */
   constructor(store: Store, events: ApplierEvents, staging = new Staging(() => null)) {
     this.store = store
     this.staging = staging
@@ -264,7 +267,8 @@ export class EntryApplier {
     const fresh = incarnation > c[slot + 2]!
     if (fresh ? number !== 1 : incarnation !== c[slot + 2] || number !== ((c[slot + 3]! + 1) | 0))
       return false
-    // Claim the slot only now, so that a late batch from a removed member does not occupy one.
+    // Claim the member's slot only after the check, so that a late batch from a removed member does not take
+    // one.
     c[slot] = low
     c[slot + 1] = high
     c[slot + 2] = incarnation

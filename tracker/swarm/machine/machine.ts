@@ -13,8 +13,8 @@ export class SwarmMachine {
   private readonly onApplied: (index: number) => void
 
   /**
-   * `onApplied` is called after the committed entries of one Ready have been applied, and publishes their
-   * outcomes. `readLog` reads staged restore chunks back from the log.
+   * `onApplied` is called after each group of committed entries (one Raft Ready) has been applied, so that
+   * waiting front ends can be notified. `readLog` rereads the chunks of a backup restore from the Raft log.
    */
   constructor(store: Store, events: ApplierEvents, onApplied: (index: number) => void, readLog: ReadLog) {
     this.store = store

@@ -17,12 +17,15 @@ const { C_INDEX_LEVEL, C_INDEX_OLD, E_TAGS, UNITS_PER_PAGE, TORRENT_RECORD_WORDS
 const { T_EXTENSION, T_FLAGS, T_LEECHERS, T_SEEDERS } = layout
 const { WHOLE_PAGE_KIND } = pages
 
-/** Maximum number of announces per batch, a power of two. The data of more would not stay in the cache. */
+/**
+ * Maximum number of announces per prefetch batch, a power of two. The data for a larger batch would not stay
+ * in the CPU cache.
+ */
 const BATCH_SIZE = 128
 export const MAX_PREFETCH_BATCH = BATCH_SIZE
 /** Maximum number of index slots probed per torrent. */
 const MAX_INDEX_PROBES = 8
-/** Maximum number of leaves prefetched per set. */
+/** Maximum number of pages prefetched from one large set of seeders or leechers. */
 const MAX_LEAVES = 8
 const CACHE_LINE_WORDS = 16
 
@@ -47,8 +50,8 @@ const unresolvedPositions = new Int32Array(BATCH_SIZE)
 const nextIndexSlots = new Int32Array(BATCH_SIZE)
 const candidateRecords = new Int32Array(BATCH_SIZE)
 /**
- * `leaves` holds directory offsets, later replaced by their page numbers. `leafUnitCounts` holds the unit
- * counts of those pages.
+ * `leaves` lists the pages of peers to prefetch, first as directory offsets and then as page numbers.
+ * `leafUnitCounts` holds the number of entries in each of those pages.
  */
 const leaves = new Int32Array(BATCH_SIZE * 2 * MAX_LEAVES)
 const leafUnitCounts = new Int32Array(leaves.length)
@@ -60,7 +63,7 @@ export class Prefetcher {
   /** For each batch position, the likely record offset of its torrent, or -1 if none was found. */
   readonly torrentHints = new Int32Array(BATCH_SIZE).fill(-1)
   private registeredCount = 0
-  /** Keeps the compiler from eliminating the loads. */
+  /** Receives the prefetched values, so that the compiler cannot eliminate the loads. */
   loadSink = 0
 
   constructor(store: Store) {
@@ -91,14 +94,17 @@ export class Prefetcher {
   }
 
   /**
-   * Prefetches for building responses. Each `mark` is the random number that selects the peers
-   * (`PeerSelector.nextRandom`).
+   * Prefetches the peers that the responses to the registered announces will contain. The `mark` passed to
+   * `register` must be the random number that selects them (`PeerSelector.nextRandom`).
    */
   prefetchForResponses(): void {
     this.prefetchPeers(this.prefetchTorrents(), false)
   }
 
-  /** Prefetches for applying changes. Each `mark` is the peer's tag. */
+  /**
+   * Prefetches the memory needed to apply the registered changes. The `mark` passed to `register` must be the
+   * peer's identity tag.
+   */
   prefetchForChanges(): void {
     const n = this.prefetchTorrents()
     this.prefetchPeers(n, true)
@@ -111,7 +117,8 @@ export class Prefetcher {
     this.registeredCount = 0
     const { control } = this.store
     this.searchIndex(registeredCount, control[C_INDEX_LEVEL]!)
-    // The index migrates only as torrents are added, so it may stay half migrated indefinitely.
+    // A resize of the torrent index advances only as torrents are added, so the old index may stay in use
+    // indefinitely.
     const old = control[C_INDEX_OLD]!
     if (old === 0) return registeredCount
     let missed = 0
@@ -161,7 +168,10 @@ export class Prefetcher {
     return left
   }
 
-  /** Prefetches the peers of `count` refresh words. IPv6 peers are skipped. */
+  /**
+   * Prefetches the table entries of the peers that `count` encoded refreshes refer to. IPv6 peers are
+   * skipped.
+   */
   prefetchForRefreshes(words: Int32Array, count: number): void {
     const { peers4 } = this.store
     for (let i = 0; i < count; i++) {
@@ -189,7 +199,7 @@ export class Prefetcher {
         const depth = formOf(word) - 32
         if (formOf(word) <= WHOLE_PAGE_KIND) listed = listRun(listed, root * 3, sizeOf(word), 3)
         else if (changes && (T[k + T_FLAGS]! & HAS_TAG_INDEX) === 0)
-          // Without a tag index, a tag search scans all leaves.
+          // Without a tag index, the search for the client's identity tag scans all pages of the swarm.
           for (let slot = Math.min(1 << depth, MAX_LEAVES) - 1; slot >= 0; slot--)
             leaves[count++] = root + slot
         else {
@@ -220,8 +230,8 @@ export class Prefetcher {
 }
 
 /**
- * This function and `listRun` append to `cacheLineOffsets`. They take its current length and return the new
- * one.
+ * Appends the cache lines of the first `count` pages in `leaves` to `cacheLineOffsets`. `listed` is the
+ * current length of that list. Returns its new length.
  */
 function listLeaves(listed: number, { directory, pages, stride }: sets.Family, count: number): number {
   const unitWords = stride >> 1
@@ -234,8 +244,9 @@ function listLeaves(listed: number, { directory, pages, stride }: sets.Family, c
 }
 
 /**
- * Lists the cache lines of a run of units, four at a time so that most runs need one iteration. It adds the
- * word after the run, where the next peer would be inserted.
+ * Appends the cache lines of consecutive table entries to `cacheLineOffsets` and returns its new length. It
+ * writes four at a time, so that most calls need one iteration. It includes the word after the entries, where
+ * the next peer would be inserted.
  */
 function listRun(listed: number, from: number, units: number, unitWords: number): number {
   const length = Math.min(units, UNITS_PER_PAGE) * unitWords
@@ -255,8 +266,8 @@ function listRun(listed: number, from: number, units: number, unitWords: number)
 }
 
 /**
- * Loads the listed lines. The loop does nothing else, because a CPU executes only a few hundred instructions
- * past a stalled load.
+ * Loads the cache lines in `cacheLineOffsets`. The loop does nothing else, because a CPU executes only a few
+ * hundred instructions past a stalled load.
  */
 function loadCacheLines(words: Int32Array, listed: number): number {
   const last = (words.length - 1) | 0

@@ -8,7 +8,7 @@ import type { Store } from '../table/store.ts'
 const NEARLY_FULL_FRACTION = 0.75
 /** Fraction of the peer capacity that one address (/32 or /64) may use in a nearly full table. */
 const MAX_SHARE_PER_ADDRESS = 1 / 64
-/** Lower bound on the limit, because many users may share one address. */
+/** Lower bound on the per-address peer limit, because many users may share one address. */
 const MIN_PEERS_PER_ADDRESS = 1000
 
 /** Returns the maximum number of peers per address, or Infinity while the table has enough space. */

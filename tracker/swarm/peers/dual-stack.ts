@@ -21,11 +21,14 @@ const {
 } = layout
 
 /**
- * A torrent gets a tag index when one of its sets reaches this size. Below it, a scan is cheap enough not to
- * spend the memory.
+ * A torrent gets an index of its peers by identity tag when one of its seeder or leecher sets reaches this
+ * size. For smaller sets, a scan is cheap enough.
  */
 const TAG_INDEX_MIN_PEERS = 256
-/** The index is dropped when all sets are smaller than this. The gap prevents flapping. */
+/**
+ * A torrent's tag index is dropped when all its peer sets are smaller than this. The gap to
+ * TAG_INDEX_MIN_PEERS prevents flapping.
+ */
 const TAG_INDEX_DROP_PEERS = 128
 
 export const tagOf = (family: Family, unit: number): number => {
@@ -35,7 +38,10 @@ export const tagOf = (family: Family, unit: number): number => {
 
 export type FoundPeer = { readonly unit: number; readonly seeder: boolean }
 
-/** Returns the peer with this tag in one address family, or null if there is none. */
+/**
+ * Returns the peer with this identity tag (a hash of peer_id and key) in one address family of a swarm, or
+ * null.
+ */
 export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number): FoundPeer | null {
   const base = v6 ? store.extensionOffsetOf(k) : k
   if (base < 0) return null
@@ -58,7 +64,7 @@ export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number)
   return null
 }
 
-/** Scans units for a tag, which is the last word of a unit. */
+/** Scans `count` consecutive stored peers for an identity tag. Returns the position of the match, or -1. */
 const scanTags = (family: Family, first: number, count: number, tag: number): number =>
   family.seek(first, first + count, family.stride - 2, tag)
 
@@ -74,7 +80,10 @@ function scanLeaves(family: Family, set: Int32Array, at: number, tag: number): n
   return -1
 }
 
-/** Looks up the endpoint hashes of `tag` in the tag index and searches the peer leaf of each. */
+/**
+ * Finds the peer with an identity tag in a large set. The tag index gives the hashes of the tag's endpoints,
+ * and each hash selects one page of peers to search.
+ */
 function findInLeaves(
   store: Store,
   k: number,
@@ -89,7 +98,7 @@ function findInLeaves(
   let first = extensions[e + E_TAGS]!
   let count = sizeOf(extensions[e + E_TAGS + 1]!)
   if (formOf(extensions[e + E_TAGS + 1]!) > WHOLE_PAGE_KIND) {
-    // All index entries of a tag are in one leaf, because only the tag is hashed.
+    // All index entries of a tag are in one page, because only the tag is hashed.
     setTagKey(tags, tag, 0)
     const leaf = tags.leafOf(extensions, e + E_TAGS, tags.hashKey())
     first = leaf * UNITS_PER_PAGE
@@ -142,7 +151,10 @@ export function rememberTag(
   return counterpart?.seeder === true
 }
 
-/** Forgets a peer's tag. Call before the peer is removed or changes its tag or state. */
+/**
+ * Removes a peer's identity tag from the tag index and the dual-stack counts. Call before the peer is removed
+ * or changes its tag or seeder state.
+ */
 export function forgetTag(
   store: Store,
   k: number,
@@ -187,7 +199,7 @@ function hasPeerSetOfSize(store: Store, k: number, size: number): boolean {
   return e >= 0 && (sizeOf(store.extensions[e + 1]!) >= size || sizeOf(store.extensions[e + 3]!) >= size)
 }
 
-/** Builds the tag index of a torrent whose set has become large. */
+/** Builds a large torrent's index of peers by identity tag. */
 function buildTagIndex(store: Store, k: number): void {
   const e = store.ensureExtension(k)
   if (e < 0) {
@@ -212,7 +224,10 @@ export function indexTags(store: Store, k: number): void {
   buildTagIndex(store, k)
 }
 
-/** Recounts a swarm's dual-stack pairs after peers were added or removed without tag bookkeeping. */
+/**
+ * Recounts the clients that are in a swarm with both IPv4 and IPv6, after peers were added or removed without
+ * updating that count.
+ */
 export function countDualStackPairs(store: Store, k: number): void {
   const e = store.extensionOffsetOf(k)
   if (e < 0) return
@@ -226,7 +241,10 @@ export function countDualStackPairs(store: Store, k: number): void {
     })
 }
 
-/** Builds the tag index if needed and recounts the pairs, after peers were loaded without tag bookkeeping. */
+/**
+ * Builds a swarm's tag index if it needs one and recounts its dual-stack clients, after its peers were loaded
+ * from a backup.
+ */
 export function rebuildTagState(store: Store, k: number): void {
   if (hasPeerSetOfSize(store, k, TAG_INDEX_MIN_PEERS)) buildTagIndex(store, k)
   countDualStackPairs(store, k)

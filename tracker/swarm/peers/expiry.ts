@@ -63,7 +63,7 @@ export function sweep(table: Table, stepMs: number): void {
   c[C_SWEEP] = at
 }
 
-/** Returns the peer lifetime in time buckets. */
+/** Returns how long a peer stays without announcing, in 16-second time buckets. */
 export const lifetimeBucketsOf = ({ control }: Store): number =>
   Math.ceil((2 * control[C_SETTINGS + 1]! * 1000) / BUCKET_MS)
 
@@ -113,8 +113,8 @@ function sweepTorrent(table: Table, k: number, normalLifetime: number, soleLifet
 }
 
 /**
- * Returns the age in buckets of the least recently seen peer of a set. This runs for every peer, so that the
- * slower removal runs for few sets.
+ * Returns the age of the least recently seen peer of a set, in 16-second time buckets. This fast scan lets
+ * the sweep skip the slower removal for most sets.
  */
 function maxPeerAgeInSet(family: Family, set: Int32Array, at: number, now: number): number {
   if (formOf(set[at + 1]!) <= WHOLE_PAGE_KIND)

@@ -22,17 +22,23 @@ import type { Store } from '../table/store.ts'
 /** First cluster version that stores WebSocket peers. */
 export const WEBSOCKET_MIN_VERSION = 3
 /**
- * An owner expires after this many milliseconds without a batch. A member with WebSocket peers sends one at
- * least three times as often.
+ * A replica stops owning its WebSocket peers after this many milliseconds without committing a batch. A
+ * replica with such peers sends a batch at least three times as often.
  */
 const OWNER_TIMEOUT_MS = 48_000
 
 const OWNER_LIVE_FLAG = 1 << 16
 const OWNER_ENDED_FLAG = 1 << 17
-/** Sweep rounds before an ended slot is reused: the one in progress and one full round. */
+/**
+ * Number of expiry sweep rounds before the slot of an ended owner is reused: the one in progress and one full
+ * round.
+ */
 const SWEEP_ROUNDS_BEFORE_REUSE = 2
 
-/** Returns the owner bit of a member incarnation, or 0 if it has none. */
+/**
+ * Returns the bit that marks the WebSocket peers of one run (`incarnation`) of a member's process, or 0 if it
+ * has none.
+ */
 export function socketOwnerBit(store: Store, member: number, incarnation: number): number {
   const c = store.control
   if (c[C_LIVE_OWNERS] === 0) return 0
@@ -48,7 +54,7 @@ function isOwner(c: Int32Array, i: number, member: number, incarnation: number):
 const slotBelongsTo = (c: Int32Array, at: number, member: number): boolean =>
   c[at] === (member | 0) && c[at + 1] === Math.floor(member / 2 ** 32)
 
-/** Returns the member ID for an owner bit, or 0 if that owner has ended. */
+/** Returns the ID of the member whose WebSocket peers are marked with `bit`, or 0 if that owner has ended. */
 export function memberOfOwnerBit(store: Store, bit: number): number {
   const c = store.control
   const at = C_SOCKET_OWNERS + (31 - Math.clz32(bit)) * 4
@@ -56,8 +62,8 @@ export function memberOfOwnerBit(store: Store, bit: number): number {
 }
 
 /**
- * Returns the owner bit of a member incarnation and allocates one if needed. Returns 0 if all are taken.
- * Writer only.
+ * Returns the bit that marks the WebSocket peers of one run (`incarnation`) of a member's process, and
+ * allocates one if needed. Returns 0 if all are taken. Only the state machine may call this.
  */
 export function openSocketOwner(store: Store, member: number, incarnation: number): number {
   const known = socketOwnerBit(store, member, incarnation)
@@ -78,7 +84,8 @@ export function openSocketOwner(store: Store, member: number, incarnation: numbe
 }
 
 /**
- * Records a batch from this incarnation and ends the owners of the member's other incarnations. Writer only.
+ * Renews the WebSocket ownership of this run (`incarnation`) of a member's process, and ends that of its
+ * other runs. The state machine calls this for each batch.
  */
 export function renewSocketOwner(store: Store, member: number, incarnation: number): void {
   const c = store.control
@@ -91,13 +98,16 @@ export function renewSocketOwner(store: Store, member: number, incarnation: numb
   }
 }
 
-/** Ends the owner of an incarnation that has no WebSocket peers any more. Writer only. */
+/**
+ * Ends the WebSocket ownership of a member's process that has no such peers any more. Only the state machine
+ * may call this.
+ */
 export function closeSocketOwner(store: Store, member: number, incarnation: number): void {
   const bitMask = socketOwnerBit(store, member, incarnation)
   if (bitMask !== 0) endOwner(store, 31 - Math.clz32(bitMask))
 }
 
-/** Ends all owners of a permanently removed member. Writer only. */
+/** Ends a permanently removed member's ownership of WebSocket peers. Only the state machine may call this. */
 export function removeSocketOwners(store: Store, member: number): void {
   const c = store.control
   for (let i = 0; i < MAX_SOCKET_OWNERS; i++)
@@ -108,7 +118,10 @@ export function removeSocketOwners(store: Store, member: number): void {
       endOwner(store, i)
 }
 
-/** Ends owners that have timed out. The writer calls this once per second. */
+/**
+ * Ends the WebSocket ownership of replicas that committed no batch for OWNER_TIMEOUT_MS. The state machine
+ * calls this once per second.
+ */
 export function expireSocketOwners(store: Store): void {
   const c = store.control
   if (c[C_LIVE_OWNERS] === 0) return
@@ -128,8 +141,8 @@ function endOwner(store: Store, i: number): void {
 }
 
 /**
- * Called by the writer after each sweep round. Frees the slots that ended two rounds ago, since no peer has
- * their bit any more.
+ * Frees the slots of owners that ended two expiry sweep rounds ago, since no WebSocket peer refers to them
+ * any more. The state machine calls this after each round.
  */
 export function onSweepRoundFinished(store: Store): void {
   const c = store.control

@@ -58,7 +58,10 @@ const TORRENTS_BUFFER = bufferNumber('torrents')
 
 export class Table {
   declare readonly store: Store
-  /** The member incarnation whose batch is being applied. It owns the batch's WebSocket peers. */
+  /**
+   * The member, and the run of its process, whose batch is being applied. It owns the batch's WebSocket
+   * peers.
+   */
   member = 0
   incarnation = 0
   declare readonly accounting: Accounting
@@ -156,7 +159,7 @@ export class Table {
     if (tag !== 0 && oldTag !== tag) {
       const sameTag = findPeerByTag(s, k, v6, tag)
       if (sameTag !== null && !this.hasMoved(family, sameTag.unit)) {
-        // Two clients have the same tag by chance. Keep both, and store this one without a tag.
+        // Two clients have the same identity tag by chance. Keep both, and store the new one without a tag.
         tag = 0
         this.store.count('tag_collisions')
       } else if (sameTag !== null) {
@@ -202,8 +205,8 @@ export class Table {
   }
 
   /**
-   * True if the peer in `unit`, which has the same tag, is the client in `family.key` at its old endpoint.
-   * The rule depends on the cluster version.
+   * True if the stored peer `unit`, which has the announcing client's identity tag, is that client at its old
+   * endpoint. It must have the same port as `family.key` or, from cluster version 2 on, the same address.
    */
   private hasMoved(family: Family, unit: number): boolean {
     return (
@@ -310,8 +313,9 @@ export class Table {
   }
 
   /**
-   * Applies a refresh word (tracker/swarm/entries/refreshes.ts). A stale one is dropped. The peer's next
-   * announce makes up for it, because a peer lives for at least two intervals.
+   * Renews the timestamp of the peer that an encoded refresh refers to (tracker/swarm/entries/refreshes.ts).
+   * The refresh is dropped if the peer is no longer at that table position. Its next announce makes up for
+   * that, because a peer lives for at least two intervals.
    */
   refresh(word: number): void {
     const family = (word & REFRESH_IPV6) !== 0 ? this.store.peers6 : this.store.peers4
@@ -457,13 +461,13 @@ export class Table {
   }
 }
 
-/** True if the unit has the same port as `family.key`. */
+/** True if the stored peer `unit` has the same port as `family.key`. */
 const hasSamePort = (family: Family, unit: number): boolean => {
   const last = family.keyLength - 1
   return family.units[unit * family.stride + last] === family.key[last]
 }
 
-/** True if the unit has the same address as `family.key`. */
+/** True if the stored peer `unit` has the same address as `family.key`. */
 const hasSameAddress = (family: Family, unit: number): boolean => {
   const q = unit * family.stride
   for (let i = family.keyLength - 2; i >= 0; i--) if (family.units[q + i] !== family.key[i]) return false

@@ -26,7 +26,10 @@ function writeIndexSlot(store: Store, slot: number, value: number): void {
   Atomics.store(store.index, slot, value)
 }
 
-/** Inserts record number `entry - 1`, whose info_hash must already be written. */
+/**
+ * Adds a torrent to the index. `entry` is its record number + 1, and the record must already hold its
+ * info_hash.
+ */
 export function insertIndex(store: Store, entry: number): void {
   const c = store.control
   if (c[C_INDEX_OLD] === 0 && c[C_TORRENTS]! > 2 ** c[C_INDEX_LEVEL]! * 0.7) {
@@ -49,7 +52,10 @@ function insertEntry(store: Store, entry: number): void {
   writeIndexSlot(store, base + slot, entry)
 }
 
-/** Copies a few entries to the new table. The old table keeps them until the migration is complete. */
+/**
+ * Advances an index resize by copying a few entries to the new table. The old table keeps them until the
+ * resize is complete.
+ */
 function migrateSlots(store: Store): void {
   const c = store.control
   const base = 2 ** c[C_INDEX_OLD]!
@@ -75,7 +81,7 @@ export function outgrownIndex({ control, index }: Store): Int32Array {
   return index.subarray(0, 2 ** (control[C_INDEX_OLD] || control[C_INDEX_LEVEL]!))
 }
 
-/** Removes an entry from both the new and the old table. */
+/** Removes a torrent from the index, including the old table during a resize. */
 export function removeIndex(store: Store, entry: number): void {
   const c = store.control
   Atomics.add(c, C_INDEX_SEQUENCE, 1)

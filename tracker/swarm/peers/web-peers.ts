@@ -16,24 +16,29 @@ import {
 } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
-/** Offsets in a unit, in 16-bit elements, of the fields after the key and the timestamp. */
+/**
+ * Offsets, in 16-bit elements, of the two fields that follow the key and the timestamp in a stored WebSocket
+ * peer.
+ */
 const PEER_ID_PREFIX_OFFSET = 10
 const OWNER_BITS_OFFSET = 11
 
 export const webPeerSetOffset = (e: number, seeder: boolean): number =>
   e + (seeder ? E_WEB_SEEDERS : E_WEB_LEECHERS)
 
-/** Returns the owner bits of a WebSocket peer. */
+/** Returns the bit mask of the replicas that hold a socket of a WebSocket peer. */
 export const ownersOf = (family: Family, unit: number): number =>
   family.units[unit * family.stride + OWNER_BITS_OFFSET]!
 
-/** Returns the first two bytes of the peer_id. The other 18 are the unit's key. */
+/**
+ * Returns the first two bytes of a stored WebSocket peer's peer_id. The other 18 are its key in the table.
+ */
 export const peerIdPrefixOf = (family: Family, unit: number): number =>
   family.units[unit * family.stride + PEER_ID_PREFIX_OFFSET]!
 
 /**
- * True if the unit has the same key as the record at words[at] but another peer_id. In practice only an
- * impersonation attempt causes this.
+ * True if the stored peer `unit`, found by the last 18 bytes of the peer_id in the record at words[at],
+ * differs in the first two bytes. In practice only an impersonation attempt causes this.
  */
 export const isOtherPeer = (family: Family, unit: number, words: Int32Array, at: number): boolean =>
   unit >= 0 && peerIdPrefixOf(family, unit) !== (words[at + 10]! & 0xffff)
@@ -78,7 +83,10 @@ export function putWebPeer(store: Store, k: number, words: Int32Array, at: numbe
   return true
 }
 
-/** Copies the details, which are words 11 to 22 as in an IPv6 record. */
+/**
+ * Copies the peer_id, key and transfer totals (words 11 to 22 of the change record) into the table, if it
+ * stores them.
+ */
 function writeDetails(family: Family, unit: number, words: Int32Array, at: number): void {
   if (family.details.length === 0) return
   const has = (words[at]! & DETAILS) !== 0
@@ -129,7 +137,10 @@ export function clearWebPeers(store: Store, e: number): void {
 export const hasWebPeers = (store: Store, e: number): boolean =>
   sizeOf(store.extensions[e + E_WEB_LEECHERS + 1]!) + sizeOf(store.extensions[e + E_WEB_SEEDERS + 1]!) > 0
 
-/** True if the peer has no live owner. Otherwise clears the bits of its owners that have ended. */
+/**
+ * True if no live replica holds a socket of this WebSocket peer. Otherwise clears the peer's bits for the
+ * replicas that are gone.
+ */
 export function isOrphaned(store: Store, unit: number): boolean {
   const owners = ownersOf(store.peers6, unit)
   const left = owners & store.control[C_LIVE_OWNERS]!

@@ -30,21 +30,29 @@ const { BUCKET_MS, C_ACCESS, C_BUCKET, C_SETTINGS, HAS_PRIVATE } = layout
 const { B_COMPLETED, B_LEECHERS, B_SEEDERS } = layout
 const { T_COMPLETED, T_FLAGS, T_LEECHERS, T_SEEDERS, T_SEQUENCE } = layout
 
-/** The announce needs no update. */
+/** Result of classifying an announce: the swarm table needs no update. */
 export const NONE = 0
-/** The announce only refreshes the peer. Respond, and put `refreshWord` into the refresh ring. */
+/**
+ * The announce only renews the peer's timestamp. The front end responds at once and queues `refreshWord` for
+ * the replica thread.
+ */
 export const REFRESH = 1
 /**
  * The announce is, or may be, a join, move, completion or leave. It must be committed before the response.
  */
 export const CHANGE = 2
-/** The access lists forbid this info_hash. A leave is never denied here. */
+/**
+ * The access lists forbid the announced info_hash. An announce with `event=stopped` never gets this result.
+ */
 export const DENIED = 3
-/** The swarm kept changing during the read. Treat this as CHANGE. */
+/** The swarm kept changing while the announce was classified. Callers treat this like CHANGE. */
 export const BUSY = 4
 
 const MAX_READ_ATTEMPTS = 4
-/** Maximum number of read attempts for a scrape. It far outlasts a rebuild of the index. */
+/**
+ * Maximum number of read attempts for a scrape. These attempts take far longer than a rebuild of the torrent
+ * index.
+ */
 const MAX_SCRAPE_ATTEMPTS = 1 << 24
 const ALLOW_PRIVATE_AUTO = 0
 
@@ -60,7 +68,9 @@ export class Announcer {
    * Set by `buildResponse`: true if the client is in the swarm, false if the state machine did not store it.
    */
   isKnown = false
-  /** After REFRESH, the word to put into the refresh ring. */
+  /**
+   * The encoded peer refresh to queue for the replica thread. Valid after `announce` has returned REFRESH.
+   */
   refreshWord = 0
   /** Hint: the torrent record that the next lookup tries first, or -1 for none. */
   torrentHint = -1
@@ -191,7 +201,7 @@ export class Announcer {
       const before = s.indexSequence
       const k = s.torrent(words, at)
       if (k < 0) {
-        // A miss is not conclusive while the index is being rebuilt.
+        // A failed lookup is not conclusive while the torrent index is being modified.
         if ((before & 1) === 0 && s.indexSequence === before) break
         continue
       }
@@ -210,8 +220,8 @@ export class Announcer {
   }
 
   /**
-   * Copies the peer_id for a handle from `handles` into `to`, as five words. Returns false if the table
-   * stores no peer details.
+   * Copies the peer_id of a peer in the last response into `to`, as five words. `handle` is its entry in the
+   * `handles` array. Returns false if the table stores no peer details.
    */
   peerId(handle: number, to: Int32Array): boolean {
     const family = handle < 0 ? this.store.peers6 : this.store.peers4
@@ -324,9 +334,9 @@ export class Announcer {
   }
 
   /**
-   * True if the peer stored at the client's address and port is this client, although its tag differs. aria2
-   * sends a new key with every announce, whereas a new client sends `started`. The stored tag is kept. A peer
-   * stored without a tag is instead updated as soon as it sends one.
+   * True if the peer stored at the client's address and port is this client, although its identity tag (a
+   * hash of peer_id and key) differs. aria2 sends a new key with every announce, whereas a new client sends
+   * `started`. The stored tag is kept.
    */
   private isSameClient(family: Family, words: Int32Array, at: number): boolean {
     const { details } = family
@@ -375,7 +385,10 @@ export class Announcer {
     }
   }
 
-  /** Returns the tag that the client is stored with, or would be stored with. */
+  /**
+   * Returns the identity tag (a hash of peer_id and key) that the client is stored with, or would be stored
+   * with.
+   */
   private ownTag(words: Int32Array, at: number): number {
     const family = (words[at]! & IPV6) !== 0 ? this.store.peers6 : this.store.peers4
     return (this.ownSlot < 0 ? 0 : tagOf(family, this.ownSlot)) || words[at + WORD_TAG]!

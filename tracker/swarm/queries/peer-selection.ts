@@ -14,34 +14,41 @@ const { formOf, sizeOf, slotOf } = sets
 const { UNITS_PER_PAGE } = layout
 const { WHOLE_PAGE_KIND } = pages
 
-/** Maximum number of leaves visited per set for one response. */
+/** Maximum number of pages of a large seeder or leecher set that are visited for one response. */
 const MAX_LEAVES = 256
 
 export class PeerSelector {
   /**
-   * The requesting client. `seeder` is its state, `ownSlot` is its unit in the family being written (-1 for
-   * none), and `ownSlotInOtherSet` is true if it is stored in the opposite state.
+   * The requesting client. `seeder` is true if it is seeding. `ownSlot` is its position in the address family
+   * being written, or -1. `ownSlotInOtherSet` is true if a seeder is still stored as a leecher, or vice
+   * versa.
    */
   seeder = false
   ownSlot = -1
   ownSlotInOtherSet = false
   /** If true, private addresses are omitted. */
   hidePrivate = false
-  /** Tag to omit, which is the client's own entry in the other family. 0 omits none. */
+  /**
+   * Peers with this identity tag are omitted, so that a dual-stack client does not get its own other address.
+   * 0 omits none.
+   */
   tag = 0
-  /** If not null, receives one handle per peer, for `Announcer.peerId`. */
+  /** If not null, receives the table position of each selected peer, which `Announcer.peerId` accepts. */
   handles: Int32Array | null = null
   handle = 0
   /**
-   * A random number drawn in advance for the next `write`. Its top bits select the first leaf. 0 if none has
-   * been drawn.
+   * A random number drawn in advance for the next `write`, so that the page of peers that it selects can be
+   * prefetched. 0 if none has been drawn.
    */
   nextRandom = 0
   declare private random: number
   /** The most recent output buffer, and a DataView of it. */
   private out: Uint16Array = new Uint16Array(0)
   private view: DataView = new DataView(this.out.buffer)
-  /** True if the bulk copy applies: the family is IPv4, and only the client itself is omitted. */
+  /**
+   * True if peers can be copied without checking each one: they are IPv4, and only the client itself is
+   * omitted.
+   */
   private bulkCopy = false
 
   constructor(seed: number) {
@@ -71,7 +78,7 @@ export class PeerSelector {
     const ofSeeders = set[at + 3]!
     const l = sizeOf(ofLeechers) - inLeechers
     const s = sizeOf(ofSeeders) - (mine - inLeechers)
-    // Round randomly, so that the proportion holds on average.
+    // Round randomly, so that on average the response has the swarm's proportion of leechers to seeders.
     const share = this.seeder ? want : ((want * l) / (l + s || 1) + (nextRandom & 0xff) / 256) | 0
     const leechers = Math.min(l, Math.max(share, want - s))
     const seeders = Math.min(s, want - leechers)
@@ -90,8 +97,8 @@ export class PeerSelector {
   }
 
   /**
-   * Copies `count` peers of one set. `start` is the position in the first block or leaf, in units of
-   * 1/65,536.
+   * Copies `count` peers of a seeder or leecher set into the response. `start` is the random starting
+   * position within the first block or page, as a fraction of 65,536.
    */
   private copyWindow(
     f: Family,
@@ -153,7 +160,7 @@ export class PeerSelector {
     const taken = Math.min(count, n - mine)
     const bytes = Math.imul(n, 12)
     const end = Math.imul(first + n, 12)
-    // A set that is being modified may appear to be out of bounds.
+    // A peer set that is being modified concurrently may appear to be out of bounds.
     if (taken <= 0 || first < 0 || (first + n) * 3 > f.words.length) return o
     let q = Math.imul(first + start, 12)
     let d = o << 1

@@ -27,7 +27,7 @@ export type SwarmPeer = {
 }
 
 export class PeersRow extends SwarmRow {
-  /** Number of peers that were left out. */
+  /** Number of peers that were left out because the swarm has more than MAX_PEERS. */
   omittedCount = 0
   /** Cumulative numbers of peers read: IPv4 only, IPv4 and IPv6, and all including WebSocket peers. */
   private ipv4PeerCount = 0

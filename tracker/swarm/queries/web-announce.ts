@@ -33,7 +33,7 @@ export function writeWebChangeRecord(
 export class WebAnnouncer extends Announcer {
   /** Number of peers in the last result. */
   peerCount = 0
-  /** Their peer_ids, 20 bytes each. */
+  /** The peer_ids of the peers selected by the last announce, 20 bytes each. */
   readonly peerIds = new Uint8Array(MAX_OFFER_PEERS * 20)
   /**
    * For each peer, the bit mask of the replicas that own a socket of it
@@ -45,13 +45,13 @@ export class WebAnnouncer extends Announcer {
   private readonly keyBytes = new Uint8Array(this.keys.buffer)
   private readonly self: { readonly id: number; readonly incarnation: number }
 
-  /** `self` is the member incarnation that holds the sockets. */
+  /** `self` identifies the member, and the run of its process, that holds the sockets. */
   constructor(store: Store, seed: number, self: { readonly id: number; readonly incarnation: number }) {
     super(store, seed)
     this.self = self
   }
 
-  /** This replica's owner bit, or 0 if it has none. */
+  /** The bit that marks WebSocket peers connected to this replica, or 0 if it has none. */
   get ownerBit(): number {
     return socketOwnerBit(this.store, this.self.id, this.self.incarnation)
   }
@@ -82,7 +82,10 @@ export class WebAnnouncer extends Announcer {
     return age * BUCKET_MS < afterMs ? 0 : refreshWordOf(family, unit)
   }
 
-  /** Returns the owner bits of this record's peer, or 0 if it is not stored. */
+  /**
+   * Returns the bit mask of the replicas that hold a socket of the peer in `words`, or 0 if the peer is not
+   * stored.
+   */
   ownersOf(words: Int32Array): number {
     const k = this.store.torrent(words, WORD_HASH)
     if (k < 0) return 0
@@ -124,7 +127,10 @@ export class WebAnnouncer extends Announcer {
     return NONE
   }
 
-  /** Selects the peers. A seeder gets only leechers. */
+  /**
+   * Reads the swarm's counts and selects the WebSocket peers that get the client's offers. A seeder gets only
+   * leechers.
+   */
   protected override fillResponse(k: number, words: Int32Array, at: number, want: number): void {
     this.readSwarmCounts(k)
     this.peerCount = 0

@@ -46,8 +46,8 @@ export const RESTORE_MIN_VERSION = 3
  */
 const SINGLE_PASS_MAX_FILL = 0.7
 /**
- * Words for the sets of a swarm under construction: IPv4 leechers and seeders, then IPv6, with two words
- * each.
+ * Size of the descriptors of a swarm's four peer sets (leechers and seeders for IPv4, then for IPv6), with
+ * two words each.
  */
 const PEER_SETS_WORDS = 8
 const IPV6_SETS_OFFSET = 4
@@ -129,8 +129,8 @@ class RestorePlan {
   }
 
   /**
-   * True if the torrent belongs to this pass, which happens once per torrent. `growing` is null if there is
-   * only one pass.
+   * True if the torrent is to be restored in this pass, which happens once per torrent. With two passes,
+   * swarms that shrink are restored first (`growing` is false). `growing` is null if there is only one pass.
    */
   claimForPass(chunk: Int32Array, at: number, growing: boolean | null): boolean {
     const { store } = this.table
@@ -153,7 +153,7 @@ class SwarmBuilder {
   private readonly lifetimeBuckets: number
   /** Record offset of the torrent being built, or -1. */
   private torrentOffset = -1
-  /** The header and publication of the torrent's first record. */
+  /** The header and published metadata from the first backup record of the torrent being restored. */
   private chunk = new Int32Array(0)
   private flags = 0
 
@@ -162,7 +162,7 @@ class SwarmBuilder {
     this.lifetimeBuckets = lifetimeBucketsOf(table.store)
   }
 
-  /** Starts a torrent. Returns false if the torrent table is full. */
+  /** Starts restoring one torrent from its backup record. Returns false if the torrent table is full. */
   begin(chunk: Int32Array, at: number): boolean {
     const { table } = this
     const known = table.store.torrent(chunk, at + 1)
@@ -184,7 +184,8 @@ class SwarmBuilder {
   }
 
   /**
-   * Adds one peer. `words` is the size of its address, and `first` is the offset of its family's first set.
+   * Adds one peer from a backup record. `words` is the size of its address, and `first` is the offset of its
+   * address family's leecher set in `peerSets`.
    */
   private addPeer(
     family: Family,
@@ -221,7 +222,7 @@ class SwarmBuilder {
       family.details[unit * DETAIL_WORDS + i] = detailed ? chunk[o + words + 2 + i]! : 0
   }
 
-  /** Swaps the new swarm in. */
+  /** Replaces the torrent's current peers with the restored ones, under the swarm's seqlock. */
   finish(): void {
     const { torrentOffset, table, peerSets, chunk } = this
     if (torrentOffset < 0) return
@@ -249,7 +250,10 @@ class SwarmBuilder {
     table.dropIfUnused(torrentOffset)
   }
 
-  /** Swaps in the part that lives in the extension record: the IPv6 peers and the tag index. */
+  /**
+   * Installs the restored IPv6 peers in the torrent's extension record, and clears its tag index and
+   * dual-stack counts.
+   */
   private swapInExtension(k: number, old: Int32Array): void {
     const { peerSets } = this
     const { store } = this.table

@@ -26,7 +26,8 @@ const REVISION_WORD = C_ACCESS + 3 // + list
 const USED_SLOT_COUNT_WORD = C_ACCESS + 6
 const SLOT_WORDS = 6
 /**
- * Maximum number of read attempts during a concurrent change. It far outlasts a change of the largest list.
+ * Maximum number of attempts to read the access lists while they are being changed. These attempts take far
+ * longer than a change of the largest list.
  */
 const MAX_READ_TRIES = 1 << 24
 
@@ -111,8 +112,8 @@ function entryCountAfter(store: Store, list: AccessList, operation: AccessOperat
 }
 
 /**
- * Rebuilds the table after the hash function has changed. `whileLocked` runs inside the same seqlock section
- * and activates the new function.
+ * Rebuilds the access table after the hash function has changed. `whileLocked` runs before the seqlock is
+ * released and activates the new hash function.
  */
 export function rehashAccessTable(store: Store, whileLocked: () => void): void {
   Atomics.add(store.control, SEQUENCE_WORD, 1)
@@ -151,7 +152,7 @@ function setFlag(store: Store, list: AccessList, hashes: Int32Array, at: number,
   store.control[ENTRY_COUNT_WORD + list]! += on ? 1 : -1
 }
 
-/** Inserts an entry without flags and returns its offset. */
+/** Inserts an info_hash that is on neither list yet and returns the word offset of its slot. */
 function insertEntry(store: Store, hash: ArrayLike<number>, at: number): number {
   const slots = accessSlotCount(store.buffers.limits.access)
   const words = Int32Array.from({ length: 5 }, (_, j) => hash[at + j]!)

@@ -11,7 +11,10 @@ export const PRIVATE = 1
 /** Never valid for a peer: unspecified, multicast, broadcast, reserved and documentation addresses. */
 export const BOGON = 2
 
-/** Address class by first octet. 3 means that further octets decide. */
+/**
+ * The class (PUBLIC, PRIVATE or BOGON) of an IPv4 address by its first octet. 3 means that it depends on the
+ * later octets.
+ */
 const CLASS_BY_FIRST_OCTET = new Uint8Array(256)
 CLASS_BY_FIRST_OCTET[0] = BOGON
 CLASS_BY_FIRST_OCTET[10] = PRIVATE

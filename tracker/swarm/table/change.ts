@@ -13,31 +13,31 @@
 //   word 17-18  downloaded, 64 bits, big-endian   (only with DETAILS)
 //   word 19-20  left, 64 bits, big-endian         (only with DETAILS)
 //   word 21-22  uploaded, 64 bits, big-endian     (only with DETAILS)
-//   word 23     number of the passkey or client key, see tracker/swarm/credentials/credentials.ts (only with HAS_PASSKEY)
+//   word 23     number of the passkey or client key (only with HAS_PASSKEY)
 //
 // STARTED is logged only together with HAS_PASSKEY. A record with WEB also has IPV6. Its address and port are
 // then the last 18 bytes of the peer_id, and its tag is the first two.
 
 /**
- * Stores the peer with the given state. Used for a join, a completion, a move, a new identity or a full
- * refresh.
+ * Change record kind that stores or updates a peer. It is used when a peer joins, completes, changes its
+ * address or identity, or is close to expiry.
  */
 export const PUT = 1
-/** Removes the peer (event `stopped`). */
+/** Change record kind that removes a peer that announced `event=stopped`. */
 export const LEAVE = 2
 /**
- * Removes all WebSocket peers of the member that proposed the batch. Only word 0 is used. Requires cluster
- * version 3.
+ * Change record kind that removes all WebSocket peers of the member that proposed the batch. Only word 0 of
+ * the record is used. Requires cluster version 3.
  */
 export const CLOSE_ALL_SOCKETS = 3
 
 export const KIND_MASK = 7
-/** SEEDER and the following constants are bit flags of word 0. */
+/** Flag in word 0 of a change record: the peer is a seeder. The constants below are also flags of word 0. */
 export const SEEDER = 8
 /** The announce has event `completed` (BEP 3). */
 export const COMPLETED = 16
 export const IPV6 = 32
-/** Words 11-22 are present. */
+/** Flag: the change record includes the peer_id, key and transfer totals (words 11-22). */
 export const DETAILS = 64
 /**
  * The announce has event `started`. Used by front ends (`hasEvent`) and by passkey accounting
@@ -69,8 +69,8 @@ export const hasEvent = (word0: number): boolean =>
   (word0 & (COMPLETED | STARTED)) !== 0 || (word0 & KIND_MASK) === LEAVE
 
 /**
- * Returns the size of a record in the log, in words: word 0, address (1 or 4), info_hash (5), tag (1),
- * details (0 or 12) and passkey number (0 or 1).
+ * Returns the size of a change record in the Raft log, in 32-bit words: word 0, address (1 or 4), info_hash
+ * (5), identity tag (1), peer details (0 or 12) and passkey number (0 or 1).
  */
 export const loggedWords = (word0: number): number =>
   7 +
@@ -78,7 +78,10 @@ export const loggedWords = (word0: number): number =>
   ((word0 & DETAILS) !== 0 ? DETAIL_WORDS : 0) +
   ((word0 & HAS_PASSKEY) !== 0 ? 1 : 0)
 
-/** Copies a ring record into its compact log form. Returns the number of words written. */
+/**
+ * Copies a change record from its ring buffer format into the compact Raft log format. Returns the number of
+ * words written.
+ */
 export function compactRecord(from: Int32Array, at: number, to: Int32Array, out: number): number {
   const word0 = from[at]!
   let o = out

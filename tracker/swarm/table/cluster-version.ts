@@ -5,10 +5,10 @@
 //
 //   1  release 0.1.0
 //   2  tables hash all key bytes with a cluster secret (hashing.ts); a client that keeps its address
-// and changes its port counts as moved (tracker/swarm/peers/table.ts)
-//   3  publications (tracker/swarm/table/publications.ts); restore into a running cluster (tracker/swarm/snapshot/restore-chunks.ts, tracker/swarm/snapshot/replace.ts);
-// WebSocket peers (tracker/swarm/peers/web-peers.ts)
-//   4  credentials and their accounting (tracker/swarm/credentials/credentials.ts, tracker/swarm/credentials/accounts.ts); denied networks
+//      and changes its port counts as moved (tracker/swarm/peers/table.ts)
+//   3  publications (publications.ts); restore into a running cluster (../snapshot/replace.ts);
+//      WebSocket peers (../peers/web-peers.ts)
+//   4  credentials and their accounting (../credentials/); denied networks
 
 /** The highest cluster version that this release supports. */
 export const MAX_CLUSTER_VERSION = 4

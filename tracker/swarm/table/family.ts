@@ -19,7 +19,10 @@ const { C_FAMILIES, DETAIL_BYTES, F_UNITS, FAMILY_WORDS, UNITS_PER_PAGE } = layo
 
 const SIZE_MASK = (1 << 26) - 1
 const MAX_DEPTH = 24
-/** Two leaves are merged, or a directory becomes a block again, when at most this many units remain. */
+/**
+ * Two sibling hash pages are merged, or a hashed set shrinks back to one block, when at most this many units
+ * (peers or tags) remain.
+ */
 const MERGE_THRESHOLD = 32
 
 export const sizeOf = (word: number): number => word & SIZE_MASK
@@ -29,12 +32,15 @@ export const slotOf = (hash: number, depth: number): number => (hash >>> 1) >> (
 
 export class Family {
   /**
-   * Size of a unit in 16-bit elements. `keyLength` is the size of its key: address and port, or the whole tag
-   * unit.
+   * Size of a unit (one stored peer or tag) in 16-bit elements. `keyLength` is the size of its key, which is
+   * the address and port of a peer, or the whole unit for a tag.
    */
   declare readonly stride: number
   declare readonly keyLength: number
-  /** Number of leading 16-bit elements of the key that are hashed: the whole key, or only the tag. */
+  /**
+   * Number of leading 16-bit elements of the key that are hashed: all of them for a peer, and only the
+   * identity tag for a tag index entry.
+   */
   declare readonly hashLength: number
   declare readonly units: Uint16Array<SharedArrayBuffer>
   /** `units` viewed as 32-bit words. */
@@ -42,10 +48,13 @@ export class Family {
   declare readonly view: DataView
   declare readonly details: Int32Array<SharedArrayBuffer>
   declare readonly pages: Pages
-  /** Mask of the bits that a unit number can have beyond its low 25, shifted down. */
+  /**
+   * Mask for `unit >>> 25`, the high bits of a unit number. It is 0 unless there is room for more than 2^25
+   * units.
+   */
   declare readonly highUnits: number
   declare readonly directory: Directory
-  /** The key argument of `find` and `insert`. */
+  /** The key that `find` and `insert` operate on. Callers fill it in before the call. */
   readonly key = new Uint16Array(16)
   declare private readonly hashing: Hashing
   declare private readonly control: Int32Array<SharedArrayBuffer>
@@ -87,7 +96,7 @@ export class Family {
     this.detailBuffer = options.detailBuffer
   }
 
-  /** Number of units in use. */
+  /** Number of units (peers or tags) stored in all sets of this family. */
   get inUse(): number {
     return this.control[this.used]!
   }
@@ -102,8 +111,8 @@ export class Family {
   }
 
   /**
-   * Returns the unit with `key`, or -1. During a concurrent write it terminates and stays in bounds, but the
-   * result is arbitrary.
+   * Returns the number of the unit (peer or tag) in the set whose key equals `this.key`, or -1. During a
+   * concurrent write the search terminates and stays in bounds, but its result is arbitrary.
    */
   find(set: Int32Array, at: number): number {
     const root = set[at]!
@@ -115,7 +124,10 @@ export class Family {
     return this.scanForKey(page * UNITS_PER_PAGE, Math.min(this.pages.count(page), UNITS_PER_PAGE))
   }
 
-  /** Compares the end of the key first, because peers from one network share a prefix. */
+  /**
+   * Searches `count` consecutive units for `this.key`. It compares the end of the key first, because peers
+   * from one network share an address prefix.
+   */
   private scanForKey(first: number, count: number): number {
     const { units, key, keyLength, stride } = this
     const at = keyLength - 2
@@ -143,8 +155,8 @@ export class Family {
   }
 
   /**
-   * `find` for IPv4 without going through `key`, using one word comparison per unit. This is the hot path of
-   * announces.
+   * Finds an IPv4 peer in a set by address and port, and returns its unit number or -1. This is a faster
+   * `find` for the hot path of announces, with one word comparison per peer.
    */
   find4(set: Int32Array, at: number, address: number, port: number): number {
     const word = set[at + 1]!
@@ -195,7 +207,10 @@ export class Family {
     return unit
   }
 
-  /** Copies a unit and its details from another table of the same kind. */
+  /**
+   * Copies one stored peer and its details (peer_id, key, transfer totals) from the same family of another
+   * table.
+   */
   fill(unit: number, from: Family, source: number): void {
     const { stride } = this
     this.guardWords(unit, 1)
@@ -205,7 +220,7 @@ export class Family {
     this.details.set(from.details.subarray(at, at + DETAIL_WORDS), unit * DETAIL_WORDS)
   }
 
-  /** Removes a unit. The last unit of its block or leaf moves into the gap. */
+  /** Removes a unit (peer or tag) from a set. The last unit of the same block or page moves into the gap. */
   remove(set: Int32Array, at: number, unit: number): void {
     const word = set[at + 1]!
     const form = formOf(word)
@@ -241,8 +256,9 @@ export class Family {
   }
 
   /**
-   * Rebuilds a set after the hash function has changed. Its two words are updated last, so concurrent readers
-   * always see the right size. Returns the number of units that did not fit.
+   * Rebuilds a set after the hash function has changed. The two words that describe the set are updated last,
+   * so concurrent readers always see the right size. Returns the number of units (peers or tags) that did not
+   * fit.
    */
   rehash(set: Int32Array, at: number): number {
     const size = sizeOf(set[at + 1]!)
@@ -350,7 +366,10 @@ export class Family {
     set[at + 1] = size | ((form - 1) << 26)
   }
 
-  /** Turns a full block of 64 units into the only leaf of a new directory. `insertLeaf` then splits it. */
+  /**
+   * Converts a set that fills a 64-unit block to extendible hashing, with one leaf page that `insertLeaf`
+   * then splits.
+   */
   private convertToDirectory(set: Int32Array, at: number): boolean {
     const offset = this.directory.allocate(0)
     if (offset < 0) return false
@@ -404,7 +423,7 @@ export class Family {
     return true
   }
 
-  /** Splits a full leaf by its next hash bit. */
+  /** Splits a full leaf page of the extendible hash table in two, by the next bit of each unit's hash. */
   private splitLeaf(set: Int32Array, at: number, page: number, hash: number): boolean {
     const depth = formOf(set[at + 1]!) - 32
     const local = this.pages.depth(page)
@@ -428,7 +447,10 @@ export class Family {
     return true
   }
 
-  /** After a removal, merges a leaf with its buddy if both are nearly empty. */
+  /**
+   * After a removal, merges a leaf page of the extendible hash table with its sibling if both are nearly
+   * empty.
+   */
   private mergeLeaf(set: Int32Array, at: number, hash: number): void {
     const depth = formOf(set[at + 1]!) - 32
     const root = set[at]!
@@ -450,7 +472,9 @@ export class Family {
     this.directory.words.fill(page, root + first, root + first + span * 2)
   }
 
-  /** Turns a directory with few remaining units back into a block. */
+  /**
+   * Converts a set with few remaining units from extendible hashing back to a single, linearly scanned block.
+   */
   private collapseToBlock(set: Int32Array, at: number): void {
     const word = set[at + 1]!
     const size = sizeOf(word)

@@ -9,7 +9,10 @@ import { C_BOOTSTRAP, C_CLUSTER_VERSION, C_HASH_KEY } from './layout.ts'
 /** First cluster version that uses the keyed hash. */
 export const KEYED_HASH_MIN_VERSION = 2
 
-/** One step of the version 1 hash, which starts from the cluster's seed. */
+/**
+ * Mixes one word into the hash `h`. This is the weak hash function of cluster version 1, which starts from
+ * the cluster's seed.
+ */
 export const mixInto = (h: number, word: number): number => {
   let x = Math.imul(h ^ word, 0x85ebca6b)
   x = Math.imul(x ^ (x >>> 15), 0xc2b2ae35)
@@ -28,7 +31,10 @@ export class Hashing {
   private k3 = 0
   /** Scratch space for inputs whose words are not contiguous. */
   private readonly scratch = new Int32Array(8)
-  /** Cached hashes of the last IPv4 peer and the last tag, because one join needs each several times. */
+  /**
+   * Cached hashes of the last IPv4 peer and the last identity tag, because adding a peer needs each several
+   * times.
+   */
   private lastAddress = 0
   private lastPort = -1
   private lastPeerHash = 0
@@ -40,8 +46,8 @@ export class Hashing {
   }
 
   /**
-   * Reloads the cluster version and key. This object may have been created before bootstrap or before the
-   * version was raised.
+   * Reloads the cluster version and the hash key from shared memory. This object may have been created before
+   * bootstrap or before the cluster version was raised.
    */
   refresh(): void {
     const c = this.control
@@ -122,9 +128,9 @@ export class Hashing {
   }
 
   /**
-   * `mix` unrolled for five words, because every announce starts with it and V8 needs more instructions for a
-   * loop. tracker/swarm/credentials/connection-id.ts has a similar copy, and
-   * tracker/swarm/table/siphash.test.ts checks all of them against a reference.
+   * HalfSipHash-1-3 of a five-word info_hash. The loop of `mix` is unrolled here, because every announce
+   * needs this hash and V8 needs more instructions for a loop. tracker/swarm/table/siphash.test.ts checks it
+   * against a reference implementation.
    */
   // biome-ignore format: four lines per round are easier to compare with the specification
   private hashFiveWords(words: Int32Array, at: number): number {

@@ -50,11 +50,13 @@ export const T_EXTENSION = 12
 export const T_STATE = 13
 export const T_EMPTY_SINCE = 14
 export const T_FREE = 15
-/** Shares its word with T_FREE and is valid while the torrent is in use. */
+/**
+ * Word of a torrent record that points to its published metadata. A free record uses the same word as T_FREE.
+ */
 export const T_PUBLICATION = 15
 /** Flag in T_FLAGS: a peer with a private address has been stored since the torrent was created. */
 export const HAS_PRIVATE = 1
-/** Flag in T_FLAGS: the tag index covers every peer that has a tag. */
+/** Flag in T_FLAGS: the torrent has an index of its peers by identity tag (a hash of peer_id and key). */
 export const HAS_TAG_INDEX = 2
 
 export const E_LEECHERS = 0
@@ -66,9 +68,12 @@ export const E_FREE = 8
 export const E_WEB_LEECHERS = 9
 export const E_WEB_SEEDERS = 11
 
-/** Units per page. Large swarms consist of whole pages. */
+/** Number of units (stored peers or tags) per allocator page. Large swarms consist of whole pages. */
 export const UNITS_PER_PAGE = 64
-/** Metadata words per page: 0 kind, count and depth; 1-2 free slots; 3 next page; 4 previous page. */
+/**
+ * Words of metadata per allocator page: 0 kind, count and depth; 1-2 free block mask; 3 next page; 4 previous
+ * page.
+ */
 export const PAGE_WORDS = 8
 
 /** The C_ constants are word offsets in `control`, all of which is included in snapshots. */
@@ -98,7 +103,10 @@ export const C_ID_KEYS = 48
 export const C_ACCESS = 64
 /** Event counters. The state machine updates them, so they are equal on all members. */
 export const C_COUNTERS = 80
-/** The meaning of each counter. The order determines where a counter is stored, so only append. */
+/**
+ * Help text of each event counter. The order determines where a counter is stored, so add new ones only at
+ * the end.
+ */
 export const COUNTER_HELP = {
   joins: 'Peers added to a swarm',
   leaves: 'Peers removed by a stopped event or a closed WebSocket',
@@ -132,17 +140,22 @@ const FIRST_COUNTER_AREA_SIZE = 20
 export const counterWord = (i: number): number =>
   i < FIRST_COUNTER_AREA_SIZE ? C_COUNTERS + i : C_FURTHER_COUNTERS + i - FIRST_COUNTER_AREA_SIZE
 export type Counter = keyof typeof COUNTER_HELP
-/** Free lists of directories, one per power of two: words 100-131. */
+/**
+ * Heads of the free lists for the page directories of large swarms, one per power-of-two size: words 100-131.
+ */
 export const C_DIRECTORY_FREE = 100
-/** Publications: high-water mark of blocks, free list, and number of published torrents. */
+/**
+ * Allocator state for published torrent metadata: high-water mark of blocks, free list, and number of
+ * published torrents.
+ */
 export const C_PUBLICATION_TOP = 132
 export const C_PUBLICATION_FREE = 133
 export const C_PUBLICATIONS = 134
-/** ID of the last applied restore: two words. */
+/** Offset of the two-word ID of the last restore from a backup that was applied. */
 export const C_RESTORED = 135
 /**
- * Allocator state, 32 words per family: page high-water mark, free pages, units in use, and 12 lists of
- * partly used pages.
+ * Offset of the allocator state for IPv4 peers, IPv6 peers and tags. Each has 32 words: page high-water mark,
+ * free pages, units in use, and 12 lists of partly used pages.
  */
 export const C_FAMILIES = 144
 export const FAMILY_WORDS = 32
@@ -150,7 +163,10 @@ export const F_TOP = 0
 export const F_FREE = 1
 export const F_UNITS = 2
 export const F_PARTIAL = 4
-/** Last batch of each of up to 64 members, 4 words each: ID (low, high), incarnation, batch number. */
+/**
+ * Offset of the last applied batch of changes for each of up to 64 members. Each has 4 words: member ID (low,
+ * high), incarnation (which increases with each restart) and batch number.
+ */
 export const C_BATCHES = 256
 export const BATCH_MEMBERS = 64
 /**
@@ -160,8 +176,9 @@ export const C_BOOTSTRAP = 512
 /** The secret hash key, from cluster version 2 on: 4 words. */
 export const C_HASH_KEY = 520
 /**
- * Owner slots for WebSocket peers (tracker/swarm/peers/socket-owners.ts), 4 words each, followed by bit masks
- * of the live and the ended owners.
+ * Offset of the table of replicas that hold sockets of WebSocket peers
+ * (tracker/swarm/peers/socket-owners.ts), 4 words each. Bit masks of the live and the ended replicas follow
+ * it.
  */
 export const C_SOCKET_OWNERS = 576
 export const MAX_SOCKET_OWNERS = 16
@@ -186,11 +203,11 @@ export const CREDENTIAL_KEY_WORDS = 24
  * sweep cursor.
  */
 export const C_ACCOUNTS = 688
-/** Denied networks (networks.ts): four words. */
+/** Offset of the four state words of the list of denied networks (networks.ts). */
 export const C_NETWORKS = 692
 /** Number of accounts still to be checked after a passkey was revoked. */
 export const C_REVOKED = 696
-/** The 21st and later entries of COUNTERS. */
+/** Offset of the 21st and later event counters, which do not fit at C_COUNTERS. */
 export const C_FURTHER_COUNTERS = 704
 export const CONTROL_WORDS = 1024
 
@@ -218,7 +235,10 @@ export type Limits = {
   readonly details: boolean
 }
 
-/** Maximum number of units per family. Clusters bootstrapped by release 0.4.0 or older have at most 2^25. */
+/**
+ * Maximum number of stored IPv4 peers, IPv6 peers or tags. Clusters bootstrapped by release 0.4.0 or older
+ * have at most 2^25 of each.
+ */
 const MAX_UNITS = 1 << 27
 
 export type StoreBuffers = {
@@ -247,7 +267,8 @@ export type StoreBuffers = {
   readonly accounts: SharedArrayBuffer
   readonly networks: SharedArrayBuffer
   /**
-   * The previous counts of the swarm that is being written. Not part of the replicated table or of snapshots.
+   * The seeder, leecher and download counts of the swarm that is being modified, from before the write.
+   * Concurrent scrapes read them. They are not replicated or included in snapshots.
    */
   readonly previousCounts: SharedArrayBuffer
 }
@@ -262,8 +283,8 @@ export const MAX_CREDENTIALS = 65_536
 export const CREDENTIAL_WORDS = 32
 export const ACCOUNT_WORDS = 16
 /**
- * Slots for recent reports, which follow the chain heads in `accounts`. Each holds a hash of the report, its
- * torrent and its time.
+ * Number of slots that remember recently announced byte totals, so that a hybrid torrent (BEP 52) is not
+ * accounted twice. Each slot holds a hash of the totals, the torrent and the time.
  */
 export const RECENT_REPORT_SLOTS = 4096
 export const RECENT_REPORT_WORDS = 4
@@ -293,7 +314,10 @@ export const accessSlotCount = (entries: number): number => {
 
 /** Fractions of the memory for torrents, IPv4 peers, IPv6 peers and publications. */
 const MEMORY_SHARES = [0.27, 0.43, 0.15, 0.05] as const
-/** The same for clusters bootstrapped without publications (releases 0.1 and 0.2). */
+/**
+ * The memory fractions for torrents, IPv4 peers, IPv6 peers and publications in clusters bootstrapped by
+ * release 0.1 or 0.2, which had no publications.
+ */
 const LEGACY_MEMORY_SHARES = [0.3, 0.45, 0.15, 0] as const
 
 /**
@@ -323,20 +347,24 @@ export function limitsFor(bytes: number, details: boolean, publications = true):
 }
 
 /**
- * Returns the number of publication blocks. A cluster bootstrapped without them gets one per eight torrents,
- * about 3 % on top of its memory limit.
+ * Returns the number of 64-byte blocks for published torrent metadata. A cluster bootstrapped before
+ * publications existed gets one per eight torrents, about 3 % on top of its memory limit.
  */
 export const publicationBlocks = ({ publications, torrents }: Limits): number =>
   publications ?? Math.max(1024, torrents >>> 3)
 
 /**
- * Returns the maximum number of accounts, which is also the number of chain heads: a quarter to a half of the
- * IPv4 peer capacity. If all are used, a completely full table exceeds its memory limit by up to a fifth.
+ * Returns the maximum number of passkey traffic accounts, which is also the number of their hash chains. It
+ * is a quarter to a half of the IPv4 peer capacity. If all are used, a full table exceeds its memory limit by
+ * up to a fifth.
  */
 export const accountChainCount = ({ pages4 }: Limits): number =>
   2 ** Math.min(22, Math.max(10, Math.floor(Math.log2((pages4 * UNITS_PER_PAGE) / 2))))
 
-/** Returns the word offset of the first account. */
+/**
+ * Returns the word offset of the first passkey traffic account in `accounts`, given the number of hash
+ * chains.
+ */
 export const firstAccountOffset = (heads: number): number => heads + RECENT_REPORT_SLOTS * RECENT_REPORT_WORDS
 
 /** Allocates all buffers. The OS commits their pages only when they are first written. */

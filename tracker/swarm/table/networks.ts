@@ -17,7 +17,7 @@ const REVISION_WORD = C_NETWORKS + 3
 /** The list number of the denied networks, alongside ALLOW and DENY. */
 export const DENIED_NETWORKS = 3
 export type AnyList = AccessList | typeof DENIED_NETWORKS
-/** First cluster version that supports this list. */
+/** First cluster version that supports the list of denied networks. */
 export const DENIED_NETWORKS_MIN_VERSION = 4
 
 export const networksState = ({ control }: Store) => ({
@@ -142,7 +142,7 @@ export class DeniedNetworks {
     this.ranges4 = Uint32Array.from(ranges4)
     this.ranges6 = Uint32Array.from(ranges6)
     this.hasEntries = ranges4.length + ranges6.length > 0
-    // The rows just read are at least as new as this sequence.
+    // The networks that were just read are at least as new as `sequence`, so no update can be missed.
     this.sequence = sequence
   }
 

@@ -3,7 +3,7 @@
 // shared memory, so equal logs give equal bytes.
 //
 // Metadata words of a page:
-//   0    kind | count << 8 | depth << 16; kind is 0 (free), 1-12 (blocks of BLOCK_CAPACITIES[kind - 1]) or 31 (leaf)
+//   0    kind | count << 8 | depth << 16; kind is 0 (free), 1-12 (block size class) or 31 (leaf)
 //   1-2  bit mask of free blocks
 //   3    next page + 1 in the list of partly used or free pages
 //   4    previous page + 1
@@ -32,7 +32,7 @@ export class Pages {
   declare private readonly cow: CopyOnWrite
   declare private readonly buffer: number
 
-  /** `buffer` is the number that identifies the metadata buffer for copy-on-write. */
+  /** `buffer` is the number that identifies the page metadata buffer for copy-on-write during snapshots. */
   constructor(
     words: SharedArrayBuffer,
     control: Int32Array<SharedArrayBuffer>,
@@ -49,12 +49,15 @@ export class Pages {
     this.buffer = buffer
   }
 
-  /** Returns the number of units in a leaf page. */
+  /** Returns the number of units (peers or tags) stored in one page of a large swarm's hash table. */
   count(page: number): number {
     return (this.words[page * PAGE_WORDS]! >>> 8) & 0xff
   }
 
-  /** Returns a leaf's local depth: the number of leading hash bits that all its units share. */
+  /**
+   * Returns a page's local depth in extendible hashing: the number of leading hash bits that all its units
+   * share.
+   */
   depth(page: number): number {
     return (this.words[page * PAGE_WORDS]! >>> 16) & 0xff
   }
@@ -69,7 +72,7 @@ export class Pages {
     return this.control[this.base + F_TOP]!
   }
 
-  /** Allocates a whole page as an empty leaf. Returns -1 if none is free. */
+  /** Allocates an empty page for a large swarm's hash table and returns its number, or -1 if none is free. */
   allocateLeaf(depth: number): number {
     const page = this.allocatePage()
     if (page >= 0) this.setLeaf(page, 0, depth)
@@ -80,7 +83,10 @@ export class Pages {
     this.freePage(page)
   }
 
-  /** Allocates a block of `kind` and returns its first unit, or -1 if there is no space. */
+  /**
+   * Allocates a block of the size class `kind` and returns the number of its first unit, or -1 if there is no
+   * space.
+   */
   allocate(kind: number): number {
     let page = this.control[this.base + F_PARTIAL + kind - 1]! - 1
     if (page < 0) {

@@ -42,7 +42,7 @@ const PUBLICATIONS_BUFFER = bufferNumber('publications')
 export type Publication = {
   readonly name: string
   readonly sizeBytes: bigint
-  /** 0 if unknown. */
+  /** Piece length in bytes, or 0 if it is unknown. */
   readonly pieceLengthBytes: number
   readonly filesCount: number
   /** The private flag (BEP 27), as stated by the publisher. */
@@ -53,7 +53,7 @@ export type Publication = {
   readonly byToken: boolean
 }
 
-/** Returns the size of a log record in words, given its first word. */
+/** Returns the size in 32-bit words of a publication record in the Raft log, given its first word. */
 export const publicationWords = (word0: number): number =>
   HEAD_WORDS + (((word0 & NAME_LENGTH_MASK) + 3) >>> 2)
 
@@ -192,8 +192,8 @@ export const PUBLISHED_PUBLIC = 1
 const PUBLISHED_PRIVATE = 2
 
 /**
- * Returns PUBLISHED_PUBLIC, PUBLISHED_PRIVATE (private, BEP 27) or UNPUBLISHED. The same consistency rule
- * applies as for `readPublication`.
+ * Returns whether torrent `k` is PUBLISHED_PUBLIC, PUBLISHED_PRIVATE (BEP 27) or UNPUBLISHED. The result is
+ * valid only if the torrent's seqlock sequence did not change during the call.
  */
 export function publicationKind(store: Store, k: number): number {
   const word = store.publications[(store.torrents[k + T_PUBLICATION]! - 1) * TORRENT_RECORD_WORDS + 1]

@@ -53,7 +53,10 @@ const SETTING_LIMITS: { readonly [K in keyof Settings]?: readonly [number, numbe
 const ALLOW_PRIVATE_MODES = ['auto', 'on', 'off'] as const
 const PUBLISH_MODES = ['anyone', 'token', 'nobody'] as const
 const PASSKEY_MODES = ['off', 'optional', 'required'] as const
-/** Encodes the settings as words. New settings must be appended and must have 0 as their default. */
+/**
+ * Encodes the settings as 32-bit words for shared memory. New settings must be appended and must have 0 as
+ * their default.
+ */
 const settingsToWords = (settings: Settings): number[] => [
   settings.intervalSeconds,
   settings.intervalMaxSeconds,

@@ -101,7 +101,9 @@ export class Store {
   declare readonly peers4: Family
   declare readonly peers6: Family
   declare readonly tags: Family
-  /** Set by `torrent`: the swarm's sequence number, loaded before its info_hash was compared. */
+  /**
+   * The seqlock sequence of the swarm that `torrent()` last found, loaded before its info_hash was compared.
+   */
   sequence = 0
 
   constructor(buffers: StoreBuffers) {
@@ -176,7 +178,10 @@ export class Store {
     return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)
   }
 
-  /** Loads the sequence number first, because the record may be reused for another torrent at any time. */
+  /**
+   * True if the torrent record `k` is in use and has the info_hash at words[at]. It loads the seqlock
+   * sequence first, because the record may be reused for another torrent at any time.
+   */
   private hasInfoHash(k: number, words: Int32Array, at: number): boolean {
     const T = this.torrents
     this.sequence = Atomics.load(T, k + T_SEQUENCE)
@@ -214,7 +219,10 @@ export class Store {
     return Atomics.load(this.control, C_INDEX_SEQUENCE)
   }
 
-  /** Returns the offset of a torrent's extension record, or -1 if it has none. */
+  /**
+   * Returns the offset of a torrent's extension record (IPv6 peers, WebSocket peers, tag index), or -1 if it
+   * has none.
+   */
   extensionOffsetOf(k: number): number {
     return this.torrents[k + T_EXTENSION]! === 0
       ? -1
@@ -242,7 +250,10 @@ export class Store {
     return number * TORRENT_RECORD_WORDS
   }
 
-  /** Call before modifying an extension record. Replica thread only. */
+  /**
+   * Preserves a torrent's extension record for a running snapshot. Call it on the replica thread before
+   * modifying the record.
+   */
   guardExtension(e: number): void {
     if (this.cow.active) this.cow.beforeWrite(EXTENSIONS_BUFFER, e * 4, (e + TORRENT_RECORD_WORDS) * 4)
   }

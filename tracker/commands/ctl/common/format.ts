@@ -22,7 +22,7 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { announceTiersOf, memberEndpoints, type Ports, portsOf } from './endpoints.ts'
 
-const SCHEMAS = {
+const MESSAGE_SCHEMAS = {
   status: StatusResponseSchema,
   raft: RaftSchema,
   event: EventsResponseSchema,
@@ -33,8 +33,10 @@ const SCHEMAS = {
 } as const
 
 /** Formats a message as protobuf JSON, in which 64-bit numbers are strings and enums are names. */
-export function toJson(kind: keyof typeof SCHEMAS, message: object, indented = true): string {
-  const value: JsonValue = messageToJson(SCHEMAS[kind], message as never, { alwaysEmitImplicit: true })
+export function toJson(kind: keyof typeof MESSAGE_SCHEMAS, message: object, indented = true): string {
+  const value: JsonValue = messageToJson(MESSAGE_SCHEMAS[kind], message as never, {
+    alwaysEmitImplicit: true,
+  })
   return JSON.stringify(value, null, indented ? 2 : 0)
 }
 
@@ -91,7 +93,7 @@ export function statusTable({
     ],
     ...(passkeys === PasskeyMode.UNSPECIFIED
       ? []
-      : [['passkeys', PASSKEY_MODES[passkeys] ?? '?'] as [string, string]]),
+      : [['passkeys', PASSKEY_MODE_DESCRIPTIONS[passkeys] ?? '?'] as [string, string]]),
     ['disk', `${formatSize(disk?.freeBytes ?? 0n)} free${disk?.full ? ', FULL: changes are rejected' : ''}`],
     ['torrents', share(swarm?.torrents, swarm?.torrentsCapacity)],
     [
@@ -111,7 +113,7 @@ export function statusTable({
   return formatKeyValueTable(rows)
 }
 
-const PASSKEY_MODES: Readonly<Record<number, string>> = {
+const PASSKEY_MODE_DESCRIPTIONS: Readonly<Record<number, string>> = {
   [PasskeyMode.OFF]: 'off: all clients are served',
   [PasskeyMode.OPTIONAL]: 'optional: all clients are served, and usage is recorded per passkey',
   [PasskeyMode.REQUIRED]: 'required: only clients with a passkey or client key are served',
@@ -157,7 +159,7 @@ const MEMBER_COLUMNS = [
 export function membersTable({ raft, warnings }: StatusResponse): string {
   const { members = [], leaderId = 0n, transfers = [], pendingReason = '' } = raft ?? {}
   const isLeader = members.some((m) => m.self && m.id === leaderId)
-  // Followers have no direct contact with each other.
+  // A follower shows `-` instead of `never`, because followers have no direct contact with each other.
   const lastContact = (m: Member): string =>
     m.lastContactMsAgo === undefined
       ? isLeader
@@ -189,7 +191,7 @@ export function membersTable({ raft, warnings }: StatusResponse): string {
     ...(pendingReason === '' ? [] : [`Pending: ${pendingReason}`]),
     ...transfers.map(
       (t) =>
-        `${t.outgoing ? 'Sending a snapshot to' : 'Receiving a snapshot from'} ${name(t.memberId)}: ${formatShare(t.bytes, t.totalBytes)}, ` +
+        `${t.outgoing ? 'Sending a snapshot to' : 'Receiving a snapshot from'} ${name(t.memberId)}: ${formatTransferProgress(t.bytes, t.totalBytes)}, ` +
         `${formatSize(BigInt(Math.round(t.bytesPerSecond)))}/s` +
         (t.secondsLeft === undefined ? '' : `, ${Math.ceil(t.secondsLeft)} s left`),
     ),
@@ -212,7 +214,7 @@ export function formatColumns(head: readonly string[], rows: readonly (readonly 
     .join('\n')
 }
 
-const formatShare = (bytes: bigint, total: bigint): string =>
+const formatTransferProgress = (bytes: bigint, total: bigint): string =>
   total === 0n ? formatSize(bytes) : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
 
 export function settingsTable(settings: Settings): string {

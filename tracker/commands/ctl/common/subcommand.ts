@@ -1,5 +1,5 @@
 // Shared infrastructure for `skep ctl` subcommands: how they are declared, the context they run with, and how
-// errors become messages with a cause and a fix. The other files in this folder define the subcommands.
+// errors become messages with a cause and a fix. The files in the parent folder define the subcommands.
 
 import { Code, ConnectError } from '@connectrpc/connect'
 import type { Command } from '@skep/cli/command.ts'
@@ -20,7 +20,7 @@ import { explainTlsError, secureOptions } from './tls-options.ts'
 /** Options shared by all subcommands that contact a running replica. */
 export const CONNECTION_KEYS = ['controlHost', 'controlPort', 'dataDir', 'networkKeyFile'] as const
 
-/** The context in which a subcommand runs. */
+/** What a `skep ctl` subcommand receives: the control API client, its options and the output functions. */
 export type CtlContext = {
   readonly client: ClusterClient
   readonly configured: Configured
@@ -73,7 +73,7 @@ export async function runSubcommand(
   try {
     const tokens =
       tokenSource === null
-        ? await tokensOf(keyPath, subcommand.offline?.(args) === true)
+        ? await readControlTokens(keyPath, subcommand.offline?.(args) === true)
         : [await tokenSource.read()]
     const client = clusterClient(url, tokens, secure)
     return await subcommand.run(
@@ -85,7 +85,7 @@ export async function runSubcommand(
   }
 }
 
-async function tokensOf(path: string, optional: boolean): Promise<readonly string[]> {
+async function readControlTokens(path: string, optional: boolean): Promise<readonly string[]> {
   try {
     return (await readNetworkKeys(path)).keys.map(controlToken)
   } catch (error) {

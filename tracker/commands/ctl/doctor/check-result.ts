@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 export type Finding = {
   readonly verdict: 'good' | 'fair' | 'bad'
   readonly message: string
-  /** Suggested fix, or '' if there is none. */
+  /** The action that `skep ctl doctor` suggests to fix the problem, or '' if there is none. */
   readonly fix: string
 }
 

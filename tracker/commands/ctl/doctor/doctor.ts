@@ -40,9 +40,11 @@ export const DOCTOR_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-/** Minimum free disk space. */
+/** The doctor warns if the data directory's disk has less free space than this. */
 const MIN_FREE_DISK_BYTES = 1024 ** 3
-/** A slower DNS lookup produces a warning, since it delays every new connection. */
+/**
+ * The doctor warns if resolving a member's host name takes longer, since that delays every new connection.
+ */
 const MAX_DNS_LOOKUP_MS = 1000
 /**
  * If more than this fraction of announces comes from private addresses, a proxy or NAT is probably hiding the

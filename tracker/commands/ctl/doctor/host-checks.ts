@@ -17,7 +17,7 @@ const PROCESS_OVERHEAD_BYTES = 256 * 1024 ** 2
 const MIN_CONNTRACK_ENTRIES = 1_000_000
 /** The minimum IPv6 MTU. Responses of the default size fit without fragmentation. */
 const MIN_MTU = 1280
-/** A slower synced write produces a warning, since every join waits for one. */
+/** The doctor warns if a synced disk write takes longer, since each peer's first announce waits for one. */
 const MAX_SYNC_MS = 20
 const SYNC_SAMPLE_COUNT = 5
 const SYNC_BYTES = 4096
