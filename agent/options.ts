@@ -42,7 +42,7 @@ export type AgentConfig = {
   readonly controlHost: string
   readonly controlPort: number
   readonly controlNames: readonly string[]
-  /** Paths of PEM files. Both must be set, or neither. */
+  /** Path of the control port's TLS certificate (PEM). It must be set together with `tlsKey`. */
   readonly tlsCert: string | null
   readonly tlsKey: string | null
   /** URLs of the tracker replicas that relay control connections. */
@@ -379,7 +379,10 @@ export const AGENT_OPTION_TABLE: OptionTable<AgentConfig> = {
 export const colocatedTrackers = ({ SKEP_AGENT_BESIDE = '' }: NodeJS.ProcessEnv): readonly string[] =>
   SKEP_AGENT_BESIDE === '' ? [] : SKEP_AGENT_BESIDE.split(',')
 
-/** Returns the Connect API URL of that tracker, such as `http://127.0.0.1:8168`. */
+/**
+ * Returns the Connect API URL of the tracker that `skep start` runs alongside this agent, such as
+ * `http://127.0.0.1:8168`.
+ */
 export const colocatedServices = ({ SKEP_AGENT_SERVICE = '' }: NodeJS.ProcessEnv): readonly string[] =>
   SKEP_AGENT_SERVICE === '' ? [] : [SKEP_AGENT_SERVICE]
 
@@ -391,8 +394,8 @@ export const colocatedKeyFile = ({ SKEP_AGENT_BESIDE_KEY_FILE: path }: NodeJS.Pr
   path || null
 
 /**
- * Returns the HTTP origins of that tracker's replicas and the token file for the web UI, or null if they are
- * not set.
+ * Returns the HTTP origins of the tracker replicas that `skep start` runs alongside this agent and the token
+ * file for the web UI, or null if they are not set.
  */
 export const colocatedCluster = ({
   SKEP_AGENT_CLUSTER: origins = '',

@@ -86,7 +86,7 @@ async function runOperator(config: OperatorConfig): Promise<number> {
     onError: (message) => log.warn({ reason: message }, 'watch failed, restarting'),
   })
   const metrics = newMetrics(() => api.caches, queue.size)
-  const server = await listen(config, api, metrics, log)
+  const server = await serveMetricsAndProbes(config, api, metrics, log)
   if (server === 'taken') return UNAVAILABLE
   const namespaces = config.namespaces.length === 0 ? 'all' : config.namespaces
   log.info({ version: ownVersion(), server: kube.server, namespaces }, 'started')
@@ -117,7 +117,7 @@ async function runOperator(config: OperatorConfig): Promise<number> {
     : await runWithoutElection(startReconciling)
   stop.abort()
   metrics.setLeader(false)
-  // After losing the Lease, exit immediately without waiting.
+  // Wait for the watches to end only on a clean stop. After losing the Lease, exit immediately.
   if (code === OK) await Promise.race([watching, sleep(SHUTDOWN_TIMEOUT_MS)])
   server?.close()
   log.info({ reason: stopReason() }, 'stopped')
@@ -240,7 +240,7 @@ const resync = async (
   }
 }
 
-const listen = async (
+const serveMetricsAndProbes = async (
   config: OperatorConfig,
   api: LiveApi,
   metrics: Metrics,

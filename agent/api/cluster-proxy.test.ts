@@ -30,6 +30,6 @@ test('a call goes to the next replica if the first one is unreachable', async (t
     assert.equal(await callThroughProxy(t, first), 200)
 })
 
-test('a call that a replica has received is not repeated', async (t) => {
+test('a call that one replica has received is not retried on another replica', async (t) => {
   assert.equal(await callThroughProxy(t, await startHttpServer(t, ({ socket }) => socket.destroy())), 504)
 })

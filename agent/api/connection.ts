@@ -25,11 +25,11 @@ import type { IdempotencyCache } from './result-cache.ts'
 
 /** Maximum number of commands in flight per connection. */
 const MAX_COMMANDS_IN_FLIGHT = 64
-/** Patches are withheld while more than this many bytes are buffered for the client. */
+/** State updates are withheld while more than this many bytes are buffered for the client. */
 const BACKPRESSURE_BYTES = 1024 * 1024
 /** Polling interval for the watched torrent's details, in milliseconds. */
 const DETAILS_POLL_INTERVAL_MS = 1000
-/** RFC 6455, section 7.4.1. */
+/** The WebSocket close code for an internal server error (RFC 6455, section 7.4.1). */
 const CLOSE_INTERNAL_ERROR = 1011
 
 const DATA_SAVER_PARTS: readonly DetailsPart[] = ['files', 'peers', 'trackers', 'log']
@@ -88,7 +88,9 @@ export class ControlConnection implements FeedSubscriber {
     this.sendMessage({ kind: 'welcome', agent: options.agent.agentRow() })
   }
 
-  /** Never throws: a bug in parsing a command or in sending its reply closes only this connection. */
+  /**
+   * Handles a client message. A bug in parsing it or in replying does not throw, but closes this connection.
+   */
   receive(text: string): void {
     this.handleMessage(text).catch((error: unknown) => this.abort(error, 'message'))
   }
@@ -234,7 +236,7 @@ export class ControlConnection implements FeedSubscriber {
     )
   }
 
-  /** Sends the details that have changed since the last poll. */
+  /** Sends the watched torrent's details that have changed since the last poll. */
   private pollDetails(watched: WatchedTorrent): void {
     if (this.isBehind()) return
     const found = this.options.agent.details(watched.infoHash, watched.parts)

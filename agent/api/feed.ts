@@ -5,9 +5,9 @@
 import type { AgentRow, Patch, State, TorrentRow } from '@skep/wire/agent/control.ts'
 import type { ControlledAgent } from './agent.ts'
 
-/** Interval between patches, in milliseconds. */
+/** Interval between patches (incremental state updates) to subscribers, in milliseconds. */
 const PATCH_INTERVAL_MS = 250
-/** Interval between patches in data-saver mode, in milliseconds. */
+/** Interval between state updates to clients in data-saver mode, in milliseconds. */
 export const DATA_SAVER_INTERVAL_MS = 5000
 
 export type FeedSubscriber = {

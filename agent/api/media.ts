@@ -41,7 +41,7 @@ const MEDIA_TYPES_BY_EXTENSION: Readonly<Record<string, string>> = {
 }
 /**
  * Maximum bytes returned by one `read` command. It is small because several reads share the connection with
- * patches.
+ * state updates.
  */
 const READ_CHUNK_BYTES = 128 * 1024
 const ATTACHMENT_TYPE = 'application/octet-stream'

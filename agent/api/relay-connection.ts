@@ -32,7 +32,7 @@ export type RelayOptions = {
    */
   readonly urls: readonly (() => string)[]
   /**
-   * Logs a connection attempt's outcome or a disconnect. The callee suppresses repeats of the same reason.
+   * Called when the relay connection is established, fails or is lost. The same reason may be repeated.
    */
   readonly onStatus: (isConnected: boolean, reason: string) => void
 }
@@ -55,11 +55,12 @@ export class RelayClient {
     this.connectToRelay()
   }
 
-  /** Registers the code's prefix with the relay, so that clients with the code can reach this agent. */
+  /** Registers a pairing code's prefix with the relay, so that clients with the code can reach this agent. */
   registerCode(code: string): void {
     this.nameplate = code.slice(0, NAMEPLATE_LENGTH)
     this.sendNameplate()
-    // Clear the prefix on expiry. A stale one could collide with another agent's code.
+    // Unregister the prefix when the pairing code expires. A stale prefix could collide with another agent's
+    // code.
     clearTimeout(this.nameplateTimer)
     this.nameplateTimer = setTimeout(() => {
       this.nameplate = ''

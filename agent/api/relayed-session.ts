@@ -23,14 +23,14 @@ import type { ConnectionHandlers } from './server.ts'
 
 /** Timeout for the client's first encrypted message, in milliseconds. */
 const FIRST_MESSAGE_TIMEOUT_MS = 10_000
-/** Maximum size of the first message if it is to be parsed as a pairing request. */
+/** A session's first message is parsed as a pairing request only if it is at most this long. */
 const MAX_FIRST_MESSAGE_BYTES = 4096
 /**
  * The session is closed if more than this many bytes are buffered. A full snapshot of many torrents fits
  * easily.
  */
 const MAX_BUFFERED_BYTES = 64 * 1024 * 1024
-/** Normal closure (RFC 6455, section 7.4.1). */
+/** The WebSocket close code for a normal closure (RFC 6455, section 7.4.1). */
 const CLOSE_NORMAL = 1000
 
 export type RelaySessionOptions = {
@@ -40,7 +40,7 @@ export type RelaySessionOptions = {
   readonly name: string
   readonly devices: Devices
   readonly now: () => number
-  /** See `ControlServer.attachConnection`. */
+  /** Attaches the authenticated session to the control server, and returns its message and close handlers. */
   readonly attach: (principal: Principal, socket: Socket) => ConnectionHandlers
 }
 

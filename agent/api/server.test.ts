@@ -178,7 +178,7 @@ test('replies by command id for success, failure, a malformed command and an int
   assert.equal(code, CLOSE.malformed)
 })
 
-test('truncates a long non-ASCII malformed message to fit the close reason', async (t) => {
+test('truncates the error for a long, malformed non-ASCII message to fit a WebSocket close reason', async (t) => {
   const { port } = await startControlServer(t)
   const socket = openControlSocket(port)
   await once(socket, 'open')
@@ -188,7 +188,7 @@ test('truncates a long non-ASCII malformed message to fit the close reason', asy
   assert.match(reason, /何$/)
 })
 
-test('runs a command once when it is resent with the same key on another connection', async (t) => {
+test('runs a command once when it is resent with the same idempotency key on another connection', async (t) => {
   const { port, agent } = await startControlServer(t)
   const remove = { command: 'remove', torrents: [INFO_HASH], key: 'a-random-key' }
   for (const id of [1, 2]) {
@@ -292,7 +292,7 @@ const pairDevice = async (port: number, issuerToken = TOKEN): Promise<{ token: s
     name: string
   }
 
-test('a pairing code pairs one device once, and the token is not stored', async (t) => {
+test('a pairing code pairs one device once, and the device token is not stored in plaintext', async (t) => {
   const { port, saved } = await startControlServer(t)
   const code = await requestPairingCode(port)
   // Enter the code as a user might type it: grouped and in lowercase.

@@ -81,7 +81,7 @@ export class ControlServer {
     maxPayload: MAX_CONTROL_MESSAGE_BYTES,
     handleProtocols: () => PROTOCOL,
   })
-  /** Accepts a WebSocket only to close it with a rejection code. */
+  /** A second WebSocket server, which accepts rejected clients only to send them a close code. */
   private readonly rejectingServer = new WebSocketServer({
     noServer: true,
     clientTracking: false,
@@ -274,7 +274,8 @@ export class ControlServer {
       if (binary) closeWebSocket(webSocket, CLOSE.malformed, 'binary messages are not supported')
       else if (webSocket.readyState === webSocket.OPEN) handlers.receive(String(data))
     })
-    // Any bytes count as a pong, which may be queued behind the slow upload of a large .torrent file.
+    // Any received bytes count as a pong, because the real pong may be queued behind the slow upload of a
+    // large .torrent file.
     socket.on('data', () => {
       connected.gotPong = true
     })

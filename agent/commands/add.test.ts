@@ -1,4 +1,4 @@
-// `skep agent add` with several sources, and `export` onto existing files.
+// Tests `skep agent add` with several sources, and `skep agent export` onto existing files.
 
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
@@ -50,7 +50,7 @@ test('add continues after an invalid source and reports every result', async (t)
   assert.equal((await client.request({ command: 'list' })).torrents.length, 4)
 })
 
-test('add gives a known torrent its labels, and says that --folder does not move it', async (t) => {
+test('adding a torrent again applies the new labels, and reports that --folder does not move it', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   await runSubcommand(client, 'add', { label: ['old'] }, makeMagnetLink('1'))
@@ -67,7 +67,7 @@ test('add gives a known torrent its labels, and says that --folder does not move
     assert.deepEqual((await runSubcommand(client, 'add', options, makeMagnetLink('1'))).errors, [])
 })
 
-test('add --wait waits for the valid sources, also for duplicates, and keeps the exit code', async (t) => {
+test('add --wait waits for valid and duplicate sources, and exits with a failure if another source failed', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
@@ -95,7 +95,7 @@ test('add - reads links from standard input', async (t) => {
   assert.deepEqual([code, out], [OK, `${'1'.repeat(40)}\n${'2'.repeat(40)}\n`])
 })
 
-test('--with-passkeys exports the passkey, and so does --with-tickets, with a warning', async (t) => {
+test('export includes the passkey with --with-passkeys, and with its old name --with-tickets, which warns', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')

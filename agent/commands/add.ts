@@ -22,7 +22,7 @@ import { waitForTorrents } from './watch.ts'
 
 /** Delay before hashing progress is first printed, in milliseconds. */
 const PROGRESS_DELAY_MS = 1500
-/** Matches the agent's limit in `METAINFO_LIMITS`. */
+/** Maximum size of a .torrent file. It matches the agent's limit in `METAINFO_LIMITS`. */
 const MAX_TORRENT_FILE_BYTES = 32 * 1024 * 1024
 
 const WITH_PASSKEYS_OPTION = [
@@ -84,7 +84,10 @@ export const ADD_COMMANDS: readonly Subcommand[] = [
 
 type Source = Extract<CommandInput, { command: 'add' }>['source']
 
-/** One thing to add. `label` names it in errors. `source` is an error if the input cannot be read. */
+/**
+ * One link or .torrent file to add. `label` names it in errors. `source` is an error if the input cannot be
+ * read.
+ */
 type AddInput = { readonly label: string; readonly source: Source | AgentError }
 
 const invalidInput = (label: string, reason: string): AddInput => ({
@@ -92,7 +95,10 @@ const invalidInput = (label: string, reason: string): AddInput => ({
   source: new AgentError(reason, USAGE),
 })
 
-/** The inputs that one argument stands for. Files are read one at a time, when they are needed. */
+/**
+ * Yields the links and .torrent files that one argument of `add` names. Files are read one at a time, when
+ * they are needed.
+ */
 async function* expandArgument(arg: string): AsyncIterable<AddInput> {
   if (arg === '-') yield* readInputs('standard input', process.stdin, true)
   else if (/[\r\n]/.test(arg) || isLink(arg.trim().split(/\s/)[0]!)) yield* parseInputList('argument', arg)
@@ -124,7 +130,9 @@ function parseLinkInput(link: string): AddInput {
   return { label, source: { kind: 'magnet', magnet: isHash ? `magnet:?xt=urn:btih:${infoHash}` : link } }
 }
 
-/** Reads a .torrent file, a .magnet file, or standard input, which holds a .torrent file or a list. */
+/**
+ * Reads a .torrent file, a .magnet file, or standard input, which holds a .torrent file or a list of links.
+ */
 async function* readInputs(label: string, stream: Readable, isStdin: boolean): AsyncIterable<AddInput> {
   const bytes = await readWithSizeLimit(stream).catch(describeFileError)
   if (typeof bytes === 'string') yield invalidInput(label, bytes)
@@ -151,7 +159,7 @@ async function readWithSizeLimit(stream: Readable): Promise<Buffer> {
   return Buffer.concat(chunks)
 }
 
-/** Adds every input, also after a failure. The exit code is that of the first failure. */
+/** Adds every given torrent, even after one has failed. The exit code is that of the first failure. */
 async function runAddCommand(context: CommandContext, ...args: string[]): Promise<number> {
   const { json, print, printStatus, options, signal } = context
   const added = new Set<string>()
@@ -278,7 +286,7 @@ async function exportTorrent(context: CommandContext, arg = '', file?: string): 
   return OK
 }
 
-/** Rejects with `EEXIST` if a different file is at `path`, unless `force` is set. */
+/** Writes an exported .torrent file. Without `force`, rejects with `EEXIST` if `path` is a different file. */
 async function writeExport(path: string, bytes: Buffer, force: boolean): Promise<void> {
   const existing = await stat(path).catch(() => null)
   if (existing?.isFile() && existing.size === bytes.length && bytes.equals(await readFile(path))) return

@@ -7,8 +7,8 @@ export class WatchedState {
   private readonly torrents = new Map<string, TorrentRow>()
 
   /**
-   * Applies a message. Returns false if a patch was missed; the caller must then request the full state
-   * again.
+   * Applies a state snapshot or patch from the agent. Returns false if a patch was missed; the caller must
+   * then request the full state again.
    */
   applyMessage(message: MessageFromAgent): boolean {
     if (message.kind === 'state') {

@@ -115,7 +115,7 @@ test('rounds progress down, escapes control characters in names, and fits rows t
   assert.match(formatTorrentTable([makeTorrentRow('ab', 'debian-13.iso')], 80)[1]!, /debian-13\.iso$/)
 })
 
-test('merges patches and reports a gap in their sequence', () => {
+test('applies state patches from the agent and reports a gap in their sequence numbers', () => {
   const watched = new WatchedState()
   const agent = { name: 'a' } as never
   const first = makeTorrentRow('ab', 'one')

@@ -16,16 +16,16 @@ import type {
 import { isOnlySeed } from '@skep/wire/agent/seeding.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
 
-/** Narrower terminals show only a prefix of the info-hash. All commands accept such a prefix. */
+/** Terminals narrower than this show only a prefix of the info-hash. All commands accept such a prefix. */
 const WIDE_TERMINAL_COLUMNS = 120
-/** Narrower terminals omit the size and info-hash columns to leave space for names. */
+/** Terminals narrower than this omit the size and info-hash columns to leave space for names. */
 const MEDIUM_TERMINAL_COLUMNS = 104
 const SHORT_HASH_DIGITS = 8
 
 type Column = {
   readonly title: string
   readonly width: number
-  /** Omitted on narrow terminals. */
+  /** True if the column is omitted on narrow terminals. */
   readonly optional?: true
   readonly text: (torrent: TorrentRow) => string
 }

@@ -111,7 +111,7 @@ function createStateCommandAction(command: StateCommand) {
     const { client, json, print, options } = context
     const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
     const torrents = selected.map(({ infoHash }) => infoHash)
-    // `all` is valid even if there are no torrents.
+    // The argument `all` selects nothing if the agent has no torrents, which is not an error.
     if (torrents.length > 0)
       await client.request(
         command === 'verify' && options.overwrite === true
@@ -131,7 +131,7 @@ async function runRemoveCommand(context: CommandContext, ...args: string[]): Pro
   if (adopted && !data) throw new UsageError('--adopted deletes files, so it also needs --data')
   const selected = selectTorrents(args, (await client.request({ command: 'list' })).torrents)
   const torrents = selected.map(({ infoHash }) => infoHash)
-  // Agents up to 0.4.0 return null.
+  // Agents up to version 0.4.0 return null as the result of `remove`.
   const result: Removed | null =
     torrents.length === 0
       ? null

@@ -12,7 +12,7 @@ export type CommandContext = {
   readonly print: (text: string) => void
   /** Writes a human-readable line to standard error. */
   readonly printStatus: (text: string) => void
-  /** Aborted when the user interrupts the command. */
+  /** This signal is aborted when the user interrupts the command. */
   readonly signal: AbortSignal
 }
 

@@ -67,7 +67,7 @@ test('returns only the allowed addresses of a name that also resolves to forbidd
   })
 })
 
-test('treats a link-local address with a zone ID as a neighbor', () => {
+test('treats a link-local address with a zone ID as being on the local network', () => {
   assert.equal(isOnOwnNetwork('fe80::1%eth0', []), true)
   assert.equal(isOnOwnNetwork('fe80::1', []), false)
   assert.equal(isOnOwnNetwork('2001:db8::1%eth0', []), false)

@@ -107,11 +107,12 @@ export function isOnOwnNetwork(address: string, networks: readonly Network[] = o
   )
 }
 
-/** Maximum number of addresses used per name. */
+/** Maximum number of resolved IP addresses that are used per host name. */
 const MAX_ADDRESSES_PER_NAME = 16
 
 /**
- * Creates the policy. `allowedUrls` is passed to `AddressPolicy.allow`. The other parameters are for tests.
+ * Creates the SSRF address policy. `allowedUrls` is passed to `AddressPolicy.allow`. The other parameters are
+ * for tests.
  */
 export function newAddressPolicy(
   allowedUrls: readonly string[],

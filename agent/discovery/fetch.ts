@@ -12,7 +12,7 @@ import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import { REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
 import { type AddressPolicy, type HostPort, hostPortOf } from './address-policy.ts'
 
-/** Delay before the next address is tried in parallel. */
+/** If one IP address of a host has not responded after this long, the next is tried in parallel. */
 const FALLBACK_DELAY_MS = 1500
 const MAX_REDIRECTS = 5
 const REDIRECT_STATUSES = new Set([301, 302, 303, 307, 308])
@@ -199,7 +199,8 @@ async function sendRequest(
     const sent = send()
     // An abort while the body is being read also emits an error here.
     sent.on('error', () => {})
-    // Without this listener Node reports neither a response nor an error, and ignores the abort signal.
+    // For HTTP status 101, Node without this listener reports neither a response nor an error, and ignores
+    // the abort signal.
     sent.on('upgrade', (_, socket) => {
       socket.destroy()
       sent.emit('error', new FetchError(`${hostPort.host} switches to another protocol (HTTP status 101)`))
@@ -226,7 +227,7 @@ async function readBody(response: IncomingMessage, maxBytes: number): Promise<Ui
       chunks.push(chunk)
     }
   } catch (error) {
-    // Some trackers overstate Content-Length. Bencode shows by itself whether it is complete.
+    // Some trackers overstate Content-Length. Accept a short body if it is complete, valid bencode.
     const isClosed = (error as NodeJS.ErrnoException).code === 'ECONNRESET'
     if (!isClosed || !decode(Buffer.concat(chunks), REPLY_LIMITS).ok) throw error
   }

@@ -9,7 +9,7 @@ const SUSPEND_THRESHOLD_MS = 60_000
 /** Documentation addresses (RFC 5737, RFC 3849), used only to ask the OS for its source address. */
 const PROBE_ADDRESSES = { 4: '198.51.100.1', 6: '2001:db8::1' } as const
 
-/** The detection logic, without clocks or sockets. */
+/** Detects suspends and source address changes from observations. It uses no clocks or sockets itself. */
 export class NetworkChangeDetector {
   private lastAddresses = ''
   private offsetMs: number | null = null

@@ -4,14 +4,16 @@
 import { lookup } from 'node:dns/promises'
 import { limitConcurrency } from './concurrency.ts'
 
-/** Cache lifetime of a result. The system resolver does not report TTLs, and real ones are rarely shorter. */
+/**
+ * Cache lifetime of a DNS result. The system resolver does not report TTLs, and real ones are rarely shorter.
+ */
 const CACHE_TTL_MS = 30_000
 /** Cache lifetime of a failed lookup. */
 const NEGATIVE_TTL_MS = 60_000
 /** While lookups fail, the last result is served for this long. */
 const MAX_STALE_MS = 24 * 3_600_000
 const MAX_CONCURRENT_LOOKUPS = 2
-/** Cache size. Names come from untrusted torrents, so the oldest are evicted. */
+/** Maximum number of cached host names. They come from untrusted torrents, so the oldest are evicted. */
 const MAX_CACHED_NAMES = 4096
 
 type CacheEntry = {

@@ -11,9 +11,9 @@ const FAILURE_TTL_MS = 600_000
 const MAX_WAIT_MS = 1000
 /** Timeout for one query to one name server. */
 const QUERY_TIMEOUT_MS = 3000
-/** Cache size. Hosts come from untrusted torrents, so the oldest are evicted. */
+/** Maximum number of cached hosts. They come from untrusted torrents, so the oldest are evicted. */
 const MAX_CACHED_HOSTS = 4096
-/** Local names, which have no such records. */
+/** Matches local host names, for which no BEP 34 TXT record is looked up. */
 const LOCAL_HOST_PATTERN = /^[^.]+$|\.(local|localhost|internal|home\.arpa)$/i
 
 type CacheEntry = { ports: readonly TrackerPort[] | null; expiresAtMs: number; pending: Promise<void> | null }

@@ -24,7 +24,7 @@ export class IncomingBlock {
   begin = 0
   length = 0
   private receivedBytes = 0
-  /** The result of `expects` when the block began. 0 means discard. */
+  /** How the current block is received. 0: discard it. 1: write it in place. 2: use the staging buffer. */
   private receiveMode: 0 | 1 | 2 = 0
   private stagingBuffer: Buffer | null = null
   private readonly peer: PeerNumber

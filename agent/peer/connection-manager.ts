@@ -14,7 +14,7 @@ import type { PeerTransport } from './transport/transport.ts'
 /** A torrent as the connection manager sees it. */
 export type ConnectableTorrent = {
   /**
-   * 20 bytes each: the v1 infohash and the truncated v2 infohash (BEP 52). Outgoing connections use the
+   * The torrent's 20-byte infohashes: v1, truncated v2 (BEP 52), or both. Outgoing connections use the
    * first.
    */
   readonly infoHashes: readonly Uint8Array[]
@@ -43,7 +43,7 @@ export type ConnectionLimits = {
    * Maximum number of incoming connections that have not completed the handshake. The oldest is closed first.
    */
   readonly maxPendingIncoming: number
-  /** The same limit per IP address. */
+  /** Maximum number of incoming connections from one IP address that have not completed the handshake. */
   readonly maxPendingIncomingPerAddress: number
 }
 
@@ -56,7 +56,7 @@ const DEFAULT_CONNECTION_LIMITS: ConnectionLimits = {
 /** Share of the connection limit that is reserved for outgoing connections. */
 const RESERVED_OUTGOING_FRACTION = 0.1
 const CONNECT_TIMEOUT_MS = 10_000
-/** Time from connecting to the end of the peer's handshake. */
+/** Maximum time from connecting to the end of the peer's handshake. */
 const HANDSHAKE_TIMEOUT_MS = 10_000
 /** Maximum number of queued dials. Further candidates are reported as unreachable and may be retried. */
 const MAX_QUEUED_DIALS = 2000

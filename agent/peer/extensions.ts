@@ -16,7 +16,7 @@ import { MAX_QUEUED_REQUESTS } from './upload-queue.ts'
 
 /** This agent's identity, the same for all peers. */
 export type LocalIdentity = {
-  /** 20 bytes. */
+  /** The agent's 20-byte peer ID. */
   readonly peerId: Uint8Array
   /** Client name and version. */
   readonly client: string

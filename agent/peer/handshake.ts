@@ -19,7 +19,7 @@ export type HandshakeCallbacks<T> = {
   failed(reason: string, closedEarly: boolean): void
 }
 
-/** A hybrid torrent has two infohashes, with the v2 hash last. */
+/** A torrent with its infohashes. A hybrid torrent has two, with the v2 hash last. */
 type HasInfoHashes = { readonly infoHashes: readonly Uint8Array[] }
 
 export class PeerHandshake<T extends HasInfoHashes> implements TransportListener {
@@ -55,8 +55,8 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
     else if (Buffer.compare(remote.peerId, local.handshake.peerId) === 0) this.end('connected to self')
     else {
       this.finished = true
-      // Upgrade to v2 (BEP 52). This is optional, but without it libtorrent disconnects if a tracker has
-      // listed us in the v2 swarm since it connected.
+      // Respond with the v2 infohash if the peer supports v2 (BEP 52). This upgrade is optional, but without
+      // it libtorrent disconnects if a tracker has listed us in the v2 swarm since it connected.
       const infoHash = remote.v2 ? local.torrent.infoHashes.at(-1)! : remote.infoHash
       if (this.transport.incoming) this.transport.write(encodeHandshake({ ...local.handshake, infoHash }))
       this.callbacks.onHandshake(this.transport, remote, local.torrent)

@@ -131,7 +131,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     this.decoder.setPieceCount(piecesCount)
   }
 
-  // Incoming messages.
+  // The following methods handle messages from the peer.
 
   onData(bytes: Buffer, from: number, to: number): void {
     this.secondsSinceReceive = 0
@@ -143,7 +143,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     }
   }
 
-  /** Retries the pending input after piece memory was freed. */
+  /** Processes the received bytes that were waiting for a piece buffer, after one was freed. */
   onMemoryAvailable(): void {
     const pendingInput = this.pendingInput
     if (pendingInput === null) return
@@ -240,7 +240,7 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
     })
   }
 
-  // Outgoing messages.
+  // The following methods send messages to the peer.
 
   sendMessage(kind: number, first = 0, second = 0, third = 0): void {
     const out = this.reserveOutput(MAX_SHORT_MESSAGE_BYTES)
@@ -354,8 +354,8 @@ export class PeerConnection implements PeerMessages, TransportListener, Sender {
   }
 
   /**
-   * Sends held requests as far as the rate limit allows. Returns the time to wait in milliseconds, or 0 if
-   * none are left.
+   * Sends the throttled block requests as far as the rate limit allows. Returns the time to wait in
+   * milliseconds, or 0 if none are left.
    */
   private sendThrottledRequests(nowMs: number): number {
     const { down } = this.limiters

@@ -1,5 +1,5 @@
-// Token buckets for bandwidth limits. A bucket may go into debt, which is then waited off, so blocks need not
-// be split and the average rate is exact. The time is an argument.
+// Token buckets for bandwidth limits. A bucket may go into debt, and senders then wait until it is repaid, so
+// blocks need not be split and the average rate is exact. The time is an argument.
 
 /** Bucket capacity, in seconds of traffic. It only needs to compensate for late timers. */
 const BURST_SECONDS = 0.2

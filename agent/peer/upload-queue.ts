@@ -10,7 +10,7 @@ import type { PeerTransport } from './transport/transport.ts'
 export type BlockSource = {
   /**
    * Borrows a block from the cache. Returns null if it is not in memory. In that case call `load` and wait
-   * for the connection's `loaded`.
+   * for the connection's `onPieceLoaded`.
    */
   lend(piece: number, begin: number, length: number): Uint8Array | null
   load(piece: number, begin: number, length: number): void
@@ -19,14 +19,14 @@ export type BlockSource = {
 
 /** Maximum number of queued requests per peer (`reqq`, BEP 10). */
 export const MAX_QUEUED_REQUESTS = 1000
-/** Bounds of the batch size. Fast peers get large batches and slow peers small ones. */
+/** Bounds of the bytes uploaded in one write. Fast peers get large batches and slow peers small ones. */
 const MIN_BATCH_BYTES = 32 * 1024
 const MAX_BATCH_BYTES = 512 * 1024
 const MAX_BATCH_BLOCKS = 64
 /** The batch size doubles if the OS accepted the last batch within this time. */
 const FAST_WRITE_MS = 20
 const SLOW_WRITE_MS = 200
-/** Disk read-ahead per peer. */
+/** How many bytes of one peer's queued requests are read from disk in advance. */
 const READ_AHEAD_BYTES = 1024 * 1024
 
 export class UploadQueue {

@@ -1,11 +1,11 @@
 // Schedules writes. Each connection is flushed once, after the current event loop callback. Connections that
 // a rate limit blocks resume in round-robin order when the limit allows.
 
-/** Minimum timer delay. Finer timers cost more than they gain. */
+/** Minimum delay before rate-limited connections are retried. Finer timers cost more than they gain. */
 const MIN_WAIT_MS = 5
-/** Maximum timer delay, so that a changed limit takes effect soon. */
+/** Maximum delay before rate-limited connections are retried, so that a changed limit takes effect soon. */
 const MAX_WAIT_MS = 250
-/** A wait that only yields to the other connections. */
+/** A near-zero wait that a rate-limited connection returns to let the other connections send first. */
 export const YIELD_MS = 0.001
 
 export type Sender = {

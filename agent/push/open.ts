@@ -12,7 +12,7 @@ import { NotificationDetector } from './events.ts'
 import { PushNotifier, type StoredPushState } from './subscriptions.ts'
 
 const PUSH_STATE_FILE = 'push.json'
-/** Polling interval in milliseconds. */
+/** Interval at which the torrents are checked for events to notify about, in milliseconds. */
 const POLL_INTERVAL_MS = 2000
 
 export type OpenPushOptions = {
@@ -63,7 +63,7 @@ function parsePushState(text: string, path: string): StoredPushState {
     const { keys, browsers } = JSON.parse(text) as Partial<StoredPushState>
     if (typeof keys?.privateKey === 'string' && Array.isArray(browsers)) return { keys, browsers }
   } catch {
-    // Reported below.
+    // Invalid JSON is reported by the error below.
   }
   throw new UsageError(`${path} cannot be read; fix it, or delete it and enable notifications again`)
 }

@@ -125,7 +125,7 @@ test('downloads a piece again after it is lost on disk', () => {
   assert.deepEqual(world.failures, [])
 })
 
-test('prioritizes the pieces that a reader is waiting for', () => {
+test('prioritizes the pieces that a streaming reader is waiting for', () => {
   const { world, join } = newWorld()
   const [seeder, leecher] = [join({ have: FULL_BITFIELD }), join()]
   world.connect(leecher, seeder)

@@ -6,7 +6,7 @@ import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Member } from './member.ts'
 import type { World } from './world.ts'
 
-/** Maximum duration in simulated milliseconds. */
+/** Maximum duration of an injected fault, in simulated milliseconds. */
 const MAX_DURATION_MS = 20_000
 
 type Fault = (member: Member, random: Random, world: World) => () => void

@@ -42,9 +42,9 @@ export class Member {
   readonly peerId: Uint8Array
   finishedMs: number | null = null
   hasLeft = false
-  /** True while the member's uploads are stalled without its knowledge. */
+  /** True while an injected fault blocks this agent's uploads. Its torrent state machine is not told. */
   isStalled = false
-  /** True once the member is complete and the simulation has decided whether it leaves. */
+  /** True once this agent has finished downloading and the simulation has decided whether it leaves. */
   leaving = false
   /** Number of blocks received that were cancelled or never requested. */
   wastedBlocks = 0
@@ -197,7 +197,7 @@ export class Member {
     })
   }
 
-  /** Ends a stall. */
+  /** Resumes this simulated agent's uploads after an injected stall. */
   endStall(): void {
     this.isStalled = false
     this.sendNext()

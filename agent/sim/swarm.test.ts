@@ -63,7 +63,7 @@ test('the simulation detects that sequential downloading leaves too few copies w
   assert.ok(failures.some((failure) => failure.includes('copies when the seeder left')))
 })
 
-test('allocates memory per piece, not per block', () => {
+test('the torrent state machine allocates less than 64 bytes per downloaded block', () => {
   // Unoptimized code allocates for numbers, and JIT warm-up time varies by machine. Take the best run.
   const bytes = Math.min(...Array.from({ length: 5 }, () => costOfBlock(20, 1024).bytes))
   assert.ok(bytes < 64, `${bytes} bytes`)

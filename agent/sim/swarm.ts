@@ -44,11 +44,14 @@ export type SwarmOutcome = {
   readonly crashes: number
 }
 
-/** Copies that the seeder uploads before it leaves. With corrupting peers it uploads one more. */
+/**
+ * Full copies of the torrent that the seeder uploads before it leaves. With corrupting peers it uploads one
+ * more.
+ */
 const COPIES_BEFORE_SEEDER_LEAVES = 1.2
 /** Required number of copies of every piece when the seeder leaves. */
 const MIN_COPIES_PER_PIECE = 2
-/** Bytes per second. */
+/** Upload rate of the initial seeder. */
 const SEEDER_BYTES_PER_SECOND = 1e6
 /** Fraction of agents that join early, while only the seeder has most pieces. */
 const EARLY_JOINER_FRACTION = 0.8

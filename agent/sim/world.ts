@@ -58,7 +58,7 @@ export class World {
   readonly clock = new VirtualClock()
   readonly random: Random
   readonly contents: Contents
-  /** Current members by address. */
+  /** The simulated agents that are currently online, by IP address. */
   readonly members = new Map<string, Member>()
   private readonly tickTimers = new Map<Member, Timer>()
   readonly failures: string[] = []

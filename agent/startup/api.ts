@@ -36,7 +36,7 @@ export type RunningControlApi = {
   offer(): PairingOffer
 }
 
-/** Opens the ports. Rejects if a port cannot be bound. */
+/** Opens the control port and, if configured, the health port. Rejects if a port cannot be bound. */
 export async function openControlApi(
   { config, isDefault, log, cleanups, cluster = null }: StartupContext,
   sources: MetricSources & { readonly agent: ControlledAgent },

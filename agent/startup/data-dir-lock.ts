@@ -6,7 +6,7 @@ import { accessSync, constants } from 'node:fs'
 import { join } from 'node:path'
 import { DatabaseSync } from 'node:sqlite'
 
-/** SQLITE_BUSY. */
+/** SQLite's result code for a database that another connection has locked. */
 const SQLITE_BUSY = 5
 
 /**

@@ -40,7 +40,7 @@ export function readDevices(text: string, path: string): StoredDevice[] {
     const devices: unknown = JSON.parse(text)
     if (Array.isArray(devices) && devices.every(isDevice)) return devices
   } catch {
-    // Reported by the error below.
+    // Invalid JSON is reported by the error below.
   }
   throw new UsageError(`${path} is not a valid device list; fix it, or delete it and pair the devices again`)
 }

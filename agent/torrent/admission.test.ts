@@ -54,7 +54,7 @@ function survivingConnections(
   return [a, b].map(({ torrent }) => [...torrent.peers.keys()])
 }
 
-test('both sides keep the same one of two duplicate connections', () => {
+test('when two peers have two connections to each other, both keep the same one', () => {
   for (const firstDialedByA of [true, false])
     for (const secondDialedByA of [true, false])
       for (const firstAtB of [1, 2] as const)
@@ -67,7 +67,7 @@ test('both sides keep the same one of two duplicate connections', () => {
         }
 })
 
-test('allows at most two connections with the same peer ID, and then keeps the first', () => {
+test('allows at most two connections with the same peer ID, and after a grace period keeps only the first', () => {
   const clock = { nowMs: 1000 }
   const end = newTestSide(1, clock)
   const same = { port: 6881, incoming: true, peerId: new Uint8Array(20).fill(2), fast: true, extended: true }

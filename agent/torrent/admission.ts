@@ -10,7 +10,9 @@ import type { Torrent } from './state/torrent.ts'
 
 /** Dialing stops at this share of the connection limit. The rest is left for incoming connections. */
 const MAX_OUTGOING_FRACTION = 0.7
-/** A peer that has been connected this long and transfers less than the rate below may be replaced. */
+/**
+ * A peer that has been connected this long and transfers less than `IDLE_BYTES_PER_SECOND` may be replaced.
+ */
 const IDLE_AFTER_MS = 120_000
 const IDLE_BYTES_PER_SECOND = 100
 /** When all slots are taken, one candidate is dialed per interval to replace an idle peer. */
@@ -46,8 +48,8 @@ function rejectionReason(t: Torrent, peer: Peer, effects: Effects): string | nul
   if (peer.rank === 'banned' || t.candidates.isBanned(peer.address)) return 'is banned'
   const [duplicate, another] = duplicatesOf(t, peer)
   if (duplicate !== undefined) {
-    // The side with the greater peer ID decides. If both did, each could close the connection that the other
-    // keeps.
+    // The side with the greater peer ID chooses which duplicate connection to close. If both did, each could
+    // close the connection that the other keeps.
     if (t.peerId < peer.peerId && another === undefined) peer.duplicateOf = duplicate.number
     else if (!newerDuplicateWins(t, peer, duplicate)) {
       if (!peer.incoming) recordListenPort(t, duplicate, peer.port)

@@ -71,7 +71,7 @@ export function rechoke(t: Torrent, effects: Effects): void {
  */
 function updateRateAndScore(peer: Peer, seconds: number, complete: boolean): void {
   const bytes = complete ? peer.upBytes : peer.downBytes
-  // The counter switches from download to upload on completion, so it may be below the previous mark.
+  // The counter switches from download to upload on completion, so it may be below `lastRoundBytes`.
   const rate = Math.max(0, bytes - peer.lastRoundBytes) / seconds
   peer.lastRoundBytes = bytes
   peer.roundRate = (peer.roundRate + rate) / 2

@@ -123,7 +123,7 @@ const contents: Contents = {
   infoBytes: new Uint8Array(),
 }
 
-test('replays peer state from the metadata phase on the same connections', () => {
+test('peers stay connected and keep their state when a magnet link gets its metadata', () => {
   const { state, handleEvent, run } = simulateMetadataDownload([honestPeer, honestPeer, honestPeer])
   handleEvent({ kind: 'have-all', peer: 1 })
   handleEvent({ kind: 'unchoke', peer: 1 })
@@ -193,7 +193,7 @@ const makePartEvent = (peer: PeerNumber, part: number, totalBytes: number) =>
     message: { kind: 'data', part, totalBytes, bytes: new Uint8Array(METADATA_PART_SIZE) },
   }) as const
 
-test('a peer that claims the maximum size and stalls does not hold up an honest peer', () => {
+test('a peer that claims the maximum metadata size and stalls does not hold up an honest peer', () => {
   const {
     handleEvent,
     run,
@@ -224,7 +224,7 @@ test('unverified metadata of all peers together stays within 64 MiB', () => {
   assert.ok(disconnected.length > 0, 'a transfer is still completed and checked')
 })
 
-test('a peer that changes the metadata size during the transfer starts over', () => {
+test('a peer that changes the metadata size during the transfer has its transfer restarted', () => {
   const { state, handleEvent } = simulateMetadataDownload([
     { size: 2 * METADATA_PART_SIZE, part: () => null },
   ])

@@ -11,21 +11,21 @@ import { Candidates } from './state/candidates.ts'
 import type { Effects, PeerInfo, PeerNumber, TorrentEvent } from './state/events.ts'
 
 const PART_BYTES = 16 * 1024
-/** Maximum number of concurrent transfers, not counting stalled ones. */
+/** Maximum number of peers that metadata is downloaded from at once, not counting stalled ones. */
 const MAX_TRANSFERS = 3
 const STALLED_AFTER_MS = 3000
 /** A transfer with no progress for this long is abandoned, and restarted later. */
 const TRANSFER_TIMEOUT_MS = 20_000
 const RETRY_MS = 30_000
-/** Maximum number of outstanding part requests per peer. */
+/** Maximum number of outstanding metadata requests per peer. */
 const MAX_OUTSTANDING_PARTS = 8
 const MAX_CONNECTIONS = 30
 /**
- * Maximum number of unverified parts held across all peers. One malicious peer cannot crowd out an honest
- * one.
+ * Maximum number of unverified metadata parts held across all peers. It fits two copies of the maximum size,
+ * so one malicious peer cannot crowd out an honest one.
  */
 const MAX_HELD_PARTS = (2 * MAX_METADATA_BYTES) / PART_BYTES
-/** Weight of the latest interval in `partMs`. */
+/** Weight of the latest sample in the smoothed time between two metadata parts from a peer. */
 const PART_TIME_SMOOTHING_WEIGHT = 0.1
 /** Maximum piece count accepted from a peer while the real count is unknown. */
 const MAX_PIECES = 2 ** 21
@@ -54,10 +54,10 @@ type MetadataPeer = {
   /** The metadata parts received, or null if no transfer is running. */
   parts: (Uint8Array | undefined)[] | null
   receivedCount: number
-  /** The next part to request. */
+  /** Index of the next 16 KiB metadata part to request from this peer. */
   next: number
   lastProgressMs: number
-  /** Smoothed time between two parts. */
+  /** Smoothed time between two metadata parts from this peer. */
   partMs: number
   notBeforeMs: number
 }
@@ -137,7 +137,7 @@ function onPeerEvent(state: Metadata, peer: MetadataPeer, event: PeerEvent, effe
       onMetadataMessage(state, peer, event.message, effects)
       break
     case 'extended-handshake':
-      // The parts received so far do not fit another size.
+      // If the peer now claims a different metadata size, the parts received so far are useless.
       if (peer.parts !== null && event.metadataBytes !== claimedMetadataBytes(peer))
         abandonTransfer(state, peer)
       peer.extendedHandshake = { ...event }
@@ -187,8 +187,8 @@ const claimedMetadataBytes = (peer: MetadataPeer): number => peer.extendedHandsh
 const claimedPartCount = (peer: MetadataPeer): number => Math.ceil(claimedMetadataBytes(peer) / PART_BYTES)
 
 /**
- * Starts transfers. Peers that claim the smallest size go first, because a false claim is then exposed
- * quickly.
+ * Starts metadata downloads from peers. Peers that claim the smallest size go first, because a false claim is
+ * then exposed quickly.
  */
 function startTransfers(state: Metadata, effects: MetadataEffects): void {
   if (state.hasMetadata) return
@@ -218,7 +218,7 @@ function onMetadataMessage(
   const { parts } = peer
   if (parts === null || state.hasMetadata) return
   if (message.kind !== 'data') {
-    // Requests from the peer cannot be served yet.
+    // A metadata request from the peer is ignored, because we do not have the metadata yet.
     if (message.kind === 'reject') abandonTransfer(state, peer)
     return
   }
@@ -241,8 +241,8 @@ function onMetadataMessage(
 }
 
 /**
- * Counts the parts that have arrived, not the sizes that peers claim. Over the limit, the transfer that would
- * finish last is dropped, so the fastest one always completes.
+ * Limits the memory for unverified metadata, counting received parts rather than claimed sizes. Over the
+ * limit, the transfer that would finish last is dropped, so the fastest one always completes.
  */
 function limitMemory(state: Metadata): void {
   const sending = [...state.peers.values()].filter(

@@ -7,7 +7,7 @@ import { BLOCK_BYTES } from './state/partial-piece.ts'
 import type { Peer } from './state/peer.ts'
 import type { Torrent } from './state/torrent.ts'
 
-/** Measurement interval. */
+/** Interval between measurements of the peers' transfer rates. */
 const MEASURE_INTERVAL_MS = 1000
 /** Weight of the latest measurement in the smoothed rate. */
 const RATE_SMOOTHING_WEIGHT = 0.3
@@ -17,20 +17,20 @@ const MAX_PIPELINE_DEPTH = 1000
 const MIN_PIPELINE_DEPTH = 3
 /**
  * A peer's pipeline holds this many seconds of data at its measured rate. It is shortened if all pipelines
- * together would exceed the buffer share below, which would leave some peers idle.
+ * together would exceed `MAX_BUFFER_SHARE` of the piece buffers, which would leave some peers idle.
  */
 const PIPELINE_SECONDS = 2
 const MAX_BUFFER_SHARE = 0.5
 
 /**
- * Request timeout: this long, or the time for a few blocks at the peer's rate if that is longer, up to the
- * maximum.
+ * Minimum timeout for block requests. A slow peer gets the time for `TIMEOUT_BLOCKS` blocks at its rate, up
+ * to `MAX_TIMEOUT_MS`.
  */
 const MIN_TIMEOUT_MS = 8000
 const TIMEOUT_BLOCKS = 4
 const MAX_TIMEOUT_MS = 60_000
 
-/** Runs the measurement if it is due. Call it frequently. */
+/** Measures the peers' rates if a second has passed since the last time. Call it frequently. */
 export function measurePeerRates(t: Torrent, effects: Effects): void {
   const ms = t.nowMs - t.lastMeasuredAtMs
   if (ms < MEASURE_INTERVAL_MS) return
@@ -56,7 +56,9 @@ export function measurePeerRates(t: Torrent, effects: Effects): void {
 const smoothRate = (before: number, now: number): number =>
   before === 0 ? now : before + RATE_SMOOTHING_WEIGHT * (now - before)
 
-/** Adapts the pipeline depth. The first, partial second is ignored, and slow start applies until then. */
+/**
+ * Sets the peer's target number of outstanding requests from its rate, ignoring its first, partial second.
+ */
 function adaptPipelineDepth(peer: Peer, bytesPerSecond: number, seconds: number): void {
   if (peer.lastDownBytes === 0 || peer.snubbed) return
   const rate = Math.max(peer.downRate, bytesPerSecond)

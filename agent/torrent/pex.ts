@@ -11,7 +11,7 @@ import type { Torrent } from './state/torrent.ts'
 
 /** Minimum interval between messages to a peer (BEP 11). */
 const SEND_INTERVAL_MS = 60_000
-/** Delay before the first message. It is short because the peer may know no others. */
+/** Delay before the first PEX message to a peer. It is short because the peer may know no others. */
 const FIRST_SEND_MS = 5000
 /** Incoming messages closer together than this are ignored. It is below a minute to allow for jitter. */
 const MIN_RECEIVE_INTERVAL_MS = 45_000

@@ -18,7 +18,7 @@ const NO_HASHES = new Uint8Array()
 const MAX_HASH_FAILURES = 64
 /** Maximum number of unrequested blocks per connection. */
 const MAX_UNREQUESTED_BLOCKS = 12
-/** Maximum cost that a peer may cause in ten seconds. A redundant message costs 1. */
+/** A peer is banned if its messages cost more than this in ten seconds. A redundant message costs 1. */
 const MAX_FLOOD_COST = 20_000
 
 /** Disconnects a peer and bans its address. Pinned peers are exempt. */
@@ -27,11 +27,14 @@ export function disconnectAndBan(t: Torrent, peer: Peer, reason: string, effects
   t.candidates.ban(peer.address)
   t.counts.banned++
   dropPeer(t, peer, reason, effects)
-  // Discard the blocks that it contributed to partial pieces.
+  // Discard the blocks that the banned peer contributed to partial pieces.
   t.inFlight.discardBlocksFrom(peer.number)
 }
 
-/** A peer is banned for wrong bytes. A web seed only loses the piece: its other files are usually intact. */
+/**
+ * Bans a peer that sent corrupt data. A web seed is only no longer asked for that piece, because its other
+ * files are usually intact.
+ */
 function penalizeCorruptSender(
   t: Torrent,
   peer: Peer,

@@ -61,7 +61,7 @@ export const blockReceiveMode = (
 
 /** Processes one event. `nowMs` must be monotonic. */
 export function step(t: Torrent, event: TorrentEvent, nowMs: number, effects: Effects): void {
-  // V8 passes small integers without allocating.
+  // Round the time down, because V8 stores and passes small integers without allocating.
   t.nowMs = Math.floor(nowMs)
   if ('peer' in event && event.kind !== 'connected') {
     const peer = t.peers.get(event.peer)

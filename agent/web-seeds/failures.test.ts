@@ -1,4 +1,4 @@
-// Which pieces a web seed loses when its files fail.
+// Tests which pieces are no longer requested from a web seed after its files fail.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -13,7 +13,7 @@ const info = { files, name: 'a', 'piece length': PIECE_BYTES, pieces: new Uint8A
 const { contents } = readTorrent(encode({ info })).file!
 const unavailablePieces = (failures: Failures): number[] => [...failures.unavailable()].sort((a, b) => a - b)
 
-test('four corrupt pieces block a file permanently, except for pieces shared with adjacent files', () => {
+test('after four corrupt pieces, a file is never requested from the web seed again, except for pieces shared with adjacent files', () => {
   const failures = new Failures(contents, () => {})
   for (const piece of [1, 2, 3]) failures.onCorruptPiece(piece)
   assert.deepEqual(unavailablePieces(failures), [1, 2, 3])
@@ -22,7 +22,7 @@ test('four corrupt pieces block a file permanently, except for pieces shared wit
   assert.deepEqual(unavailablePieces(failures), [1, 2, 3, 4, 5, 6, 7, 8, 9])
 })
 
-test('the backoff doubles, and a shared piece stays blocked while one of its files fails', () => {
+test('the retry delay of a file doubles, and a piece that spans files is not requested while one of them fails', () => {
   const failures = new Failures(contents, () => {})
   failures.requestFailed(2, 0, 'gone', 0)
   failures.clearExpiredBackoffs(10_000)

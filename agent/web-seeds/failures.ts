@@ -4,24 +4,24 @@
 import { type Contents, pieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { fileRangesOf } from './ranges.ts'
 
-/** After this many wrong pieces inside one file, the rest of the file is not requested either. */
+/** After this many corrupt pieces inside one file, the rest of the file is not requested either. */
 const MAX_CORRUPT_PIECES = 4
 const MIN_BACKOFF_MS = 10_000
 const MAX_BACKOFF_MS = 3_600_000
 
-/** The wait in milliseconds after a failure that follows `earlier` others. */
+/** Returns the retry delay in milliseconds after a failure. `earlier` is the number of previous failures. */
 export const backoffMs = (earlier: number): number => Math.min(MAX_BACKOFF_MS, MIN_BACKOFF_MS * 2 ** earlier)
 
 type PieceRange = { readonly first: number; readonly last: number }
 
 type FailedRequest = {
-  /** Null: the server failed as a whole, and the file is only postponed. */
+  /** Why the file failed, or null if the whole server failed and the file is only postponed. */
   readonly problem: string | null
   readonly attempts: number
   readonly retryMs: number
   /** The offset in the file from which it is unavailable. */
   readonly fromBytes: number
-  /** Null while the file is being retried. */
+  /** The pieces that are not requested because of this failure, or null while the file is being retried. */
   blocked: PieceRange | null
 }
 
@@ -31,7 +31,10 @@ export class Failures {
   /** For each unavailable piece, the number of failures that block it. */
   private readonly failureCountByPiece = new Map<number, number>()
   private readonly failedRequests = new Map<number, FailedRequest>()
-  /** By file: the last wrong piece, whether other files share it, and the count of unshared ones. */
+  /**
+   * By file index: the last corrupt piece, whether it spans other files, and how many corrupt pieces lie
+   * entirely within the file.
+   */
   private readonly corruptPieces = new Map<number, { piece: number; shared: boolean; count: number }>()
 
   constructor(contents: Contents, onChange: (piece: number, available: boolean) => void) {
@@ -47,7 +50,9 @@ export class Failures {
     return this.failureCountByPiece.keys()
   }
 
-  /** The file cannot be fetched from `fromBytes` on. `problem` is null if the whole server failed. */
+  /**
+   * Records that a file is unavailable from offset `fromBytes` on. A null `problem` means the server failed.
+   */
   requestFailed(file: number, fromBytes: number, problem: string | null, nowMs: number): void {
     const { offsetBytes, lengthBytes } = this.contents.files[file]!
     const before = this.failedRequests.get(file)
@@ -62,7 +67,7 @@ export class Failures {
     if (before?.blocked) this.adjustFailureCounts(before.blocked, -1)
   }
 
-  /** The server has sent bytes of the file up to the offset `toBytes`. */
+  /** Records that a file was delivered up to offset `toBytes`, which clears its failure after a retry. */
   recordDelivered(file: number, toBytes: number): void {
     const request = this.failedRequests.get(file)
     if (request?.blocked === null && toBytes > request.fromBytes) this.failedRequests.delete(file)
@@ -100,7 +105,7 @@ export class Failures {
     }
   }
 
-  /** A description of each file's failure, by file index. */
+  /** Returns a description of each file's failure, by file index. */
   describeFailures(): Map<number, string> {
     const problems = new Map<number, string>()
     for (const [file, { piece, shared }] of this.corruptPieces)

@@ -2,7 +2,10 @@
 
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 
-/** `lengthBytes` of a file from `fromBytes` on. `atBytes` is their offset in the range that was mapped. */
+/**
+ * A byte range of one file, starting at `fromBytes`. `atBytes` is its offset within the torrent byte range
+ * that was passed to `fileRangesOf`.
+ */
 export type FileRange = {
   readonly file: number
   readonly fromBytes: number
@@ -10,7 +13,7 @@ export type FileRange = {
   readonly atBytes: number
 }
 
-/** The parts of files in a range of the torrent, in order. Padding, which is all zeros, is left out. */
+/** Yields the file ranges that a byte range of the torrent covers, in order. Padding files are left out. */
 export function* fileRangesOf(
   { files }: Contents,
   offsetBytes: number,

@@ -10,13 +10,16 @@ import type { RateLimiter } from '../peer/rate-limit.ts'
 import { type FileRange, webSeedFileUrl } from './ranges.ts'
 
 const MIB = 1024 * 1024
-/** The range length grows while responses are read to their end, and shrinks when one is abandoned. */
+/**
+ * Initial length of an HTTP range request. It grows while responses are read to their end, and shrinks when
+ * one is abandoned.
+ */
 const FIRST_RANGE_BYTES = 16 * MIB
 const MIN_RANGE_BYTES = MIB
 const MAX_RANGE_BYTES = 1024 * MIB
-/** Discarding a gap up to this size is cheaper than a new connection. */
+/** Up to this many unneeded response bytes are read and discarded, which is cheaper than a new connection. */
 const MAX_GAP_BYTES = 256 * 1024
-/** A response that ends early is continued at once if it has delivered this much. */
+/** A response that ends early is resumed with a new request if it has delivered this much. */
 const MIN_PROGRESS_BYTES = 16 * 1024
 const TIMEOUT_MS = 30_000
 /** Request Timeout, Too Many Requests, Service Unavailable: these are about the server, not about a file. */
@@ -29,15 +32,17 @@ export type ReaderOptions = {
   readonly userAgent: string
   /** Connection pools by protocol. */
   readonly agents: Readonly<Record<string, Agent>>
-  /** The download limit. The reader spends it on the bytes that it discards. */
+  /** The download rate limiter. The reader charges it for the response bytes that it discards. */
   readonly limiter: RateLimiter
-  /** Whether the piece will probably be read. A range ends before the first piece that will not. */
+  /**
+   * True if the piece will probably be requested. An HTTP range ends before the first piece that will not.
+   */
   readonly isNeeded: (piece: number) => boolean
   /** Called when the server sends a whole file instead of a range. */
   readonly onRangeIgnored: () => void
 }
 
-/** The server works, but does not have the file from the offset `fromBytes` on. */
+/** Thrown if the server works, but does not have the file from the offset `fromBytes` on. */
 export class FileError extends Error {
   readonly fromBytes: number
 
@@ -47,7 +52,7 @@ export class FileError extends Error {
   }
 }
 
-/** The server as a whole has failed. */
+/** Thrown if the web seed as a whole has failed, rather than one of its files. */
 export class ServerError extends Error {
   readonly retryAfterSeconds: number | null
 
@@ -62,10 +67,10 @@ type OpenResponse = {
   readonly file: number
   readonly response: IncomingMessage
   readonly chunks: AsyncIterator<Buffer>
-  /** Status 206; otherwise the body is the whole file. */
+  /** True for HTTP status 206 (Partial Content). Otherwise the body is the whole file. */
   readonly partial: boolean
   readonly end: number
-  /** The offset of `buffered`. */
+  /** The file offset of the first byte in `buffered`. */
   position: number
   buffered: Buffer
   deliveredBytes: number
@@ -120,7 +125,7 @@ export class Reader {
     this.body = null
   }
 
-  /** The open response, if it is the best way to reach that offset. Otherwise it is closed. */
+  /** Returns the open response if it can cheaply reach file offset `from`. Otherwise closes it. */
   private reusableResponse(file: number, from: number): OpenResponse | null {
     const { body } = this
     if (body === null) return null
@@ -141,7 +146,7 @@ export class Reader {
       'accept-encoding': 'identity',
       'user-agent': userAgent,
     }
-    // A signal for each request: listeners on the reader's own signal would pile up.
+    // Use a new abort signal for each request, because listeners on the reader's own signal would pile up.
     const signal = AbortSignal.any([this.closeController.signal])
     const { response } = await this.withTimeout(
       openFollowingRedirects(webSeedFileUrl(url, contents, file), { addressPolicy, agents, headers, signal }),
@@ -220,7 +225,7 @@ export class Reader {
 const fileTooShortError = (length: number, size: number): FileError =>
   new FileError(`the server's file has ${length} bytes instead of ${size}`, length)
 
-/** The part of a file of `size` bytes that a response carries, or why it has no byte at the offset `from`. */
+/** Returns the byte range of the file that a response carries, or an error if it lacks the offset `from`. */
 function responseRangeOf(
   response: IncomingMessage,
   from: number,
@@ -237,7 +242,7 @@ function responseRangeOf(
     const length = Number(headers['content-length'] ?? size)
     return length <= from ? fileTooShortError(length, size) : { position: 0, end: Math.min(length, size) }
   }
-  // RFC 9110, section 14.4.
+  // Parse the `Content-Range` header (RFC 9110, section 14.4).
   const [, first, last, total] =
     /^bytes[ =](?:(\d+)-(\d+)|\*)\/(\d+|\*)$/i.exec(headers['content-range'] ?? '') ?? []
   if (Number(total) <= from) return fileTooShortError(Number(total), size)

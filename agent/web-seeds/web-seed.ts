@@ -30,20 +30,20 @@ const NOOP_MESSAGE_HANDLERS: PeerMessages = {
   onBlockEnd: () => {},
 }
 
-/** The host of a URL without brackets, as peer addresses are written. */
+/** Returns the host of a URL without brackets, as peer addresses are written. */
 export const hostOfUrl = (url: string): string => new URL(url).hostname.replace(/^\[(.*)\]$/, '$1')
 
 type Block = {
   readonly piece: number
   readonly begin: number
   readonly length: number
-  /** A cancelled request must still get a `reject` message (BEP 6). */
+  /** True if the torrent cancelled the request. It must still get a `reject` message (BEP 6). */
   canceled: boolean
 }
 
 export class WebSeed implements PeerTransport {
   readonly address: string
-  /** Port 0 marks it as not connectable, which keeps it out of PEX. */
+  /** Port 0 marks the web seed as not connectable, which keeps it out of PEX. */
   readonly port = 0
   readonly incoming = true
   readonly encrypted: boolean
@@ -99,7 +99,7 @@ export class WebSeed implements PeerTransport {
     this.deliverShort(MESSAGE.unchoke)
   }
 
-  /** Keeps the session open while no block arrives. The reader has its own timeout. */
+  /** Sends the torrent a keep-alive, so that it does not drop an idle web seed. HTTP has its own timeout. */
   keepAlive(): void {
     if (this.paused === null) this.deliver(KEEP_ALIVE_MESSAGE)
   }
@@ -108,7 +108,7 @@ export class WebSeed implements PeerTransport {
     return { infoHash, peerId, dht: false, fast: true, extended: true, v2: false }
   }
 
-  // Messages from the torrent.
+  // The following methods handle peer wire messages that the torrent writes to this web seed.
 
   cork(): void {}
 
@@ -152,7 +152,7 @@ export class WebSeed implements PeerTransport {
     this.onEnded()
   }
 
-  // Data from the server.
+  // The following methods fetch blocks from the HTTP server and deliver them to the torrent.
 
   private async fetchAll(): Promise<void> {
     while (this.requests.length > 0 && !this.closed) {

@@ -173,7 +173,7 @@ for (const [torrent, handler, problem] of [
   ['too short', (_, response) => response.end('sorry'), /has 5 bytes instead of 100/],
   ['changed', (_, response) => response.end(Buffer.alloc(100)), /piece 6, which it shares .* hash check/],
 ] as [string, RequestHandler, RegExp][])
-  test(`a file that is ${torrent} is reported once, and all other pieces arrive`, async (t) => {
+  test(`a failing file on a web seed (${torrent}) is reported once, and all other pieces are downloaded`, async (t) => {
     let requests = 0
     const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
       requests += Number(requestsSmallFile(request))
@@ -226,7 +226,7 @@ test('downloads each file with one HTTP request that has a User-Agent header', a
   )
 })
 
-test('a server that ignores Range sends each file once, also if its start is not needed', async (t) => {
+test('a server that ignores Range sends each file once, even if the start of the file is not needed', async (t) => {
   for (const wanted of [null, [0, 0, 2]]) {
     const requested: number[] = []
     const url = await startHttpServer(t, '127.0.0.1', ({ url }, response) => {
@@ -241,7 +241,7 @@ test('a server that ignores Range sends each file once, also if its start is not
   }
 })
 
-test('shortened ranges and responses that break off are continued', async (t) => {
+test('the download continues when a server returns a shorter range than requested or breaks off a response', async (t) => {
   let requests = 0
   const url = await startHttpServer(t, '127.0.0.1', (request, response) => {
     const [from, last] = request.headers.range!.slice('bytes='.length).split('-').map(Number) as [

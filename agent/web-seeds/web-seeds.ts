@@ -67,7 +67,7 @@ export class WebSeeds {
     this.add(options.urls)
   }
 
-  /** Ignores URLs that are known or are not HTTP. */
+  /** Adds web seeds. URLs that are already known or are not HTTP(S) are ignored. */
   add(urls: readonly string[]): void {
     for (const url of urls) {
       if (this.slots.length === MAX_WEB_SEEDS) return
@@ -91,7 +91,7 @@ export class WebSeeds {
     }
   }
 
-  /** Called once per second. `nowMs` comes from a monotonic clock. */
+  /** Connects web seeds and retries their failed files. Call it once per second with a monotonic time. */
   tick(nowMs: number): void {
     if (!this.host.needsPieces) return
     for (const slot of this.slots) {
@@ -103,7 +103,7 @@ export class WebSeeds {
     }
   }
 
-  /** The web seed with this peer number has sent wrong bytes of the piece. */
+  /** Records that the web seed with this peer number sent corrupt data for the piece. */
   onCorruptPiece(peer: PeerNumber, piece: number): void {
     this.slots.find((slot) => slot.peer === peer)?.files.onCorruptPiece(piece)
   }

@@ -59,7 +59,7 @@ const REASON_ALIASES: Readonly<Record<string, string>> = {
 const deprecatedFieldsIn = (spec: TrackerClusterSpec): (keyof typeof SPEC_ALIASES)[] =>
   (Object.keys(SPEC_ALIASES) as (keyof typeof SPEC_ALIASES)[]).filter((old) => spec[old] !== undefined)
 
-/** Copies each deprecated field to its replacement, unless the replacement is also set. */
+/** Returns the spec with each deprecated field copied to its replacement, unless that is also set. */
 export const upgradeSpec = (spec: TrackerClusterSpec): TrackerClusterSpec => ({
   ...Object.fromEntries(deprecatedFieldsIn(spec).map((old) => [SPEC_ALIASES[old], spec[old]])),
   ...spec,

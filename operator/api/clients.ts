@@ -1,6 +1,6 @@
 // Interfaces through which a reconcile reaches the Kubernetes API server and the replicas' control API.
-// kube/api.ts and members.ts implement them over the network, and the simulator implements them in memory.
-// Implementations do not retry: a failed reconcile is requeued with backoff.
+// kube/api.ts and controller/members.ts implement them over the network, and the simulator implements them in
+// memory. Implementations do not retry: a failed reconcile is requeued with backoff.
 
 import type { MemberReport } from './observed.ts'
 
@@ -27,7 +27,7 @@ export type KubeObject = {
   readonly type?: string
 }
 
-/** Kinds that `list` and `cached` serve from a cache. */
+/** The Kubernetes kinds that the operator caches. `KubernetesApi.list` and `cached` read that cache. */
 export type WatchedKind =
   | 'TrackerCluster'
   | 'TorrentPolicy'
@@ -55,11 +55,11 @@ export type EventRecord = {
   readonly message: string
 }
 
-/** `ApiError` codes that callers handle specially. */
+/** HTTP status codes of the Kubernetes API server that callers check for in `ApiError.code`. */
 export const FORBIDDEN = 403
 export const CONFLICT = 409
 export const NOT_FOUND = 404
-/** Returned when a disruption budget blocks an eviction. */
+/** The HTTP status that the API server returns when a PodDisruptionBudget blocks an eviction. */
 export const TOO_MANY_REQUESTS = 429
 
 /**
@@ -100,8 +100,8 @@ export interface KubernetesApi {
   /** Reads an object from the API server, bypassing the cache. Returns null if it does not exist. */
   get(kind: WatchedKind, namespace: string, name: string): Promise<KubeObject | null>
   /**
-   * Forced server-side apply with the operator's field manager. If the object has a UID, a mismatch fails
-   * with 409.
+   * Creates or updates an object with server-side apply, overriding other field managers on conflict. If the
+   * object has a UID that differs from the stored one, the request fails with 409.
    */
   apply(object: KubeObject): Promise<KubeObject>
   /** Merge-patches the metadata. A `resourceVersion` in the patch acts as a precondition. */
@@ -130,13 +130,13 @@ export interface KubernetesApi {
 
 /** Outcome of a membership request to a replica. `message` comes from the replica. */
 export type MemberResponse =
-  /** The change was made or was already in effect. */
+  /** The requested membership change was made or was already in effect. */
   | { readonly kind: 'done'; readonly message: string }
-  /** Nothing changed, and a retry may succeed. */
+  /** The replica did not make the requested change, but a retry may succeed. */
   | { readonly kind: 'retry'; readonly message: string }
   /** Nothing changed, and the message explains why the request was rejected. */
   | { readonly kind: 'rejected'; readonly message: string }
-  /** The change may or may not have been made. */
+  /** The requested membership change may or may not have been made, for example after a timeout. */
   | { readonly kind: 'unknown'; readonly message: string }
 
 /** Address of a replica's control API. */

@@ -20,10 +20,10 @@ import {
 } from './schema.ts'
 import { durationMs, multicastGroupPort, parseByteQuantity } from './units.ts'
 
-/** Default entry of the Secret that holds the network key. */
+/** Default name of the Secret's data entry that holds the network key. */
 export const NETWORK_KEY_ENTRY = 'network.key'
 
-/** The tracker supports at most 32 members. */
+/** Schema of a replica count. The tracker supports at most 32 Raft members. */
 const REPLICA_COUNT = integerInRange(1, 32)
 const PORT = integerInRange(1, 65_535)
 const MODE_SCHEMA = v.picklist(['off', 'optional', 'required'])

@@ -7,7 +7,7 @@ import { applyDefaults, type Resolved } from './schema.ts'
 import type { OwnedObjectDecisions } from './steps.ts'
 import type { TlsMode, TrackerCluster, TrackerClusterSpec } from './types.ts'
 
-/** A spec with the defaults of its schema, and with those that depend on other values. */
+/** A TrackerCluster spec with all defaults applied, including the computed image tag and TLS modes. */
 export type ResolvedSpec = Resolved<typeof CLUSTER_SPEC> & {
   readonly image: { readonly tag: string }
   readonly tls: { readonly mode: TlsMode }

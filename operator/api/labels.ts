@@ -12,11 +12,11 @@ export const ANNOTATIONS = {
    * accept losing what only the lost replicas had`.
    */
   recover: 'skep.dev/recover',
-  /** Any new value rotates the operator-generated network key. Both keys are valid during the rotation. */
+  /** Setting this annotation to a new value rotates the operator-generated network key. */
   rotateKey: 'skep.dev/rotate-key',
-  /** Any new value triggers a rolling restart, with the leader last. */
+  /** Setting this annotation to a new value triggers a rolling restart, with the leader last. */
   restart: 'skep.dev/restart',
-  /** Skips the version skew check for the given image tag. */
+  /** Setting this annotation to an image tag allows that tag even if it is over one minor version away. */
   allowSkew: 'skep.dev/allow-skew',
 } as const
 
@@ -29,16 +29,16 @@ export const FINALIZER = 'skep.dev/cluster'
  * the operator caches only objects with this label.
  */
 export const CLUSTER_LABEL = 'skep.dev/cluster'
-/** The component that an object belongs to. See `ClusterPart` for the values. */
+/** Label that names the component of a cluster that an object belongs to. `ClusterPart` lists the values. */
 export const PART_LABEL = 'skep.dev/part'
-/** Name of the TrackerBackup that an object belongs to. */
+/** Label that holds the name of the TrackerBackup that an object belongs to. */
 export const BACKUP_LABEL = 'skep.dev/backup'
-/** A Job's purpose: restore, recover or purge. */
+/** Label that holds a Job's purpose: restore, recover or purge. */
 export const PURPOSE_LABEL = 'skep.dev/purpose'
-/** Set to https on an HTTP Service that requires TLS. */
+/** Label that is set to `https` on an HTTP Service that requires TLS. */
 export const SCHEME_LABEL = 'skep.dev/scheme'
 export const ORDINAL_LABEL = 'skep.dev/ordinal'
-/** The pod's name, set by the StatefulSet controller. */
+/** Label that holds the pod's name. The StatefulSet controller sets it. */
 export const POD_LABEL = 'statefulset.kubernetes.io/pod-name'
 /**
  * Annotation with a hash of the object as the operator last applied it. A different hash reveals that a field
@@ -47,16 +47,19 @@ export const POD_LABEL = 'statefulset.kubernetes.io/pod-name'
 export const HASH_ANNOTATION = 'skep.dev/desired'
 /** StatefulSet annotation with the replica count to restore after hibernation, which scales it to zero. */
 export const SIZE_ANNOTATION = 'skep.dev/size'
-/** Hash of the options that a replica reads at startup. */
+/** Pod annotation with a hash of the replica's startup options. Changing it triggers a rolling update. */
 export const CONFIG_ANNOTATION = 'skep.dev/config'
 /**
- * On the network key Secret: the skep.dev/rotate-key value that last changed it, and the phase of that
- * rotation.
+ * Annotation on the network key Secret that holds the skep.dev/rotate-key value of its latest rotation.
+ * `PHASE_ANNOTATION` holds the phase of that rotation.
  */
 export const ROTATION_ANNOTATION = 'skep.dev/rotation'
 export const PHASE_ANNOTATION = 'skep.dev/rotation-phase'
 
-/** On a generated certificate Secret: a hash of the certificate's names, and its renewal time. */
+/**
+ * Annotation on a generated certificate Secret that holds a hash of the certificate's host names.
+ * `RENEW_ANNOTATION` holds the time at which the certificate is due for renewal.
+ */
 export const CERTIFICATE_NAMES_ANNOTATION = 'skep.dev/certificate-names'
 export const RENEW_ANNOTATION = 'skep.dev/renew-after'
 

@@ -1,6 +1,6 @@
 // The observed state of one cluster in one reconcile, as plain data: cached Kubernetes objects and each
-// replica's status report with its age. observe.ts or the simulator collects it, and it is the planner's only
-// input about the cluster. Judgments such as "lost" or "caught up" are made in plan/.
+// replica's status report with its age. controller/observe.ts collects it, and it is the planner's only input
+// about the cluster. The planner (plan/) decides whether a replica is lost or has caught up.
 
 import type { TlsMode, TrackerCluster } from './types.ts'
 
@@ -17,7 +17,7 @@ export type ObservedCluster = {
    * planner's decisions (plan/decisions.ts).
    */
   readonly drift: readonly DriftedObject[]
-  /** The current ConfigMap, or null if it does not exist. */
+  /** The bootstrap settings in the cluster's ConfigMap, or null if the ConfigMap does not exist. */
   readonly config: ObservedBootstrapConfig | null
   readonly key: ObservedNetworkKey | null
   /** One entry for each certificate that the spec requires. */
@@ -31,7 +31,7 @@ export type ObservedCluster = {
   /** The Services that give each replica its own address (spec.services.perReplica). */
   readonly replicaServices: readonly ObservedReplicaService[]
   readonly jobs: readonly ObservedJob[]
-  /** One entry for each pod whose status was requested. */
+  /** The latest status report of each replica pod, or the error of the request for it. */
   readonly members: readonly ObservedMember[]
   /** Number of ready endpoints of the UDP Service. */
   readonly readyEndpointCount: number
@@ -57,7 +57,9 @@ export type BootstrapMode = 'create' | 'join'
 
 export type ObservedBootstrapConfig = {
   readonly bootstrap: BootstrapMode
-  /** Also stored in the ConfigMap so that it survives the loss of the status. */
+  /**
+   * The cluster ID, or null before bootstrap. The ConfigMap keeps it in case the resource's status is lost.
+   */
   readonly clusterID: string | null
 }
 
@@ -143,7 +145,7 @@ export type ObservedClaim = {
   readonly uid: string
   readonly phase: 'Pending' | 'Bound' | 'Lost'
   readonly deleting: boolean
-  /** Requested size in bytes, or 0 if unknown. */
+  /** Storage size that the PersistentVolumeClaim requests, in bytes, or 0 if unknown. */
   readonly requestedBytes: number
 }
 
@@ -162,7 +164,7 @@ export type ObservedReplicaService = {
   readonly name: string
   readonly uid: string
   readonly ordinal: number
-  /** Ordinal of the pod that it selects, or null if its selector was changed to something else. */
+  /** Ordinal of the pod that the Service selects, or null if its selector names no replica pod. */
   readonly target: number | null
 }
 
@@ -179,7 +181,7 @@ export type ObservedMulticast = {
   readonly conflictingCluster: string
   /** Pod Security level that the namespace enforces. Empty if there is none or it cannot be read. */
   readonly podSecurityLevel: string
-  /** One entry for each running pod that has a sidecar. */
+  /** The state of the multicast sidecar of each pod that has one. */
   readonly sidecars: readonly ObservedSidecar[]
 }
 
@@ -195,7 +197,7 @@ export type ObservedJob = {
   readonly purpose: JobPurpose
   readonly ordinal: number
   readonly state: 'running' | 'succeeded' | 'failed'
-  /** For a failed Job, its last output line or the failure reason. */
+  /** The reason and message of the Job's Failed condition, or '' if the Job has not failed. */
   readonly message: string
 }
 
@@ -219,8 +221,8 @@ export type MemberReport = {
   readonly ready: boolean
   readonly notReadyReason: string
   /**
-   * What bootstrap is waiting for, or '' once the replica is a member. Until then the Raft and table fields
-   * are empty.
+   * What the replica is waiting for before it can create or join a cluster, or '' once it is a member. Until
+   * then the report's Raft and swarm table fields are empty.
    */
   readonly bootstrapPendingReason: string
   readonly draining: boolean
@@ -229,7 +231,7 @@ export type MemberReport = {
   readonly clusterID: string
   readonly memberID: string
   readonly isLeader: boolean
-  /** '0' if no leader is known. */
+  /** Raft member ID of the leader, or '0' if no leader is known. */
   readonly leaderID: string
   readonly term: number
   readonly commitIndex: number
@@ -274,7 +276,10 @@ export type RaftMember = {
   readonly voter: boolean
   /** Number of log entries that the member is behind, or null if unknown. */
   readonly lagEntries: number | null
-  /** Time since the last contact. Null if there was none under this leader, and 0 for the leader itself. */
+  /**
+   * Milliseconds since the leader last heard from this member. Null if it has not heard from the member yet,
+   * and 0 for the leader itself.
+   */
   readonly lastContactMsAgo: number | null
   /** ID of the lost voter that this member replaces, or '0' if it replaces none. */
   readonly replacedMemberID: string

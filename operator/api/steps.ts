@@ -1,6 +1,6 @@
 // The steps that the operator can take on a cluster, and the plan that a reconcile produces: one step plus
 // status and events. Every step is safe to repeat. It carries its preconditions (UID, member ID, previous
-// size), and act.ts does not execute it if they no longer hold.
+// size), and controller/act.ts does not execute it if they no longer hold.
 
 import type { BootstrapMode, JobPurpose, ObjectKind } from './observed.ts'
 import type { Condition, TlsMode, TrackerClusterStatus } from './types.ts'
@@ -11,11 +11,14 @@ export type OwnedObjectDecisions = {
   readonly clusterID: string | null
   /** The StatefulSet's current replica count. An `apply` step never resizes. */
   readonly replicas: number
-  /** Value of the skep.dev/size annotation. Join addresses are listed for ordinals below it. */
+  /**
+   * The replica count when the cluster is not hibernated, stored in the skep.dev/size annotation. The
+   * ConfigMap lists the addresses of this many replicas for new pods to join.
+   */
   readonly size: number
   /**
-   * For each ordinal, the replica that its per-replica Services select. Empty if per-replica Services are
-   * disabled.
+   * For each replica, the ordinal of the pod that its per-replica Services route to: its own pod, or another
+   * during a failover. Empty if per-replica Services are disabled.
    */
   readonly targets: readonly number[]
   /** True if pods get the multicast sidecar, because it is requested and can work. */
@@ -42,9 +45,9 @@ export type Step =
       readonly objects: readonly { readonly kind: ObjectKind; readonly name: string }[]
       readonly decisions: OwnedObjectDecisions
     }
-  /** Only writes the status, which records the ID of the newly bootstrapped cluster. */
+  /** This step changes no owned object. It records the ID of the newly bootstrapped cluster in the status. */
   | { readonly kind: 'record-bootstrap'; readonly clusterID: string }
-  /** Only writes the status, which records the recovery phase. */
+  /** This step changes no owned object. It records the phase of a quorum loss recovery in the status. */
   | { readonly kind: 'record-recovery'; readonly phase: string }
   /**
    * Resizes the StatefulSet. When growing, the ConfigMap is written first so that new pods find their join
@@ -72,9 +75,7 @@ export type Step =
       /** The reason for deleting the pod. */
       readonly why: 'rollout' | 'cannot start' | 'recover'
     }
-  /**
-   * Deletes a claim that must not be reused, because its member was removed or the cluster is being deleted.
-   */
+  /** Deletes a PersistentVolumeClaim whose Raft member was removed or whose cluster is being deleted. */
   | { readonly kind: 'delete-claim'; readonly claim: string; readonly uid: string }
   /**
    * Raises a claim's requested size to the quantity `size`. The storage class must allow volume expansion.
@@ -94,7 +95,7 @@ export type Step =
       /** Raft ID of the lost replica, or null if it is not a member. */
       readonly memberID: string | null
     }
-  /** Membership requests are sent to the leader's pod, `at`, and identify members by Raft ID. */
+  /** Promotes learners to voters. `at` names the leader's pod, and `members` holds Raft member IDs. */
   | { readonly kind: 'promote'; readonly at: string; readonly members: readonly string[] }
   | { readonly kind: 'demote'; readonly at: string; readonly members: readonly string[] }
   | {
@@ -141,7 +142,7 @@ export type PlanEvent = {
 
 export type Plan = {
   readonly step: Step
-  /** CamelCase reason and message from the check that chose the step or is waiting. */
+  /** Why the planner chose the step or is waiting, as a CamelCase code. `message` explains it to users. */
   readonly reason: string
   readonly message: string
   readonly conditions: readonly Condition[]

@@ -37,7 +37,7 @@ test('validates the specs in testdata/validate.txt', async () => {
   })
 })
 
-test('defaults fill in unset fields and keep set ones', () => {
+test('applying spec defaults gives unset fields their default and keeps fields that are set', () => {
   const s = withDefaults(
     { services: { udp: { type: 'NodePort', nodePort: 30_069 } }, pod: { drainSeconds: 1 } },
     '1.2.3',

@@ -1,5 +1,5 @@
-// Feature support by image version. The operator must check it because replicas reject unknown options. A tag
-// that does not start with a version is assumed to be new enough.
+// Determines from an image tag which features the replicas support. The operator must check this because
+// replicas reject unknown options. A tag that does not start with a version is assumed to be new enough.
 
 /** First version that supports each feature. */
 export const FIRST_VERSION_WITH = { multicast: [0, 3, 0], tls: [0, 4, 0], xdp: [0, 5, 0] } as const

@@ -103,7 +103,10 @@ export const liveAccessLists = (clients: ControlClients): AccessLists => {
   }
 }
 
-/** Returns `{ [key]: name }` for an enum value, or an empty object if an older replica does not report it. */
+/**
+ * Looks up the name of the protobuf enum `value` in `names` and returns `{ [key]: name }`. Returns an empty
+ * object if the value is unknown or missing, as it is from an older replica.
+ */
 const enumField = <K extends string>(
   key: K,
   names: Readonly<Record<string, number>>,

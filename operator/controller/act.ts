@@ -91,8 +91,8 @@ export const executeStep = async (
 }
 
 /**
- * Write operations for one cluster. Writes are recorded so that the next reconcile can wait for the caches to
- * catch up.
+ * Kubernetes API write operations for one cluster. Each write is recorded so that the next reconcile can wait
+ * until the watch caches contain it.
  */
 type ClusterWriter = {
   readonly context: ReconcileContext
@@ -260,8 +260,8 @@ const replaceMember = async (
   observed: ObservedCluster,
   step: StepOf<'replace-member'>,
 ): Promise<void> => {
-  // Delete the claim first. Its deletion waits for the old pod, and the replacement pod then waits for a new
-  // claim.
+  // Delete the PersistentVolumeClaim before the pod, so that the recreated pod cannot reuse the old volume.
+  // Kubernetes removes the claim once the old pod is gone.
   if (step.claimUid !== null) await deleteClaim(writer, observed, step.claim, step.claimUid)
   if (step.podUid !== null) await writer.deleteObject('Pod', step.pod, step.podUid, true)
 }

@@ -85,7 +85,7 @@ test('a one-time backup creates a claim and a Job once the cluster exists, and r
   assert.equal(backupStatus(w).lastFile, 'demo-20260103T120001Z.skep')
 })
 
-test('a scheduled backup creates a CronJob that tracks the cluster size, and reports why a run failed', async () => {
+test('a scheduled backup creates a CronJob, updates it when the cluster is resized, and reports why a run failed', async () => {
   const w = testContext()
   putCluster(w, {}, { clusterID: 'c', replicas: 3 })
   putBackup(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })

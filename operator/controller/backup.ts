@@ -16,7 +16,7 @@ import { writeStatusIfChanged } from './status.ts'
 const REQUEUE_RUNNING_MS = 10_000
 const REQUEUE_IDLE_MS = 60_000
 
-/** Returns the requeue delay in milliseconds, or null if the TrackerBackup was deleted. */
+/** Reconciles one TrackerBackup. Returns the requeue delay in milliseconds, or null if it was deleted. */
 export const reconcileBackup = async (
   context: ReconcileContext,
   namespace: string,
@@ -33,7 +33,7 @@ export const reconcileBackup = async (
       withRepository(cluster as unknown as TrackerCluster, context.defaultImageRepository),
     )
   const runs = backupRunsOf(context, backup)
-  const status = statusOf(context, backup, cluster === null, runs)
+  const status = backupStatusOf(context, backup, cluster === null, runs)
   const [condition] = status.conditions
   const before = backup.status?.conditions?.find((c) => c.type === 'Ready')
   if (condition !== undefined && before?.reason !== condition.reason)
@@ -56,7 +56,7 @@ const applyObjects = async (
   const volume = backupVolume(backup)
   if (volume !== null && api.cached('PersistentVolumeClaim', namespace, volume.metadata.name) === null)
     await api.apply(volume)
-  // A Job would fail until the cluster has bootstrapped.
+  // Create no backup Job before the cluster has bootstrapped, because the Job would fail.
   if (cluster.status?.clusterID === undefined) return
   const size = cluster.status.replicas ?? 1
   const s = withDefaults(cluster.spec, version)
@@ -163,7 +163,7 @@ const parseBackupResult = (message: string): { file: string | null; bytes: numbe
 
 type BackupStatus = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
 
-const statusOf = (
+const backupStatusOf = (
   context: ReconcileContext,
   backup: TrackerBackup,
   orphan: boolean,
@@ -172,7 +172,7 @@ const statusOf = (
   const good = runs.find((r) => r.state === 'succeeded')
   const bad = runs.find((r) => r.state === 'failed')
   const before = backup.status ?? {}
-  // Old Jobs are garbage collected, so fall back to the previous status.
+  // Finished backup Jobs are eventually deleted, so fall back to the values in the previous status.
   const lastSuccess = good?.timestamp ?? before.lastSuccess
   const lastFile = good?.file ?? before.lastFile
   const lastBytes = good?.bytes ?? before.lastBytes

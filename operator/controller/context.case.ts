@@ -17,7 +17,7 @@ export type TestContext = ReconcileContext & {
    * Events (`reason: message`) and writes (`apply Kind name`, `delete Kind name`, `evict name`), in order.
    */
   readonly actionLog: string[]
-  /** Cluster-scoped objects by kind. Null simulates a lack of permission. */
+  /** The Nodes and Namespaces that the fake API returns. Null simulates a lack of permission to read them. */
   clusterScopedObjects: Record<ClusterScopedKind, readonly KubeObject[] | null>
   /** If true, evictions are rejected as by a disruption budget. */
   evictionsBlocked: boolean

@@ -42,13 +42,16 @@ export type ClusterState = {
   pinnedCertificates: readonly string[]
   /** Error message of the last step, or '' if it succeeded. */
   lastStepError: string
-  /** Cached nodes and Pod Security level for the multicast decision. */
+  /** The cached Nodes and the namespace's Pod Security level, which determine whether multicast can work. */
   multicastEnvironment: {
     readonly nodes: readonly KubeObject[] | null
     readonly podSecurityLevel: string
     readonly recordedAtMs: number
   } | null
-  /** The generation, leader and term for which the settings were last synced, and the time of that sync. */
+  /**
+   * The resource generation, Raft leader and term at the last sync of the cluster-wide settings with the
+   * spec, and the time of that sync.
+   */
   lastSettingsSync: { readonly generationLeaderAndTerm: string; readonly recordedAtMs: number }
 }
 

@@ -40,7 +40,7 @@ test('reads status and changes lists and settings through a replica control API'
   const folder = mkdtempSync(join(tmpdir(), 'skep-members-'))
   const keyFile = join(folder, 'key')
   writeFileSync(keyFile, `${OLD_KEY}\n`)
-  // Like a user-supplied certificate, it does not list the replica's name.
+  // The test certificate does not list the replica's host name, as is typical of a user-supplied one.
   const { cert, key } = createCertificateAuthority('test', 2).issue({ names: ['tracker.example'], days: 1 })
   writeFileSync(join(folder, 'tls.crt'), cert)
   writeFileSync(join(folder, 'tls.key'), key)

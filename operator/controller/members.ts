@@ -62,8 +62,8 @@ export const controlClients = (credentialsOf: (at: MemberAddress) => ControlCred
 }
 
 /**
- * Adds the bearer token, trying each key in turn. During a rotation a replica may accept only the old key or
- * only the new one.
+ * Returns an interceptor that adds a bearer token to each request, trying the token of each network key in
+ * turn. During a key rotation a replica may accept only the old key or only the new one.
  */
 const withToken = (tokens: () => readonly string[]): Interceptor => {
   let inUse = 0
@@ -136,10 +136,10 @@ export type RateSample = {
   readonly announcesPerSecond: number
 }
 
-/** Minimum time window for a rate. */
+/** Minimum time between the two counter samples from which the announce rate is computed. */
 const RATE_WINDOW_MS = 5000
 
-/** Updates the rate with a new sample. A counter that decreased means that the replica restarted. */
+/** Updates the announce rate from a new counter sample. A lower count means that the replica restarted. */
 export const updateRate = (
   before: RateSample | undefined,
   announceCount: number,
@@ -168,8 +168,8 @@ const classifyError = (error: unknown): MemberResponse => {
     case Code.Unavailable:
     case Code.Aborted:
     case Code.ResourceExhausted:
-      // A replica returns these codes only if nothing changed, and a failed connection means that nothing was
-      // sent.
+      // Retrying is safe: a replica returns these error codes only if it changed nothing, and a failed
+      // connection means that the request was not sent.
       return { kind: 'retry', message }
     default:
       return { kind: 'unknown', message }
@@ -234,7 +234,7 @@ const reportOf = (s: StatusResponse): MemberReport => {
 /**
  * Extracts the AF_XDP state from a replica's warnings: the reason it is inactive, '' if it is active, or null
  * if it was not requested. With AF_XDP a replica always warns, either about the firewall or that it is
- * inactive. Replicas of version 0.4.0 use the second wording in the pattern.
+ * inactive. Replicas of version 0.4.0 write "not in force" instead of "not active".
  */
 export const xdpErrorOf = (warnings: readonly string[]): string | null => {
   const warning = warnings.find((one) => one.includes('--udp-engine xdp'))

@@ -11,7 +11,7 @@ import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 import { clusterStateOf, type ReconcileContext } from './context.ts'
 
 const POD_SECURITY_LABEL = 'pod-security.kubernetes.io/enforce'
-/** How long nodes and the namespace are cached. */
+/** How long the Node list and the namespace's Pod Security level are cached. */
 const ENVIRONMENT_TTL_MS = 15_000
 
 /**
@@ -100,8 +100,8 @@ const hostPortHoldersOf = ({ api }: ReconcileContext, { metadata }: TrackerClust
   })
 
 /**
- * Returns the cluster that has a prior claim to the group, or ''. The older cluster wins, and ties are broken
- * by name.
+ * Returns `namespace/name` of an older TrackerCluster that uses the same multicast group, or '' if there is
+ * none. Equal creation times are ordered by name.
  */
 const conflictingCluster = (
   { api, version }: ReconcileContext,

@@ -67,10 +67,10 @@ type PodStatus = {
   readonly containerStatuses?: readonly ContainerStatus[]
 }
 
-/** Waiting reasons that are a normal part of startup. */
+/** Kubernetes container waiting reasons that are a normal part of pod startup. */
 const STARTUP_REASONS = ['ContainerCreating', 'PodInitializing']
 
-/** Returns null if the pod does not belong to the cluster's StatefulSet. */
+/** Converts a Pod to its observed state. Returns null if its name is not `<cluster>-<ordinal>`. */
 export const observePod = (cluster: string, object: KubeObject): ObservedPod | null => {
   const ordinal = ordinalOf(cluster, object.metadata.name)
   if (ordinal === null) return null
@@ -111,7 +111,7 @@ const waitingStateOf = (
   return { waitingReason: reason, waitingMessage: message, exitCode }
 }
 
-/** Returns null if the claim is not a replica's data volume. */
+/** Converts a PersistentVolumeClaim to its observed state. Returns null unless it is a replica's volume. */
 export const observeClaim = (cluster: string, object: KubeObject): ObservedClaim | null => {
   const ordinal = ordinalOf(`data-${cluster}`, object.metadata.name)
   if (ordinal === null) return null
@@ -146,7 +146,7 @@ export const observeService = (object: KubeObject, protocol: 'udp' | 'http'): Ob
   }
 }
 
-/** Returns null if the Service is not a per-replica Service or is being deleted. */
+/** Converts a per-replica Service to its observed state. Returns null for other or terminating Services. */
 export const observeReplicaService = (cluster: string, object: KubeObject): ObservedReplicaService | null => {
   const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL] ?? Number.NaN)
   if (!Number.isSafeInteger(ordinal) || object.metadata.deletionTimestamp !== undefined) return null
@@ -161,7 +161,7 @@ export const observeReplicaService = (cluster: string, object: KubeObject): Obse
 
 const JOB_PURPOSES: readonly string[] = ['restore', 'recover', 'purge'] satisfies JobPurpose[]
 
-/** Returns null if the Job is not a restore, recover or purge Job. */
+/** Converts a restore, recover or purge Job to its observed state. Returns null for any other Job. */
 export const observeJob = (object: KubeObject): ObservedJob | null => {
   const purpose = object.metadata.labels?.[PURPOSE_LABEL] ?? ''
   const ordinal = Number(object.metadata.labels?.[ORDINAL_LABEL])

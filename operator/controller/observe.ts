@@ -63,8 +63,8 @@ export const observe = async (
   })
   const read = {
     resource,
-    // Check staleness before querying the replicas. The caches may catch up in the meantime, but the objects
-    // read above would still be stale.
+    // Check whether the watch caches are stale before querying the replicas. The caches may catch up during
+    // the queries, but the objects already read from them would still be stale.
     staleCacheReason: staleCacheReason(context, state),
     lastStepError: state.lastStepError,
     config: config === null ? null : readConfig(config),
@@ -144,7 +144,10 @@ const isControlledBy = (object: KubeObject, uid: string | null): boolean => {
   return owner === undefined || owner.uid === uid
 }
 
-/** Returns the existing state that resources/ must carry over. */
+/**
+ * Returns the values that must be preserved when the cluster's objects are rebuilt: the volume claim
+ * template, the network keys and the generated certificates.
+ */
 export const existingState = (api: KubernetesApi, resource: TrackerCluster): ExistingState => {
   const { name } = resource.metadata
   const set = getOwnedObject(api, resource, 'StatefulSet', name)

@@ -94,7 +94,7 @@ test('a TorrentPolicy writes its list to the leader, counts replicas that have i
   assert.equal(w.server.get('TorrentPolicy', 'ns', 'p'), null)
 })
 
-test('the older of two policies for a list wins, and the newer takes over when it is deleted', async () => {
+test('the older of two TorrentPolicies for one list is applied, and the newer takes over when the older is deleted', async () => {
   const w = testContext()
   const { lists, asked: requests } = fakeReplicas(() => [])
   putCluster(w, {}, { leader: 'demo-0' })
@@ -130,7 +130,7 @@ test('a policy reports a missing cluster or leader, and can be deleted after its
   assert.deepEqual(requests, [])
 })
 
-test('an invalid entry rejects the whole list, and the error names its location', () => {
+test('one invalid info hash invalidates the whole policy list, and the error names its location', () => {
   const spec = { clusterName: 'demo', list: 'Deny' } as const
   const errorOf = (more: object, texts: Record<string, string> = {}): string => {
     const desired = desiredList({ ...spec, ...more }, texts)

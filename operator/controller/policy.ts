@@ -14,7 +14,7 @@ import { writeStatusIfChanged } from './status.ts'
 
 const POLICY_FINALIZER = 'skep.dev/policy'
 const RETRY_MS = 5000
-/** Resync interval, which reverts changes made with `skep ctl access`. */
+/** How often a policy's list is reapplied, which reverts manual changes made with `skep ctl access`. */
 const RESYNC_MS = 60_000
 
 type ReadyState = { readonly isReady: boolean; readonly reason: string; readonly message: string }
@@ -26,7 +26,7 @@ type PolicyOutcome = {
   readonly patchedPolicy: KubeObject | null
 }
 
-/** Returns the requeue delay in milliseconds, or null if the policy was deleted. */
+/** Reconciles one TorrentPolicy. Returns the requeue delay in milliseconds, or null if it was deleted. */
 export const reconcilePolicy = async (
   context: ReconcileContext,
   lists: AccessLists,

@@ -13,7 +13,10 @@ import { writeStatusIfChanged } from './status.ts'
 /** Result of a reconcile, or null if the resource no longer exists. */
 export type ReconcileResult = { readonly plan: Plan; readonly wroteStatus: boolean } | null
 
-/** Rejects if the step or the status write fails, which makes the queue back off. */
+/**
+ * Reconciles one TrackerCluster. Rejects if the step or the status write fails, so that the work queue
+ * retries with backoff.
+ */
 export const reconcile = async (
   context: ReconcileContext,
   namespace: string,
@@ -35,7 +38,7 @@ export const reconcile = async (
   } catch (error) {
     failure = error
     const message = reasonOf(error)
-    // Write conflicts are routine and are not reported.
+    // Write conflicts (HTTP 409) are routine, so only other errors are recorded as a Warning event.
     if (!(error instanceof ApiError && error.code === CONFLICT)) {
       clusterStateOf(context, resource).lastStepError = message
       await context.api.recordEvent({ regarding: found, type: 'Warning', reason: 'StepFailed', message })
@@ -58,7 +61,7 @@ const writeStatus = async (
   resource: TrackerCluster,
   status: TrackerClusterStatus,
 ): Promise<boolean> => {
-  // The last finalizer was removed, so the resource no longer exists.
+  // Skip the status write if a deleted resource has no finalizers left, because it no longer exists.
   const { deletionTimestamp, finalizers = [] } = resource.metadata
   if (deletionTimestamp !== undefined && finalizers.length === 0) return false
   const done = await writeStatusIfChanged(context, resource as unknown as KubeObject, status)

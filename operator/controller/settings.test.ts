@@ -28,7 +28,7 @@ const fakeLeader = () => {
   return { lists, asked: requests }
 }
 
-test('the passkey mode and denied networks are set from the spec once', async () => {
+test('the passkey mode and denied networks are set from the spec, and not written again while they match', async () => {
   const w = testContext()
   const { lists, asked: requests } = fakeLeader()
   putCluster(

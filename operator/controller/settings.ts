@@ -11,7 +11,7 @@ import type { AccessLists } from './access-lists.ts'
 import { clusterStateOf, type ReconcileContext, replicaPodsOf } from './context.ts'
 import { addressOf } from './observe.ts'
 
-/** Resync interval, which reverts changes made with `skep ctl settings`. */
+/** How often the spec's settings are reapplied, which reverts changes made with `skep ctl settings`. */
 const RESYNC_MS = 60_000
 
 export const syncSettings = async (
@@ -33,7 +33,7 @@ export const syncSettings = async (
   const at = pod === undefined ? null : addressOf(resource, pod)
   if (at === null) return
   const { allowPrivate, passkeys } = withDefaults(spec, context.version)
-  // Settings that the spec omits are left to `skep ctl settings`.
+  // If the spec omits the passkey mode, keep the value that was set with `skep ctl settings`.
   const desired = { allowPrivate, ...(passkeys === undefined ? {} : { passkeys }) }
   const current = await lists.settings(at)
   const changed = (Object.keys(desired) as (keyof typeof desired)[]).filter(
@@ -53,8 +53,8 @@ export const syncSettings = async (
 }
 
 /**
- * Replaces the denied networks with those in the spec. If the spec omits them, they are left to `skep ctl
- * access networks`.
+ * Replaces the cluster's denied client networks with spec.denyNetworks. If the spec omits that field, the
+ * list that was set with `skep ctl access networks` is kept.
  */
 const syncDeniedNetworks = async (
   context: ReconcileContext,

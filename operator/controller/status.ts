@@ -3,7 +3,7 @@
 import type { KubeObject } from '../api/clients.ts'
 import type { ReconcileContext } from './context.ts'
 
-/** Returns the updated object, or null if the status was unchanged. */
+/** Writes the status if it changed. Returns the updated object, or null if nothing was written. */
 export const writeStatusIfChanged = async (
   { api }: Pick<ReconcileContext, 'api'>,
   object: KubeObject,

@@ -55,7 +55,7 @@ test('workers respect the concurrency limit, never reconcile one resource twice 
     {
       nowMs: () => performance.now(),
       random: () => 0.5,
-      // No key in this test is delayed, so only an abort ends the wait.
+      // This test queues no delayed work, so the fake clock's `wait` resolves only when it is aborted.
       wait: (_, signal) =>
         new Promise((resolve) => signal.addEventListener('abort', () => resolve(), { once: true })),
     },

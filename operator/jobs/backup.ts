@@ -68,7 +68,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
     const { code, text } = await runSkep(['ctl', 'snapshot', 'save', part, ...connectionArgs])
     if (code === OK) {
       const bytes = statSync(part).size
-      // Rename only when complete, so that a partial file is never mistaken for a backup.
+      // Give the file its final name only now, so that a partial download is never mistaken for a backup.
       renameSync(part, join(folder, name))
       pruneBackups(folder, cluster, Math.max(1, Number(keep) || 1))
       writeTerminationMessage(JSON.stringify({ file: name, bytes }))

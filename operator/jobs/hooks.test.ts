@@ -34,7 +34,7 @@ function fakeHook(responses: readonly unknown[]): {
   return { hook, requests, printed }
 }
 
-test('CRDs are applied in order, and each is established before the next', async () => {
+test('the upgrade hook applies CRDs in order and waits for each to become Established before the next', async () => {
   const { hook, requests, printed } = fakeHook([{}, {}, establishedCrd, {}, establishedCrd])
   const names = ['trackerclusters.skep.dev', 'torrentpolicies.skep.dev']
   assert.equal(await applyDefinitions(names.map(crdNamed), hook), 0)
@@ -54,7 +54,7 @@ test('CRDs are applied in order, and each is established before the next', async
   )
 })
 
-test('nothing is applied if any CRD belongs to another API group', async () => {
+test('the upgrade hook applies no CRD if any of them is outside the skep.dev API group', async () => {
   const { hook, requests } = fakeHook([establishedCrd])
   const others = [crdNamed('trackerclusters.skep.dev'), crdNamed('certificates.other.example')]
   assert.equal(await applyDefinitions(others, hook), 1)

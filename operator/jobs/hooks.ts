@@ -13,7 +13,7 @@ import { GROUP, type TrackerCluster } from '../api/types.ts'
 import { type Kube, openKube } from '../kube/client.ts'
 import { pathOf } from '../kube/kinds.ts'
 
-/** Timeouts for a CRD to become established and for a cluster to be deleted. */
+/** How long to wait for an applied CRD to get the Established condition. */
 const ESTABLISH_TIMEOUT_MS = 30_000
 const DELETE_TIMEOUT_MS = 240_000
 const POLL_MS = 500

@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { printErrorLines } from '@skep/cli/errors.ts'
 
-/** Entries that belong to the file system. */
+/** Directory entries that belong to the file system itself and are not deleted by a purge. */
 const PRESERVED_ENTRIES = ['lost+found']
 
 export async function runPurgeJob(args: string[]): Promise<number> {

@@ -25,7 +25,7 @@ const UNPROCESSABLE_ENTITY = 422
 
 const FIELD_MANAGER = 'skep-operator'
 
-/** Custom resources are watched without a selector. All other kinds are filtered by the cluster label. */
+/** Skep's custom resource kinds. All their objects are watched, without a label selector. */
 const CUSTOM_KINDS: readonly WatchedKind[] = ['TrackerCluster', 'TorrentPolicy', 'TrackerBackup']
 const LABELED_KINDS: readonly WatchedKind[] = [
   'ConfigMap',
@@ -126,7 +126,7 @@ const writeMethods = (
       try {
         return await write('PATCH', path + query, object, 'application/apply-patch+yaml')
       } catch (error) {
-        // In an apply, the server rejects a UID mismatch as an invalid change. Report it as a conflict.
+        // For server-side apply, the API server reports a UID mismatch as 422. Convert it to 409 Conflict.
         const uidMismatch =
           error instanceof ApiError &&
           error.code === UNPROCESSABLE_ENTITY &&
@@ -220,7 +220,7 @@ const ignoreNotFound = async (done: Promise<unknown>): Promise<void> => {
   }
 }
 
-/** Page size for lists. A Node object is roughly ten kilobytes. */
+/** Maximum number of cluster-scoped objects to list. A Node object is roughly ten kilobytes. */
 const PAGE_SIZE = 200
 
 const readClusterScoped = async (

@@ -181,7 +181,7 @@ const errorMessageOf = (text: string): string => {
     const { message } = JSON.parse(text) as { message?: unknown }
     if (typeof message === 'string') return message
   } catch {
-    // Not JSON, for example a proxy's error page.
+    // The response body is not JSON, for example a proxy's error page, so return its start instead.
   }
   return text.slice(0, 200)
 }

@@ -13,8 +13,8 @@ export type Lease = {
 
 export const LEASE_SECONDS = 15
 /**
- * The leader stops if it cannot renew for this long. It is shorter than the lease duration, so the leader
- * stops before another can start.
+ * The leading operator stops if it cannot renew its Lease for this long. This is shorter than the Lease
+ * duration, so it stops before another operator can take over.
  */
 export const RENEW_DEADLINE_MS = 10_000
 export const RETRY_MS = 2000

@@ -7,16 +7,17 @@ import type { Clock } from './clock.ts'
 import { pathOf } from './kinds.ts'
 
 /**
- * Window in which a repeated event extends the existing series. The API server expires Events after an hour.
+ * For this long, a repeated event increments the count of the existing Kubernetes Event instead of creating a
+ * new one. The API server expires Events after an hour.
  */
 const EVENT_SERIES_WINDOW_MS = 30 * 60_000
-/** Minimum interval between writes of a series count. */
+/** Minimum interval between updates of the repeat count (`series.count`) of a Kubernetes Event. */
 const COUNT_UPDATE_INTERVAL_MS = 60_000
 /** Maximum number of events remembered for deduplication. */
 const MAX_REMEMBERED_EVENTS = 1000
-/** Maximum note length in bytes, within the API server's limit. */
+/** Maximum length in bytes of an Event's message (its `note` field), within the API server's limit. */
 const MAX_NOTE_BYTES = 1000
-const SUFFIX_LENGTH = 8
+const NAME_SUFFIX_LENGTH = 8
 
 type RecordedEvent = {
   readonly name: string
@@ -43,9 +44,9 @@ export const createEventRecorder = (
   const make = async ({ regarding, type, reason, message }: EventRecord): Promise<RecordedEvent> => {
     const { metadata } = regarding
     const nowMs = clock.nowMs()
-    const suffix = Math.floor(clock.random() * 36 ** SUFFIX_LENGTH)
+    const suffix = Math.floor(clock.random() * 36 ** NAME_SUFFIX_LENGTH)
       .toString(36)
-      .padStart(SUFFIX_LENGTH, '0')
+      .padStart(NAME_SUFFIX_LENGTH, '0')
     const name = `${metadata.name}.${suffix}`
     const namespace = metadata.namespace ?? 'default'
     await kube.request({

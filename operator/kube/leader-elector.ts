@@ -66,7 +66,7 @@ export const runLeaderElection = async (
       if (holder !== lastHolder) onChange(holder === election.holderIdentity, holder)
       lastHolder = holder
     } catch {
-      // The request failed or timed out. Retry until the renew deadline.
+      // The Lease request failed or timed out. The loop retries, and a leader gives up at the renew deadline.
     }
     if (renewedMs !== null && clock.nowMs() - renewedMs > RENEW_DEADLINE_MS) return 'lost'
     await clock.wait(RETRY_MS * (0.8 + 0.4 * clock.random()), signal)

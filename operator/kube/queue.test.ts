@@ -24,7 +24,7 @@ test('a key added while it is being processed is returned again only after it is
   assert.equal(queue.takeDueKey(10), 'a')
 })
 
-test('the earlier of two due times wins, and the most overdue key is returned first', () => {
+test('a key scheduled twice keeps the earlier time, and the most overdue key is returned first', () => {
   const queue = newQueue()
   queue.addAt('late', 100)
   queue.addAt('late', 30)

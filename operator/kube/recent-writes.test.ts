@@ -21,7 +21,7 @@ test('after a write, the cache counts as stale until it has that resourceVersion
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 1), 'StatefulSet demo')
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('8')), 1), 'StatefulSet demo')
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(statefulSetAt('10')), 1), null)
-  // A write that was observed once is no longer tracked.
+  // Once a write has appeared in the cache, the tracker of recent writes forgets it.
   assert.equal(written.nameOfStaleCachedObject(cacheContaining(null), 1), null)
 })
 

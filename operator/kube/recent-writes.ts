@@ -5,8 +5,8 @@
 import type { KubeObject, KubernetesApi, WatchedKind } from '../api/clients.ts'
 
 /**
- * A write is no longer tracked after this time. By then the watch has stalled or another writer has undone
- * it.
+ * How long the operator waits for one of its writes to appear in the watch cache. After that, it assumes that
+ * the watch has stalled or another writer has undone the write.
  */
 const EXPIRY_MS = 30_000
 
@@ -46,7 +46,7 @@ export const newWriteTracker = (): WriteTracker => {
       for (const [key, note] of notes) {
         if (
           nowMs - note.writtenAtMs > EXPIRY_MS ||
-          isObserved(note, api.cached(note.kind, note.namespace, note.name))
+          isWriteInCache(note, api.cached(note.kind, note.namespace, note.name))
         )
           notes.delete(key)
         else return `${note.kind} ${note.name}`
@@ -56,7 +56,7 @@ export const newWriteTracker = (): WriteTracker => {
   }
 }
 
-const isObserved = (note: PendingWrite, cached: KubeObject | null): boolean => {
+const isWriteInCache = (note: PendingWrite, cached: KubeObject | null): boolean => {
   if (note.resourceVersion === null)
     return (
       cached === null || cached.metadata.uid !== note.uid || cached.metadata.deletionTimestamp !== undefined

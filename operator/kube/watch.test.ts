@@ -151,7 +151,7 @@ test('relists after 410 Gone and reports the objects added and deleted in betwee
   await w.stop()
 })
 
-test('an idle watch is restarted, and bookmarks count as activity', async () => {
+test('a watch that receives nothing is restarted, and BOOKMARK events prevent the restart', async () => {
   const w = setUp()
   await flush()
   for (let i = 0; i < 5; i++) {

@@ -42,7 +42,7 @@ import { requiredCertificates } from '../resources/certificates.ts'
 
 const NAME = 't'
 const NAMESPACE = 'n'
-/** Start time of every case. */
+/** Simulated time at which every planner test case starts, in milliseconds since the epoch. */
 export const START_MS = Date.parse('2026-01-03T12:00:00Z')
 
 type Token = { readonly key: string; readonly value: string }
@@ -412,7 +412,7 @@ const claimsOf = (lines: CaseLines, pods: readonly ObservedPod[]): ObservedClaim
   }))
 }
 
-/** Returns null unless the spec enables multicast. */
+/** Parses a test case's `multicast` line. Returns null unless the case's spec enables multicast. */
 const multicastOf = (lines: CaseLines): ObservedCluster['multicast'] => {
   if (!/\bmulticast\.enabled=true/.test(lines.get('spec') ?? '')) return null
   const all = parseTokens(lines.get('multicast') ?? '')
@@ -438,7 +438,7 @@ const certificatesOf = (lines: CaseLines): ObservedCluster['certificates'] => {
   }))
 }
 
-/** All replicas report the same certificate. */
+/** Parses a test case's `certificates` line into the certificate state that every replica reports. */
 const certificateReportsOf = (lines: CaseLines): MemberReport['certificates'] => {
   const all = parseTokens(lines.get('certificates') ?? '')
   const of = (key: string): string | undefined => all.find((w) => w.key === key)?.value

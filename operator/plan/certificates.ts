@@ -16,7 +16,7 @@ import { rfc3339 } from '../api/units.ts'
 import { lacksFeature } from '../api/versions.ts'
 import type { Decision, PlannerView } from './view.ts'
 
-/** Warn if a certificate expires within 14 days. */
+/** A certificate that expires within this time (14 days) sets the CertificatesReady condition to False. */
 const EXPIRES_SOON_MS = 14 * 86_400_000
 const SPEC_FIELD_PATHS = { tls: 'spec.tls', 'replica-tls': 'spec.replicaTls' } as const
 
@@ -69,7 +69,10 @@ const isAvailable = ({ generated, error }: ObservedCertificate): boolean => gene
 const isImageTooOld = ({ resource, version }: DecisionInput): boolean =>
   lacksFeature('tls', withDefaults(resource.spec, version).image.tag, version)
 
-/** Returns the condition for a required certificate that the pods cannot get, or null if they get all. */
+/**
+ * Returns a False CertificatesReady condition if the pods cannot be given a certificate that the spec
+ * requires, or null if they get all of them.
+ */
 const missingCertificateCondition = (observed: DecisionInput): ConditionState | null => {
   const { tls, replicaTls } = decideTls(observed)
   const lost = observed.certificates.find((c) => (c.purpose === 'tls' ? tls : replicaTls) === 'off')

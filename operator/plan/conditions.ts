@@ -23,22 +23,19 @@ import {
 } from './view.ts'
 import { xdpReadyCondition } from './xdp.ts'
 
-/**
- * Stalled is set after waiting this long for the same reason, or after repeating the same step this many
- * times.
- */
+/** The Stalled condition becomes True after the operator has waited this long for the same reason. */
 const STALLED_AFTER_MS = 600_000
 const STALLED_AFTER_STEPS = 5
-/** Stalled is also set after the same step has failed this many times. */
+/** The Stalled condition becomes True when the same failing step has been chosen this many times. */
 const STALLED_AFTER_FAILURES = 3
 /** Minimum number of announces needed to judge whether client IPs are preserved. */
 const MIN_ANNOUNCES_FOR_IP_CHECK = 200
 /**
  * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
  */
-const BOOTSTRAPPED_REASONS =
+const PREVIOUSLY_READY_REASONS =
   /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated)$/
-/** Decision reasons that indicate a problem rather than normal progress. */
+/** Matches the planner's reason codes that indicate a problem and set the Degraded condition. */
 const PROBLEM_REASONS =
   /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
 
@@ -92,7 +89,7 @@ const mergeCondition = (v: PlannerView, type: string, s: ConditionState): Condit
  */
 const readyCondition = (v: PlannerView): ConditionState => {
   const before = v.status.conditions?.find((c) => c.type === 'Ready')
-  const formed = before !== undefined && BOOTSTRAPPED_REASONS.test(before.reason)
+  const formed = before !== undefined && PREVIOUSLY_READY_REASONS.test(before.reason)
   const readyCount = countReadyPods(v)
   if (v.clusterID === null) return condition('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
   if (v.spec.hibernated && v.pods.size === 0)
@@ -305,7 +302,7 @@ const clientIPPreservedCondition = (v: PlannerView): ConditionState => {
   )
 }
 
-/** Returns the whole status except `lastStep`. */
+/** Returns the TrackerCluster's new status, except for `lastStep`, which plan.ts adds. */
 export const statusOf = (
   v: PlannerView,
   decision: Decision,
@@ -332,17 +329,17 @@ export const statusOf = (
     readyReplicas: countReadyPods(v),
     ...(voting === undefined ? {} : { voters: voting }),
     desiredReplicas: v.desiredScale.replicas,
-    // Deprecated, but the autoscaler of 0.4.0 reads it after a rollback.
+    // `wishedReplicas` is deprecated, but a version 0.4.0 operator reads it for autoscaling after a rollback.
     wishedReplicas: v.desiredScale.replicas,
     selector: replicaSelector(v.name),
-    announcesPerSecond: smoothRate(
+    announcesPerSecond: smoothNumber(
       before.announcesPerSecond,
       sum((r) => r.announcesPerSecond),
     ),
-    torrents: smoothRate(before.torrents, leader?.report.torrentCount ?? before.torrents ?? 0),
-    peers: smoothRate(before.peers, leader?.report.peerCount ?? before.peers ?? 0),
+    torrents: smoothNumber(before.torrents, leader?.report.torrentCount ?? before.torrents ?? 0),
+    peers: smoothNumber(before.peers, leader?.report.peerCount ?? before.peers ?? 0),
     ...(version === undefined ? {} : { version }),
-    members: membersOf(v),
+    members: memberStatesOf(v),
     ...(v.desiredScale.autoscalingState === null ? {} : { autoscaling: v.desiredScale.autoscalingState }),
     ...(rotating ? { networkKey: { rotation: observed.key!.rotation, phase: observed.key!.phase } } : {}),
     ...(recovery === undefined ? {} : { recovery }),
@@ -360,8 +357,11 @@ const waitingStatusOf = (
   return since === null ? {} : { waiting: { reason: decision.reason, since: rfc3339(since) } }
 }
 
-/** Rounds to two significant digits, and keeps the previous value if it is within 10%. */
-const smoothRate = (before: number | undefined, now: number): number => {
+/**
+ * Rounds a status number to two significant digits, and keeps the previous value if it is within 10%. This
+ * avoids a status write for every small change.
+ */
+const smoothNumber = (before: number | undefined, now: number): number => {
   if (before !== undefined && Math.abs(now - before) <= Math.max(before, now) * 0.1) return before
   return now === 0 ? 0 : Number(now.toPrecision(2))
 }
@@ -369,7 +369,7 @@ const smoothRate = (before: number | undefined, now: number): number => {
 const VERSION_COLLATOR = new Intl.Collator('en', { numeric: true })
 const compareVersions = (a: string, b: string): number => VERSION_COLLATOR.compare(a, b)
 
-const membersOf = (v: PlannerView): MemberState[] => {
+const memberStatesOf = (v: PlannerView): MemberState[] => {
   const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
   return Array.from({ length: n }, (_, i) => memberState(v, i))
 }

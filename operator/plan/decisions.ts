@@ -56,8 +56,8 @@ export const perReplicaServiceCount = (spec: TrackerClusterSpec): number => {
 }
 
 /**
- * Returns the current target of each per-replica Service. A Service that does not exist yet targets its own
- * replica.
+ * Returns, for each replica, the ordinal of the pod that its per-replica Services currently select. A Service
+ * that does not exist yet selects its own replica.
  */
 const serviceTargetOrdinals = ({ resource, replicaServices }: DecisionInput): number[] =>
   Array.from({ length: perReplicaServiceCount(resource.spec) }, (_, i) => {

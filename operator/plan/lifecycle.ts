@@ -222,7 +222,7 @@ const resumeFromHibernation = (v: PlannerView, replicas: number, size: number): 
   }
 }
 
-/** Deletes the claims of ordinals that were scaled away, if the retention policy is Delete. */
+/** Deletes the volume claims of replicas removed by a scale-down, if spec.storage.retention is Delete. */
 export const deleteLeftoverClaims = (v: PlannerView): Decision | null => {
   const { statefulSet } = v.observed
   if (statefulSet === null || v.leader === null || v.spec.storage.retention !== 'Delete') return null

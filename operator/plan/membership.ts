@@ -29,7 +29,7 @@ import {
  * from the leader.
  */
 const MAX_PODS_PER_STEP = 2
-/** Container waiting reasons that a new volume would not fix. */
+/** Matches the Kubernetes container waiting reasons that replacing the pod's volume would not fix. */
 const NON_VOLUME_FAILURES = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
 /**
  * Exit codes of a replica whose disk or log is corrupt, whose volume was rolled back, or that was removed.
@@ -123,7 +123,7 @@ export const replaceLostMember = (v: PlannerView): Decision | null => {
     if (ordinal >= desiredPodCount(v)) continue
     const pod = v.pods.get(ordinal)
     const claim = v.claims.get(ordinal)
-    // A recreated pod gets the full grace period again. Skip pods that are missing or already being replaced.
+    // Skip pods that are missing or already being replaced.
     if (pod === undefined || (claim?.deleting === true && pod.deleting)) continue
     if (v.nowMs - Math.max(since, pod.createdAtMs) < graceMs) continue
     // An unbound claim holds no data, so replacing it would not help.
@@ -191,8 +191,8 @@ const canRemove = (v: PlannerView, m: Member): boolean =>
   !m.voter || faultTolerance(voters(v).filter((o) => o.id !== m.id)) >= 0
 
 /**
- * Short requeue delay after a removal. Until the pod leaves the Services, clients are routed to a replica
- * that may no longer respond.
+ * Delay until the next reconcile after a Raft member is removed. It is short because, until the pod leaves
+ * the Services, clients are routed to a replica that may no longer respond.
  */
 const REQUEUE_AFTER_REMOVAL_MS = 100
 const REQUEUE_WHILE_DRAINING_MS = 250
@@ -263,7 +263,7 @@ export const scaleUp = (v: PlannerView): Decision | null => {
   // A volume claim left by an earlier pod with this ordinal is reused only if its member is still in the
   // cluster, which happens if it joined while its pod was terminating.
   const used = v.claims.has(n) && memberAt(v, n) === null
-  if (used) return deleteUsedClaim(v, n)
+  if (used) return deleteLeftoverClaim(v, n)
   const to = Math.min(targetSize, n + MAX_PODS_PER_STEP)
   // If the next ordinal has a leftover claim, handle it in a later reconcile.
   const until = v.claims.has(n + 1) ? n + 1 : to
@@ -275,7 +275,7 @@ export const scaleUp = (v: PlannerView): Decision | null => {
 }
 
 /** Deletes a leftover claim. A replica with the data of a removed member could never join. */
-const deleteUsedClaim = (v: PlannerView, ordinal: number): Decision => {
+const deleteLeftoverClaim = (v: PlannerView, ordinal: number): Decision => {
   const claim = v.claims.get(ordinal)!
   if (claim.deleting)
     return waitDecision(
@@ -283,7 +283,7 @@ const deleteUsedClaim = (v: PlannerView, ordinal: number): Decision => {
       `waiting for the old volume of ${podNameAt(v, ordinal)} to be deleted`,
       500,
     )
-  // Until the pod has stopped, it may still join.
+  // Keep the old volume until its pod has stopped, because that replica may still join the cluster.
   if (v.pods.has(ordinal))
     return waitDecision(
       'ScalingUp',

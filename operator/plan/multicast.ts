@@ -12,12 +12,12 @@ import type { PlannerView } from './view.ts'
 type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>
 type Rejection = { readonly reason: string; readonly message: string }
 
-/** The parts of the observed state that the decision depends on. */
+/** The parts of the observed state that determine whether multicast can be enabled. */
 type DecisionInput = Pick<ObservedCluster, 'resource' | 'statefulSet' | 'multicast' | 'version'>
 
 /**
- * True if pods get the sidecar. Once enabled, it stays as long as the spec requests it and the image supports
- * it.
+ * True if pods get the multicast sidecar. Once enabled, the sidecar stays as long as the spec requests it and
+ * the image supports it.
  */
 export const decideMulticast = (observed: DecisionInput): boolean => {
   if (observed.multicast === null) return false

@@ -32,8 +32,8 @@ export type PlannerCheck = {
 }
 
 /**
- * The checks in priority order. Those after "leader" can assume that there is a leader with an authoritative
- * member list.
+ * The planner's checks in priority order. Those after the check named "leader" can assume that there is a
+ * Raft leader with an authoritative member list.
  */
 const CHECKS: readonly PlannerCheck[] = [
   { name: 'cache', findDecision: lifecycle.waitForFreshCache },
@@ -72,7 +72,7 @@ const CHECKS: readonly PlannerCheck[] = [
 /** Base delay before retrying a step that had no effect. It doubles with each repetition. */
 const INITIAL_BACKOFF_MS = 1000
 const MAX_BACKOFF_MS = 300_000
-/** A step last taken longer ago than this no longer counts as a repetition. */
+/** The retry backoff of a repeated step is reset if its last attempt was longer ago than this. */
 const BACKOFF_RESET_MS = 600_000
 const REQUEUE_AFTER_STEP_MS = 1000
 const REQUEUE_WAITING_MS = 2000
@@ -161,7 +161,7 @@ type StepBackoff = { readonly remainingDelayMs: number; readonly lastStep: LastS
 const repeatedStepBackoff = (v: PlannerView, decision: Decision): StepBackoff => {
   const before = v.status.lastStep ?? null
   if (decision.step.kind === 'none') return { remainingDelayMs: 0, lastStep: before }
-  const stepFingerprint = fingerprint(JSON.stringify([decision.step, stableState(v)]))
+  const stepFingerprint = fingerprint(JSON.stringify([decision.step, stateToFingerprint(v)]))
   const { reason, message } = decision
   const fresh = {
     kind: decision.step.kind,
@@ -184,7 +184,7 @@ const repeatedStepBackoff = (v: PlannerView, decision: Decision): StepBackoff =>
  * Returns the parts of the observed state that are hashed to detect a step that repeats without effect.
  * Constantly changing values are excluded.
  */
-const stableState = (v: PlannerView): unknown => [
+const stateToFingerprint = (v: PlannerView): unknown => [
   v.observed.resource.metadata.generation,
   v.observed.statefulSet,
   v.observed.config,
@@ -198,7 +198,7 @@ const stableState = (v: PlannerView): unknown => [
   v.members.map((m) => [m.id, m.voter, m.alive, m.caughtUp]),
 ]
 
-const POSITIVE_CONDITIONS = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
+const HEALTHY_WHEN_TRUE = /^(Ready|ClientIPPreserved|MulticastReady|CertificatesReady|XdpReady)$/
 
 const eventsOf = (
   v: PlannerView,
@@ -210,7 +210,8 @@ const eventsOf = (
   if (decision.step.kind !== 'none' && !again)
     events.push({ type: 'Normal', reason: decision.reason, message: decision.message })
   const { spec, metadata } = v.observed.resource
-  // Warn once per spec change, and once after an upgrade from an operator that wrote no desiredReplicas.
+  // Warn about deprecated fields once per spec change, and once after an upgrade from an older operator,
+  // which is recognized by a status without `desiredReplicas`.
   if (
     v.status.observedGeneration !== metadata.generation ||
     v.observed.resource.status?.desiredReplicas === undefined
@@ -225,7 +226,7 @@ const eventsOf = (
     })
   for (const c of conditions) {
     const before = v.status.conditions?.find((b) => b.type === c.type)
-    const bad = c.status === (POSITIVE_CONDITIONS.test(c.type) ? 'False' : 'True')
+    const bad = c.status === (HEALTHY_WHEN_TRUE.test(c.type) ? 'False' : 'True')
     const unchanged = before?.status === c.status && before.reason === c.reason
     if (c.type === 'Progressing' || unchanged) continue
     if (bad && !(c.type === 'Ready' && /^(Bootstrapping|Forming)$/.test(c.reason)))

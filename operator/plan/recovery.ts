@@ -18,7 +18,7 @@ import {
   waitDecision,
 } from './view.ts'
 
-/** How long the lost replicas must have been unreachable. */
+/** How long the lost replicas must have been unreachable before a recovery from quorum loss starts. */
 const UNREACHABLE_MS = 30_000
 
 const isRecoveryActive = (r: Recovery | undefined): r is Recovery =>
@@ -30,8 +30,8 @@ export const continueRecovery = (v: PlannerView): Decision | null => {
 }
 
 /**
- * Starts a recovery if the annotation is set. This runs after the checks that start pods, because any pod may
- * hold the best log.
+ * Starts a recovery if the skep.dev/recover annotation is set. This runs after the checks that start pods,
+ * because any pod may hold the most up-to-date Raft log.
  */
 export const startRecovery = (v: PlannerView): Decision | null => {
   const annotation = v.observed.resource.metadata.annotations?.[ANNOTATIONS.recover]
@@ -142,8 +142,8 @@ const advanceRecovery = (v: PlannerView, r: Recovery): Decision => {
 const planStoppingPhase = (v: PlannerView, r: Recovery, survivor: number): Decision => {
   if ((v.observed.statefulSet?.replicas ?? 0) > 0)
     return { step: resizeStep(v, 0, 'recover'), reason: 'Recovering', message: 'stopping all replicas' }
-  // Never force-delete the survivor's pod, because its process could keep writing. The user has accepted the
-  // loss of the others.
+  // Never force-delete the pod that the cluster is recovered from, because its process could keep writing to
+  // the volume. The user has accepted the loss of the other replicas.
   const stuck = [...v.pods.values()].find(
     (p) => p.deleting && p.ordinal !== survivor && !v.reportsByOrdinal.has(p.ordinal),
   )
@@ -212,7 +212,7 @@ const planStartingPhase = (v: PlannerView, r: Recovery): Decision => {
       reason: 'Recovering',
       message: `starting ${plural(r.size, 'replica')}`,
     }
-  // Replace pods that cannot start, in case the template has been fixed since.
+  // While there is no leader, recreate pods that cannot start and have an outdated pod template.
   if (v.leader === null)
     return (
       replaceUnstartablePod(v) ??

@@ -16,7 +16,7 @@ import {
   waitDecision,
 } from './view.ts'
 
-/** Waiting reasons in which the container has no process, so deleting the pod loses nothing. */
+/** Matches container waiting reasons that mean no process is running, so the pod can be deleted safely. */
 const NO_PROCESS_REASONS = /Image|Config|CrashLoop|RunContainer|CreateContainer|Invalid/
 
 /** An unreachable pod with an outdated template is replaced ahead of the healthy ones once it is this old. */
@@ -77,7 +77,7 @@ export const planRollout = (v: PlannerView): Decision | null => {
   return replacePodDecision(old[0]!, 1, 'only voter: clients must wait until it restarts')
 }
 
-/** True if the pod is old enough to have responded but has not. */
+/** True if the pod is at least `STUCK_AFTER_MS` old and the operator has no recent status report from it. */
 const isOverdueToRespond = (v: PlannerView, pod: ObservedPod): boolean =>
   v.nowMs - pod.createdAtMs >= STUCK_AFTER_MS && !v.reportsByOrdinal.has(pod.ordinal)
 

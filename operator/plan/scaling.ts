@@ -14,7 +14,7 @@ export type DesiredScale = {
   readonly replicas: number
   /** Autoscaling state for the status, or null if autoscaling is off. */
   readonly autoscalingState: NonNullable<TrackerClusterStatus['autoscaling']> | null
-  /** Why this reconcile changed the count, or '' if it did not. */
+  /** Why the autoscaler changed the replica count in this reconcile, or '' if it did not. */
   readonly changeReason: string
   /** A warning that the swarm table is nearly full, which more replicas cannot fix. Empty otherwise. */
   readonly memoryWarning: string

@@ -14,7 +14,7 @@ export const FAILOVER_POLL_MS = 2000
 const FAILBACK_DELAY_MS = 5000
 
 export const planServiceFailover = (v: PlannerView): Decision | null => {
-  const desired = currentServiceTargets(v)
+  const desired = desiredServiceTargets(v)
   const changed = v.observed.replicaServices.filter(
     (s) => s.ordinal < desired.length && s.target !== desired[s.ordinal],
   )
@@ -42,18 +42,18 @@ export const planServiceFailover = (v: PlannerView): Decision | null => {
   }
 }
 
-const currentServiceTargets = (v: PlannerView): number[] => {
+const desiredServiceTargets = (v: PlannerView): number[] => {
   const { targets } = v.decisions
   const healthy = [...v.pods.keys()].filter((i) => isServing(v, i)).sort((a, b) => a - b)
   return targets.map((now, i) => {
     // Keep routing to the substitute replica until the Service's own replica has been ready for
     // FAILBACK_DELAY_MS, unless the substitute fails too.
-    if (healthy.includes(i) && (now === i || isStable(v, i) || !healthy.includes(now))) return i
+    if (healthy.includes(i) && (now === i || isPastFailbackDelay(v, i) || !healthy.includes(now))) return i
     return healthy.includes(now) ? now : (healthy.find((other) => other > i) ?? healthy[0] ?? now)
   })
 }
 
-const isStable = (v: PlannerView, ordinal: number): boolean => {
+const isPastFailbackDelay = (v: PlannerView, ordinal: number): boolean => {
   const since = v.pods.get(ordinal)?.readySinceMs ?? null
   return since === null || v.nowMs - since >= FAILBACK_DELAY_MS
 }

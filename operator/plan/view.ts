@@ -25,12 +25,12 @@ const MAX_REPORT_AGE_MS = 10_000
  * A member counts as caught up if it lags by at most this many entries. The tracker uses the same threshold.
  */
 const MAX_CAUGHT_UP_LAG_ENTRIES = 256
-/** Stricter age limit for the leader's report, on which decisions are based. */
+/** Maximum age of the leader's status report. It is short because membership decisions rely on the report. */
 const MAX_LEADER_REPORT_AGE_MS = 3000
 /** Allowance for the delay between a heartbeat and the operator observing it. */
 const HEARTBEAT_SLACK_MS = 2000
 
-/** Result of a check: a step to take or, with the step `none`, a reason to wait. */
+/** Result of a planner check: a step to take or, with the step `none`, a reason to wait. */
 export type Decision = {
   readonly step: Step
   readonly reason: string
@@ -42,7 +42,7 @@ export type Decision = {
 }
 
 export type Member = RaftMember & {
-  /** Null if the member's name matches no pod of this cluster. */
+  /** Ordinal of the member's pod, or null if the member's name matches no pod of this cluster. */
   readonly ordinal: number | null
   readonly alive: boolean
   readonly caughtUp: boolean
@@ -73,7 +73,7 @@ export type PlannerView = {
   readonly reportsByOrdinal: ReadonlyMap<number, MemberReport>
   readonly pods: ReadonlyMap<number, ObservedPod>
   readonly claims: ReadonlyMap<number, ObservedClaim>
-  /** Null if no recent report shows a current leader. */
+  /** The Raft leader, or null if no recent status report shows a current leader. */
   readonly leader: Leader | null
   /** The members as the leader sees them. Empty if there is no leader. */
   readonly members: readonly Member[]
@@ -185,7 +185,8 @@ const unreachableSince = (
     if (reports.has(i) || members.some((m) => m.ordinal === i && m.alive)) continue
     const before = observed.resource.status?.members?.find((m) => m.name === podName(cluster, i))?.silentSince
     const since = epochMs(before)
-    // Round to whole seconds, as stored in the status, so that the next reconcile reads back the same time.
+    // Round the time down to whole seconds, as the status stores it, so that the next reconcile sees the same
+    // value.
     silent.set(i, Number.isNaN(since) ? Math.floor(nowMs / 1000) * 1000 : since)
   }
   return silent
@@ -249,7 +250,7 @@ export const waitDecision = (reason: string, message: string, requeueMs?: number
   ...(requeueMs === undefined ? {} : { requeueMs }),
 })
 
-/** Returns a step that resizes the StatefulSet, with the decisions updated to match. */
+/** Returns a step that resizes the StatefulSet to `to` replicas, with the desired object state to match. */
 export const resizeStep = (
   v: PlannerView,
   to: number,
@@ -259,8 +260,8 @@ export const resizeStep = (
   from: v.observed.statefulSet?.replicas ?? 0,
   to,
   why,
-  // Only scaling changes the skep.dev/size annotation. Stopping all pods leaves it, so that they can be
-  // restored.
+  // Only scaling changes the skep.dev/size annotation. Stopping all pods, as in hibernation, keeps it so that
+  // the same number of pods can be started again.
   decisions: {
     ...v.decisions,
     replicas: to,

@@ -29,9 +29,9 @@ export type ClusterObjects = {
   readonly budgets: readonly KubeObject[] | null
 }
 
-/** More restarts than this produce a warning. */
+/** `kubectl skep doctor` warns about a tracker container that has restarted more often than this. */
 const MAX_NORMAL_RESTARTS = 3
-/** If a cluster has no status this long after its creation, no operator is running. */
+/** If a cluster has no status this long after its creation, doctor reports that no operator reconciled it. */
 const OPERATOR_TIMEOUT_MS = 120_000
 
 const goodFinding = (message: string): Finding => ({ verdict: 'good', message, fix: '' })
@@ -118,7 +118,10 @@ function checkServices({ cluster, services }: ClusterObjects): Finding[] {
   })
 }
 
-/** Returns the part label, treating per-replica Services like the shared ones. */
+/**
+ * Returns the skep.dev/part label, with `own-udp` and `own-http` (per-replica Services) mapped to `udp` and
+ * `http`.
+ */
 const partLabelOf = (object: KubeObject): string =>
   (object.metadata.labels?.['skep.dev/part'] ?? '').replace('own-', '')
 

@@ -43,7 +43,8 @@ export function formatClusterStatus(
       `  ${type.padEnd(18)}${is.padEnd(8)}${reason}: ${message} (${formatTimeAgo(lastTransitionTime, nowMs)})`,
     )
   const members = (status.members ?? []).map((m) => [
-    // The operator does not set `skep tracker --id`, so the ID is derived from the name.
+    // Show the pod's ordinal plus one as the ID. The operator does not set `skep tracker --id`, so a replica
+    // derives its ID from its name.
     `ID ${Number(/\d+$/.exec(m.name)?.[0] ?? 0) + 1}`,
     m.name,
     m.role,

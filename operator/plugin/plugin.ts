@@ -16,7 +16,7 @@ import { SKEP_COMMAND } from '../resources/pod.ts'
 import { type ClusterObjects, diagnoseCluster, type Finding } from './doctor.ts'
 import { type EventEntry, formatClusterStatus, formatEvents, formatFindings } from './format.ts'
 
-/** Timeout and output limit for one kubectl call. */
+/** Timeout for one kubectl call. */
 const KUBECTL_TIMEOUT_MS = 30_000
 const MAX_OUTPUT_BYTES = 1 << 26
 
@@ -127,7 +127,7 @@ async function statusCommand(call: CommandContext): Promise<number> {
 
 async function membersCommand(call: CommandContext): Promise<number> {
   const cluster = await resolveCluster(call)
-  call.writeStdout(await execInPod(call, leaderOf(cluster), ['members', ...(call.json ? ['--json'] : [])]))
+  call.writeStdout(await execInPod(call, podToExecIn(cluster), ['members', ...(call.json ? ['--json'] : [])]))
   return OK
 }
 
@@ -172,7 +172,7 @@ async function fetchKubeEvents(call: CommandContext, { metadata }: TrackerCluste
 }
 
 async function fetchRaftEvents(call: CommandContext, cluster: TrackerCluster): Promise<EventEntry[]> {
-  const lines = (await execInPod(call, leaderOf(cluster), ['events', '--json']))
+  const lines = (await execInPod(call, podToExecIn(cluster), ['events', '--json']))
     .split('\n')
     .filter((l) => l !== '')
   return lines.map((line) => {
@@ -186,7 +186,7 @@ async function transferCommand(call: CommandContext): Promise<number> {
   const cluster = await resolveCluster(call)
   const to = call.args[1] === undefined ? [] : [call.args[1]]
   call.writeStdout(
-    await execInPod(call, leaderOf(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]),
+    await execInPod(call, podToExecIn(cluster), ['transfer', ...to, ...(call.json ? ['--json'] : [])]),
   )
   return OK
 }
@@ -293,7 +293,7 @@ async function listObjects(
 }
 
 /** Returns the pod to run `skep ctl` in: the leader, else a ready member, else pod 0. */
-function leaderOf({ metadata, status }: TrackerCluster): { pod: string; namespace: string } {
+function podToExecIn({ metadata, status }: TrackerCluster): { pod: string; namespace: string } {
   const other = status?.members?.find((m) => m.ready)?.name
   return { pod: status?.leader ?? other ?? `${metadata.name}-0`, namespace: metadata.namespace }
 }

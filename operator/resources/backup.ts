@@ -24,7 +24,7 @@ const backupLabels = ({ metadata, spec }: TrackerBackup): Record<string, string>
   [BACKUP_LABEL]: metadata.name,
 })
 
-/** Returns the claim to create, or null if the spec names an existing one. */
+/** Returns the PersistentVolumeClaim for the backup files, or null if the spec names an existing one. */
 export const backupVolume = (backup: TrackerBackup): KubeObject | null => {
   const { storage } = applyDefaults(BACKUP_SPEC, backup.spec)
   if (storage.claimName !== undefined) return null
@@ -64,7 +64,7 @@ export const backupJobOrCronJob = (
     template: {
       metadata: { labels: backupLabels(backup) },
       spec: jobPod(s, {
-        args: argsOf(backup, s, size),
+        args: backupArgsOf(backup, s, size),
         serviceAccount: s.pod.serviceAccountName ?? serviceAccountName(cluster.metadata.name),
         claims: [{ name: 'backup', claim: backupClaimName(backup), path: BACKUP_FOLDER }],
         secret: networkKeySourceOf(cluster.metadata.name, s),
@@ -91,7 +91,7 @@ export const backupJobOrCronJob = (
   }
 }
 
-const argsOf = (backup: TrackerBackup, s: ResolvedSpec, size: number): readonly string[] => {
+const backupArgsOf = (backup: TrackerBackup, s: ResolvedSpec, size: number): readonly string[] => {
   const { clusterName: cluster, keep } = applyDefaults(BACKUP_SPEC, backup.spec)
   const { namespace } = backup.metadata
   const hosts = Array.from(

@@ -62,7 +62,7 @@ export const requiredCertificates = (
     }
   })
 
-/** Returns the keys that the Secret must contain. */
+/** Returns the names of the data entries that a certificate Secret must contain. */
 export const secretEntriesOf = (purpose: CertificatePurpose): readonly string[] =>
   purpose === 'tls' ? ['tls.crt', 'tls.key'] : ['ca.crt', 'tls.crt', 'tls.key']
 
@@ -87,8 +87,8 @@ const subjectNamesOf = (
 }
 
 /**
- * Returns the Secrets that the operator generates. An existing one is reused unless its names changed or it
- * is due for renewal.
+ * Returns the certificate Secrets that the operator generates. An existing certificate is reused unless its
+ * host names changed or it is due for renewal.
  */
 export const certificateSecrets = (
   resource: TrackerCluster,

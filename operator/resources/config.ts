@@ -20,7 +20,7 @@ import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { fingerprint } from '../api/units.ts'
 
-/** Mount paths in the container. */
+/** Path at which the ConfigMap with the replicas' options is mounted in the container. */
 export const CONFIG_FOLDER = '/etc/skep'
 export const KEY_FOLDER = '/etc/skep-key'
 export const DATA_FOLDER = '/data'
@@ -70,7 +70,8 @@ export const readConfig = (object: KubeObject): ObservedBootstrapConfig => ({
 
 /** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */
 export const configHash = (s: ResolvedSpec): string => {
-  // After bootstrap, the operator changes these cluster-wide settings without a restart.
+  // Leave `allow-private` and `tickets` (the passkey mode) out of the hash, because the operator changes
+  // these cluster-wide settings without a restart.
   const { 'allow-private': _, tickets: __, ...rest } = startOptions(s)
   return fingerprint(formatConfigJson(rest))
 }
@@ -85,8 +86,8 @@ const formatConfigJson = (options: Readonly<Record<string, unknown>>): string =>
 export const hasHealthPort = ({ image }: ResolvedSpec): boolean => !/^v?0\.1\.0(?![\d.])/.test(image.tag)
 
 /**
- * Returns `spec.options`, without `raise-level-after` for 0.1.0, which rejects that option. This lets users
- * who set it to `never` roll back.
+ * Returns `spec.options`, without `raise-level-after` if the image is version 0.1.0, which rejects that
+ * option. Users set it to `never` to keep a rollback to 0.1.0 possible.
  */
 const userOptions = (s: ResolvedSpec): ResolvedSpec['options'] => {
   const options = withDeprecatedNames(s.options)
@@ -113,7 +114,8 @@ const startOptions = (s: ResolvedSpec): Record<string, unknown> => ({
   'udp-port': containerPorts(s).udp,
   'http-port': containerPorts(s).http,
   ...(hasHealthPort(s) ? { 'health-port': HEALTH_PORT } : {}),
-  // The operator connects from outside the pod. The bearer token and the NetworkPolicy protect the port.
+  // The control API listens on all IPv4 addresses, because the operator connects from outside the pod. The
+  // bearer token and the NetworkPolicy protect the port.
   'control-host': '0.0.0.0',
   'control-port': CONTROL_PORT,
   'replica-port': REPLICA_PORT,

@@ -48,7 +48,7 @@ export const buildJob = (
       template: {
         metadata: { labels: jobLabels },
         spec: jobPod(s, {
-          args: argsOf(name, namespace, purpose, ordinal, source),
+          args: jobArgsOf(name, namespace, purpose, ordinal, source),
           serviceAccount: s.pod.serviceAccountName ?? serviceAccountName(name),
           claims: [{ name: 'data', claim: claimName(name, ordinal), path: DATA_FOLDER }, ...backup],
           secret: null,
@@ -58,7 +58,7 @@ export const buildJob = (
   }
 }
 
-const argsOf = (
+const jobArgsOf = (
   cluster: string,
   namespace: string,
   purpose: JobPurpose,
@@ -93,7 +93,7 @@ type JobPodOptions = {
   readonly claims: readonly { readonly name: string; readonly claim: string; readonly path: string }[]
   /** Secret name and entry of the network key, or null if the Job does not need it. */
   readonly secret: { readonly name: string; readonly key: string } | null
-  /** The replicas' server certificate, without its key, for verifying them. */
+  /** A volume with the replicas' TLS certificate, without its private key, so the Job can verify them. */
   readonly certificate?: PodVolume | null
 }
 

@@ -25,7 +25,9 @@ export type ExistingState = {
   readonly certificates: ReadonlyMap<string, StoredCertificate>
 }
 
-/** Sources of randomness and time. */
+/**
+ * Sources of new network keys, new certificates and the current time, passed in so that tests can fake them.
+ */
 export type Generators = {
   /** Generates a network key. */
   generateNetworkKey(): string
@@ -47,7 +49,8 @@ export const desiredObjects = (
   return [
     configMap(resource, s, decisions),
     ...(s.networkKey.secretName === undefined ? [keySecret(resource, keys())] : []),
-    // Uses the spec's TLS modes, not the current ones, because the rollout waits for these Secrets to exist.
+    // Build the certificate Secrets for the TLS modes that the spec requests, not those in effect, because
+    // TLS is rolled out only after these Secrets exist.
     ...certificateSecrets(
       resource,
       requested,

@@ -78,7 +78,8 @@ export const podTemplate = (
       ...schedulingConstraints(name, s),
       serviceAccountName: s.pod.serviceAccountName ?? serviceAccountName(name),
       automountServiceAccountToken: false,
-      // Service environment variables could be mistaken for options.
+      // Kubernetes' Service environment variables are disabled because they could be mistaken for Skep
+      // options.
       enableServiceLinks: false,
       // If a DNS server's node fails, lookups of other replicas time out after about two seconds instead of
       // ten.
@@ -138,8 +139,8 @@ const trackerContainer = (s: ResolvedSpec): object => {
     startupProbe: httpProbe(s, '/livez', { periodSeconds: 1, failureThreshold: 600, timeoutSeconds: 5 }),
     livenessProbe: httpProbe(s, '/livez', { periodSeconds: 10, failureThreshold: 6, timeoutSeconds: 5 }),
     readinessProbe: httpProbe(s, '/readyz', { periodSeconds: 1, failureThreshold: 3, timeoutSeconds: 2 }),
-    // Transfers leadership, then keeps serving until load balancers stop routing here. Datagrams sent to a
-    // terminated pod are lost.
+    // The preStop hook makes the replica transfer leadership and keep serving until load balancers stop
+    // routing to it. Datagrams sent to a terminated pod are lost.
     lifecycle: {
       preStop: {
         exec: {

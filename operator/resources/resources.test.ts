@@ -19,7 +19,9 @@ import { volumeTemplateOf } from './statefulset.ts'
 
 const NOW_MS = Date.parse('2026-01-03T12:00:00Z')
 const NO_EXISTING_STATE: ExistingState = { volumeTemplate: null, networkKeys: null, certificates: new Map() }
-/** Fake generators. The certificates contain the purpose and names they were issued for. */
+/**
+ * Fake key and certificate generators. A fake certificate contains the purpose and names it was issued for.
+ */
 const GENERATORS: Generators = {
   generateNetworkKey: () => 'k'.repeat(64),
   issueCertificate: (purpose, names, stored) => ({

@@ -11,7 +11,9 @@ import { CONTAINER_SECURITY, imageOf } from './pod.ts'
 
 export const SIDECAR_CONTAINER_NAME = 'multicast'
 
-/** The sidecar is mostly idle, but without a request it would be starved on a busy node. */
+/**
+ * Default resource requests of the sidecar. It is mostly idle, but would starve on a busy node without them.
+ */
 const SIDECAR_RESOURCE_REQUESTS = { cpu: '20m', memory: '96Mi' } as const
 
 /**
@@ -66,8 +68,8 @@ export const sidecarContainer = (s: ResolvedSpec): object => {
       failureThreshold: 6,
       timeoutSeconds: 5,
     },
-    // Outlast the replica's drain, so that leadership has moved to another node before the sidecar leaves the
-    // group.
+    // Keep the sidecar running one second longer than the replica drains, so that leadership has moved to
+    // another node before the sidecar leaves the multicast group.
     lifecycle: { preStop: { sleep: { seconds: s.pod.drainSeconds + 1 } } },
     terminationMessagePolicy: 'FallbackToLogsOnError',
     volumeMounts: [

@@ -51,7 +51,7 @@ export class ApiServer {
     } as StoredObject)
   }
 
-  /** Server-side apply by the sole field manager. Does nothing if the object is unchanged. */
+  /** Simulates server-side apply with a single field manager. Does nothing if the object is unchanged. */
   apply(object: KubeObject): StoredObject {
     const existing = this.get(object.kind as WatchedKind, object.metadata.namespace!, object.metadata.name)
     if (existing === null) {
@@ -185,7 +185,7 @@ export class Cache {
 
   constructor(server: ApiServer) {
     this.server = server
-    // A new operator starts with a full list.
+    // A new cache starts with a copy of all objects on the server, like the initial list of a watch.
     for (const [key, object] of server.objects) this.objects.set(key, object)
     this.logPosition = server.changeLog.length
   }

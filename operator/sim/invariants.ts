@@ -18,7 +18,7 @@ import type { RaftGroup } from './raft-group.ts'
 const DETECTION_MS = 15_000
 /** Maximum time that a per-replica Service may select an unready pod. It allows for failed writes. */
 const MAX_FAILOVER_MS = 20_000
-/** Plan reasons under which the operator must not change anything. */
+/** Planner reason codes under which the operator is not expected to fail over per-replica Services. */
 const INACTIVE_REASONS = ['Paused', 'InvalidSpec', 'VersionSkew', 'StaleCache', 'Deleting']
 
 export const isReady = (pod: KubeObject): boolean =>
@@ -30,13 +30,13 @@ export class Invariants {
   private readonly server: ApiServer
   private readonly raftGroup: RaftGroup
   private readonly nowMs: () => number
-  /** Time of the last external fault. */
+  /** Simulated time at which the last fault was injected, in milliseconds since the epoch. */
   lastFaultAtMs = Number.NEGATIVE_INFINITY
   /** Time since which no majority of voters has been alive, or null if there is a quorum. */
   private quorumLostSinceMs: number | null = null
   /**
-   * True if the resource was deleted and immediately recreated. Terminating pods of the old one may then read
-   * the new one's Secret.
+   * True once the simulation has deleted the TrackerCluster. This disables the network key and TLS checks,
+   * because terminating pods may read the Secret of a recreated cluster.
    */
   wasClusterDeleted = false
   /** By per-replica Service, the time since which its target has been unready. */
@@ -161,7 +161,7 @@ export class Invariants {
 
   beforeDelete(kind: string, name: string, options: { uid?: string; force?: boolean }): void {
     this.countAction(`delete ${kind}`)
-    if (kind === 'PersistentVolumeClaim') this.checkSurvivorKept(name, options.uid)
+    if (kind === 'PersistentVolumeClaim') this.checkOnlyVoterKeepsVolume(name, options.uid)
     if (this.destructionAllowed) return
     if (kind === 'Pod') this.checkPodDeletion(name, options.uid)
     if (kind === 'PersistentVolumeClaim') this.checkClaimDeletion(name, options.uid)
@@ -171,7 +171,7 @@ export class Invariants {
    * Checks that the only voter's volume is not deleted, even during a recovery, unless the cluster itself is
    * being deleted.
    */
-  private checkSurvivorKept(name: string, uid: string | undefined): void {
+  private checkOnlyVoterKeepsVolume(name: string, uid: string | undefined): void {
     if (this.server.get('TrackerCluster', 'n', 't')?.metadata.deletionTimestamp !== undefined) return
     const disk = uid === undefined ? null : (this.raftGroup.disksByClaimUid.get(uid) ?? null)
     const voters = this.raftGroup.voters()

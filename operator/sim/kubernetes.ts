@@ -20,7 +20,7 @@ type Container = {
   nextKeyRefreshAtMs: number
 }
 
-/** Time after a node failure until its pods become unready, and until they are evicted. */
+/** Time after a node failure until its pods are marked unready. */
 const NOT_READY_AFTER_MS = 8000
 const EVICT_AFTER_MS = 40_000
 

@@ -50,8 +50,8 @@ export class Operator {
     this.environment = s
     this.cache = new Cache(s.server)
     this.context = {
-      api: apiOf(s, this.cache),
-      replicaControl: membersOf(s),
+      api: faultInjectingKubernetesApi(s, this.cache),
+      replicaControl: faultInjectingControlApi(s),
       nowMs: s.nowMs,
       generateNetworkKey: () =>
         `${String(++this.generatedKeyCount).padStart(8, '0')}-${s.random.nextUint32()}-`.padEnd(40, 'k'),
@@ -69,7 +69,10 @@ export class Operator {
     this.queue.add(CLUSTER_QUEUE_KEY, s.nowMs())
   }
 
-  /** Delivers some pending changes to the caches, and runs a reconcile if one is due. */
+  /**
+   * Delivers pending API changes to the cache, and runs a reconcile if one is due. `lag` is the probability
+   * that no changes are delivered in this tick.
+   */
   async tick(lag: number): Promise<void> {
     const { random } = this.environment
     if (this.cache.unappliedChangeCount > 0 && !random.chance(lag)) {
@@ -99,7 +102,7 @@ export class Operator {
   }
 }
 
-const apiOf = (s: SimEnvironment, cache: Cache): KubernetesApi => {
+const faultInjectingKubernetesApi = (s: SimEnvironment, cache: Cache): KubernetesApi => {
   /** Wraps a write with fault injection: it may fail or crash before or after taking effect. */
   const writing = async <T>(what: string, write: () => T): Promise<T> => {
     const { faults, random } = s
@@ -148,7 +151,7 @@ const apiOf = (s: SimEnvironment, cache: Cache): KubernetesApi => {
   }
 }
 
-const membersOf = (s: SimEnvironment): ReplicaControlApi => {
+const faultInjectingControlApi = (s: SimEnvironment): ReplicaControlApi => {
   const { raftGroup, faults, random } = s
   const reached = (at: MemberAddress): ReplicaProcess => {
     const p = raftGroup.processesByPodUid.get(at.podUid)

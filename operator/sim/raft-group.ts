@@ -324,7 +324,7 @@ export class RaftGroup {
         const to = who[0]!
         if (to.id === self) return done('already the leader')
         if (!to.voter || !this.isCaughtUp(to, nowMs)) return rejected('the target cannot become leader now')
-        // The target catches up before it starts its election.
+        // The target of a leadership transfer receives all log entries before it starts its election.
         const disk = this.diskOf(this.liveProcessOf(to.id, nowMs)!)!
         disk.lastLogIndex = this.lastLogIndex
         this.becomeLeader(to.id, nowMs)
@@ -383,7 +383,7 @@ export class RaftGroup {
     this.leaderId = null
     this.term++
     this.lastLogIndex = disk.lastLogIndex
-    // The user has accepted the loss of later entries.
+    // By requesting recovery, the user accepted losing the log entries that this volume does not have.
     this.lastAcknowledgedIndex = disk.lastLogIndex
     return ''
   }

@@ -6,7 +6,7 @@ import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, simulate } from './simulation.ts'
 
 const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 
-// Regression seeds.
+// Random seeds whose simulations once exposed a bug in the operator.
 for (const [seed, what] of [
   [20220, 'a majority is lost while learners still respond'],
   [20070, 'a majority is lost, and a manual scale-down removes the pod with the data'],

@@ -7,7 +7,9 @@ import type { KubeObject } from '../api/clients.ts'
 import { LIFECYCLE_SCRIPT, LIFECYCLE_SECONDS, Simulation, simulate } from './simulation.ts'
 
 const SEED_COUNT = 2
-/** Distance between the tested crash points. */
+/**
+ * The test crashes the operator at every Nth crash point. Each write has a crash point before and after it.
+ */
 const CRASH_POINT_STRIDE = 200
 const reproCommand = (seed: number): string => `npm run sim -- operator --seeds 1 --from ${seed} --trace`
 
@@ -32,7 +34,7 @@ test('scaling, upgrade, key rotation and hibernation survive an operator crash b
   }
 })
 
-test('the same seed produces the same trace', async () => {
+test('two simulations with the same random seed produce the same trace', async () => {
   const lines: string[][] = [[], []]
   for (const into of lines) await simulate({ seed: 5, faultSeconds: 60, trace: (line) => into.push(line) })
   assert.ok(lines[0]!.length > 10)

@@ -54,14 +54,16 @@ const START_MS = Date.parse('2026-01-03T12:00:00Z')
  * Deadline for convergence after the fault phase. It allows for detecting lost nodes and refilling volumes.
  */
 const CONVERGENCE_TIMEOUT_MS = 900_000
-/** The idle phase begins after this many ticks without a write, or after the maximum number of ticks. */
-const REQUIRED_QUIET_TICKS = 20
-const MAX_SETTLE_TICKS = 200
-/** Length of the idle phase. */
+/**
+ * The check that an idle operator writes nothing begins after this many consecutive ticks without a write.
+ */
+const TICKS_WITHOUT_WRITES = 20
+const MAX_TICKS_BEFORE_IDLE_CHECK = 200
+/** How long the simulation checks that the operator writes nothing after the cluster has converged. */
 const IDLE_PHASE_MS = 120_000
 /**
- * Returns the maximum number of reconciles in the idle phase: one per ten seconds, or per two with
- * per-replica Services, plus some slack.
+ * Returns the maximum number of reconciles allowed while a converged cluster is idle: one every ten seconds,
+ * or every two seconds with per-replica Services, plus a margin of six.
  */
 const maxIdleReconciles = (hasPerReplicaServices: boolean): number =>
   IDLE_PHASE_MS / (hasPerReplicaServices ? 2000 : 10_000) + 6
@@ -104,7 +106,7 @@ export class Simulation {
     this.faults = {
       random: this.random,
       requestFailureProbability: noFaults ? 0 : this.random.pick([0, 0, 0.01, 0.05]),
-      crashPointsRemaining: o.crashAtPoint ?? this.chooseWriteBoundariesUntilCrash(),
+      crashPointsRemaining: o.crashAtPoint ?? this.chooseCrashPointsUntilCrash(),
     }
     this.invariants = new Invariants(this.server, this.raftGroup, () => this.nowMs)
     this.environment = {
@@ -134,7 +136,7 @@ export class Simulation {
    * Returns the number of crash points until the operator crashes, or Infinity for never. Each write has one
    * crash point before it and one after it.
    */
-  private chooseWriteBoundariesUntilCrash(): number {
+  private chooseCrashPointsUntilCrash(): number {
     if (this.options.noFaults === true || this.options.crashAtPoint !== undefined)
       return Number.POSITIVE_INFINITY
     return this.random.chance(0.6) ? this.random.between(1, 40) : Number.POSITIVE_INFINITY
@@ -202,8 +204,9 @@ export class Simulation {
 
   /** Checks that the operator writes nothing for two minutes after the cluster has converged. */
   private async checkIdle(): Promise<void> {
-    // Let late effects of the last fault play out first. An endless loop is caught below.
-    for (let quiet = 0, i = 0; quiet < REQUIRED_QUIET_TICKS && i < MAX_SETTLE_TICKS; i++) {
+    // First wait until the operator has stopped writing, since the last fault may have delayed effects. If it
+    // never stops, the write count check below reports a violation.
+    for (let quiet = 0, i = 0; quiet < TICKS_WITHOUT_WRITES && i < MAX_TICKS_BEFORE_IDLE_CHECK; i++) {
       const before = this.invariants.operatorWriteCount
       await this.tick(0)
       quiet = this.invariants.operatorWriteCount === before ? quiet + 1 : 0
@@ -299,7 +302,7 @@ export class Simulation {
     this.operatorCrashCount++
     this.reconcileCount += this.operator.reconcileCount
     this.operatorDownUntilMs = this.nowMs + this.random.between(0, 8000)
-    this.faults.crashPointsRemaining = this.chooseWriteBoundariesUntilCrash()
+    this.faults.crashPointsRemaining = this.chooseCrashPointsUntilCrash()
     if (this.options.noFaults !== true && this.random.chance(0.3))
       this.staleOperator = {
         operator: this.operator,
@@ -407,7 +410,7 @@ export class Simulation {
     })
   }
 
-  /** Destroys one volume, but only if the group can tolerate its loss. */
+  /** Destroys a pod's volume, but only if the Raft group can tolerate its loss. */
   private loseVolume(pod: string): void {
     const p = this.kubernetes.processOf(pod)
     const claim = this.server.get('PersistentVolumeClaim', 'n', `data-${pod}`)
@@ -417,8 +420,8 @@ export class Simulation {
   }
 
   /**
-   * Destroys the volumes of a majority of voters at once. The remaining ones are up to date, so a survivor
-   * can be chosen.
+   * Destroys the volumes of a majority of voters at once. It does so only if all voters are up to date, so
+   * that the cluster can be recovered from a remaining one.
    */
   private loseMajority(): void {
     const { raftGroup, server } = this
@@ -509,8 +512,8 @@ export class Simulation {
     const own = server.list('Service').filter((s) => s.metadata.labels?.[ORDINAL_LABEL] !== undefined)
     if (own.length !== (this.hasPerReplicaServices() ? 2 * replicas : 0))
       return `${own.length} per-replica Services`
-    const away = own.find((s) => !s.metadata.name.endsWith(targetOf(s).replace(/^t/, '')))
-    if (away !== undefined) return `${away.metadata.name} selects ${targetOf(away)}`
+    const away = own.find((s) => !s.metadata.name.endsWith(selectedPodOf(s).replace(/^t/, '')))
+    if (away !== undefined) return `${away.metadata.name} selects ${selectedPodOf(away)}`
     const voters = largestOddAtMost(Math.min(replicas, maxVoters))
     if (raftGroup.voters().length !== voters) return `${raftGroup.voters().length} voters`
     if (raftGroup.members.some((m) => raftGroup.liveProcessOf(m.id, this.nowMs) === null))
@@ -522,7 +525,7 @@ export class Simulation {
   }
 }
 
-const targetOf = (service: StoredObject): string =>
+const selectedPodOf = (service: StoredObject): string =>
   (service.spec as { selector: Record<string, string> }).selector[POD_LABEL] ?? '-'
 
 /** A scripted lifecycle, used to test a crash at each of the operator's writes. */

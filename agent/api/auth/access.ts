@@ -23,7 +23,9 @@ export class Access {
   private readonly token: string
   private readonly devices: Devices
   private readonly allowedHostNames: readonly string[]
-  /** Generated per process, so media URLs become invalid on restart. */
+  /**
+   * The HMAC key that signs media URLs. It is generated per process, so the URLs become invalid on restart.
+   */
   private readonly mediaKey = randomBytes(32)
 
   /** `names` lists the lowercase host names to accept in addition to IP addresses and `localhost`. */

@@ -19,7 +19,7 @@ export type StoredDevice = {
   readonly tokenHash: string
   /** Name of the device that issued the pairing code, or null if the local user issued it. */
   readonly pairedBy: string | null
-  /** Unix time in milliseconds. */
+  /** When the device was paired, as Unix time in milliseconds. */
   readonly pairedAt: number
   readonly seenAt: number
 }
@@ -28,7 +28,7 @@ export type StoredDevice = {
 export type Principal = {
   /** Device name, or null for the local user. */
   readonly device: string | null
-  /** Aborted when access is revoked. */
+  /** This signal is aborted when the device's access is revoked. */
   readonly revoked: AbortSignal
 }
 
@@ -63,7 +63,7 @@ class Device implements Principal {
 export class Devices {
   private readonly options: DevicesOptions
   private readonly pairing = new Pairing()
-  /** Keyed by device name. */
+  /** The paired devices, keyed by device name. */
   private readonly devices: Map<string, Device>
 
   constructor(options: DevicesOptions) {
@@ -86,7 +86,7 @@ export class Devices {
     return { code, expiresAt }
   }
 
-  /** See `Pairing.currentCode`. */
+  /** Returns the currently valid pairing code, or the reason why there is none. */
   currentCode(nowMs: number): { readonly code: string } | { readonly refused: PairingRefusal } {
     return this.pairing.currentCode(nowMs)
   }
@@ -143,7 +143,7 @@ export class Devices {
       )
         return
       principal.savedAt = principal.stored.seenAt
-      // On failure the time stays in memory and is written by the next save.
+      // If saving fails, the last-seen time stays in memory and is written by the next save.
       this.save().catch(() => {})
     }
     seen(1)

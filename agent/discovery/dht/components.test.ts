@@ -162,7 +162,7 @@ test('restores saved nodes and ignores a malformed file', () => {
   assert.deepEqual(decodeSavedState(encodeSavedState({ 4: null, 6: null }), 4), { id: null, nodes: [] })
 })
 
-test('looks up a torrent only while its trackers fail in fallback mode, and always when on', () => {
+test('in fallback mode a torrent is looked up only while its trackers fail; in mode on, always', () => {
   const torrent = { infoHash: new Uint8Array(20), port: 1, onPeers: () => {} }
   const schedule = new Schedule('fallback')
   const open = schedule.add({ ...torrent, trackersFail: false })

@@ -21,7 +21,7 @@ export const DEFAULT_BOOTSTRAP_NODES = [
 
 const BUSY_TICK_MS = 200
 const IDLE_TICK_MS = 1000
-/** Initial bootstrap retry interval while fewer than K nodes are known. It doubles up to the maximum. */
+/** Initial bootstrap retry interval while fewer than K (8) nodes are known. It doubles up to the maximum. */
 const BOOTSTRAP_RETRY_MS = 5000
 const MAX_BOOTSTRAP_RETRY_MS = 15 * 60_000
 /** Number of ephemeral ports to try when the chosen port is taken in the other address family. */
@@ -38,7 +38,7 @@ export type DhtOptions = {
   /** State returned by `save` in an earlier run, or null if there is none. */
   readonly saved: Uint8Array | null
   readonly warn: (line: string) => void
-  /** Send queries but do not respond to any (BEP 43). */
+  /** If true, the DHT nodes send queries but do not respond to any (BEP 43). */
   readonly readOnly: boolean
 }
 

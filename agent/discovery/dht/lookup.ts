@@ -22,7 +22,7 @@ const MAX_CANDIDATES = 128
 const MAX_QUERIES = 160
 
 export type Candidate = Endpoint & {
-  /** Null for a bootstrap node, which is known only by address. */
+  /** The node's ID, or null for a bootstrap node, which is known only by address. */
   readonly id: Uint8Array | null
   readonly hasValidId: boolean
   readonly subnet: string
@@ -34,7 +34,7 @@ export type Candidate = Endpoint & {
 export class Lookup {
   readonly target: Uint8Array
   queryCount = 0
-  /** Bootstrap nodes first, then the others by increasing distance. */
+  /** The nodes known to this lookup: bootstrap nodes first, then the others by increasing distance. */
   private readonly candidates: Candidate[] = []
   private readonly seenEndpoints = new Set<string>()
 

@@ -50,7 +50,7 @@ const MAX_PEERS_SENT = 100
 export type NodeOptions = {
   readonly family: Family
   readonly id: Uint8Array
-  /** Do not respond to queries, and set `ro` in our own (BEP 43). */
+  /** If true, the node does not respond to queries, and sets the `ro` flag in its own (BEP 43). */
   readonly readOnly: boolean
   /** Returns the given number of cryptographically random bytes. */
   readonly random: (bytes: number) => Uint8Array
@@ -61,10 +61,10 @@ export type PeerSearch = {
   readonly infoHash: Uint8Array
   /** Port to announce to the closest nodes, or null to look up peers without announcing. */
   readonly port: number | null
-  /** Checked before each step, because the torrent may stop or turn out to be private during the lookup. */
+  /** Returning false cancels the lookup. The torrent may stop or turn out to be private while it runs. */
   readonly isWanted: () => boolean
   readonly onPeers: (peers: Endpoint[]) => void
-  /** Called once, with the number of nodes that acknowledged the announce. */
+  /** Called when the search ends, with the number of nodes that acknowledged the announce. */
   readonly onEnd: (announced: number) => void
 }
 
@@ -207,7 +207,8 @@ export class Node {
       if (now - sentAt < QUERY_TIMEOUT_MS) break
       this.pendingQueries.delete(transaction)
       this.counters.timeouts++
-      // If no node has responded since then, our own network may be down, so do not penalize this node.
+      // If no node has responded since this query was sent, our own network may be down, so do not penalize
+      // this node.
       if (this.lastResponseAt >= sentAt) this.table.recordTimeout(to)
       onResponse(null, now)
     }

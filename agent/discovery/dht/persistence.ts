@@ -31,7 +31,7 @@ export function decodeSavedState(bytes: Uint8Array | null, family: Family): Save
   }
 }
 
-/** Encodes the state, omitting an address family whose entry is null. */
+/** Bencodes the node IDs and routing table nodes, omitting an address family whose entry is null. */
 export function encodeSavedState(saved: { readonly [family in Family]: SavedNodeState | null }): Uint8Array {
   const members = ([4, 6] as const).flatMap((family) => {
     const familyState = saved[family]

@@ -15,7 +15,7 @@ const FIRST_RETRY_MS = 2000
 const MAX_CONCURRENT_LOOKUPS = 6
 
 export type ScheduledTorrent = {
-  /** 20 bytes. For a v2 torrent, the truncated infohash. */
+  /** The 20-byte infohash. For a v2 torrent, it is the truncated SHA-256 hash. */
   readonly infoHash: Uint8Array
   /** The listen port to announce. */
   readonly port: number

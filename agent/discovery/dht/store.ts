@@ -6,7 +6,7 @@ import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
 import { isLocalAddress } from './node-id.ts'
 import { endpointKey } from './table.ts'
 
-/** Peer lifetime. Clients re-announce every 15 to 30 minutes. */
+/** Time for which an announced peer is stored. Clients re-announce every 15 to 30 minutes. */
 const PEER_TTL_MS = 45 * 60_000
 const MAX_TORRENTS = 2000
 const MAX_PEERS_PER_TORRENT = 500
@@ -15,7 +15,7 @@ const MAX_PORTS_PER_ADDRESS = 4
 
 type StoredPeer = { readonly peer: Endpoint; readonly at: number }
 
-/** The maps are ordered by last announce, oldest first. */
+/** The peers announced to this DHT node. Torrents and peers are ordered by last announce, oldest first. */
 export class PeerStore {
   private readonly torrents = new Map<string, Map<string, StoredPeer>>()
   private readonly onDropped: () => void

@@ -103,7 +103,7 @@ export class Table {
     return bucket.nodes.some(({ hasValidId }) => !hasValidId) && isValidNodeId(node.address, node.id)
   }
 
-  /** Records a query timeout. */
+  /** Records that a query to the node at `endpoint` timed out. */
   recordTimeout(endpoint: { readonly address: string; readonly port: number }): void {
     const node = this.byEndpoint.get(endpointKey(endpoint))
     if (node === undefined) return

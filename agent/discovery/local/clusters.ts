@@ -14,20 +14,20 @@ import {
 import { hostPortOf, isOnOwnNetwork } from '../address-policy.ts'
 import { listNetworkInterfaces, MulticastSenders, type NetworkInterface } from './multicast-sockets.ts'
 
-/** Initial query interval. It doubles up to the maximum. */
+/** Initial interval between multicast queries for trackers. It doubles up to the maximum. */
 const MIN_QUERY_INTERVAL_MS = 500
 /** Queries continue at this interval after a response, because cluster membership changes. */
 const MAX_QUERY_INTERVAL_MS = 300_000
 const MAX_CLUSTERS = 8
-/** Maximum number of tiers across all clusters. */
+/** Maximum number of tracker tiers (BEP 12) across all clusters. */
 const MAX_TIERS = 16
 
 export type AnnounceTiers = readonly (readonly string[])[]
 
 export type ClustersOptions = {
-  /** Tiers found in an earlier run. They are used until a cluster responds. */
+  /** Tracker tiers found in an earlier run. They are used until a cluster responds. */
   readonly saved: AnnounceTiers
-  /** Called when the tiers change. */
+  /** Called when the discovered tracker URLs change. */
   onFound(tiers: AnnounceTiers): void
   /** Overrides the well-known multicast port in tests. */
   readonly groupPort?: number
@@ -36,8 +36,8 @@ export type ClustersOptions = {
 
 export type Clusters = {
   /**
-   * Calls the listener with the known tiers, if any, and again on each change. Returns a function that
-   * unsubscribes.
+   * Calls the listener with the known tracker tiers, if any, and again on each change. Returns a function
+   * that unsubscribes.
    */
   subscribe(listener: (tiers: AnnounceTiers) => void): () => void
   stop(): void

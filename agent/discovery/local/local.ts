@@ -105,7 +105,7 @@ export function openLocalDiscovery({
       }, BATCH_DELAY_MS)
       return () => {
         for (const torrent of torrents) {
-          // The torrent may have been registered again since.
+          // Keep the entry if a newer subscription for the same torrent has replaced this one.
           if (subscribers.get(torrent) !== onPeers) continue
           subscribers.delete(torrent)
           schedule.remove(torrent)

@@ -65,7 +65,9 @@ export class MulticastSenders {
     this.setInterfaces([])
   }
 
-  /** Resolves to null if the interface is gone or does not support multicast. */
+  /**
+   * Opens a sending socket on the interface. Resolves to null if it is gone or does not support multicast.
+   */
   private open(link: NetworkInterface): Promise<Socket | null> {
     const socket = createSocket({ type: `udp${link.family}`, ipv6Only: link.family === 6 })
     socket.on('message', (bytes, { address }) => this.onMessage(bytes, address))

@@ -2,13 +2,13 @@
 // pause or removal, the next session must not announce while the previous `stopped` can still arrive: the
 // tracker would drop the peer until its next announce.
 
-/** A session that is sending `stopped`. */
+/** An announce session (from `started` to `stopped`) of a paused or removed torrent that is now ending. */
 export type StoppingSession = {
   /** Resolves when a later session may announce to this tracker URL. */
   whenCleared(url: string): Promise<unknown>
   /** Called when a later session of the torrent begins. */
   supersede(): void
-  /** The tracker URLs that acknowledged `completed`, including those that still will. */
+  /** The tracker URLs that acknowledged the `completed` event. Late responses are still added to the set. */
   readonly acknowledged: Set<string>
 }
 
@@ -16,7 +16,7 @@ export type StoppingSession = {
 export class StoppingSessions {
   private readonly byHash = new Map<string, Set<StoppingSession>>()
 
-  /** Returns the function that removes the departure. */
+  /** Registers a session that is sending `stopped`. Returns a function that unregisters it. */
   add(infoHashes: readonly Uint8Array[], session: StoppingSession): () => void {
     const keys = infoHashes.map((infoHash) => infoHash.toHex())
     for (const key of keys) this.byHash.set(key, (this.byHash.get(key) ?? new Set()).add(session))
@@ -29,7 +29,7 @@ export class StoppingSessions {
     }
   }
 
-  /** Returns the departures that share an info-hash with these, oldest first. */
+  /** Returns the stopping sessions that have any of the given info-hashes, oldest first. */
   sharingInfoHash(infoHashes: readonly Uint8Array[]): StoppingSession[] {
     return [...new Set(infoHashes.flatMap((infoHash) => [...(this.byHash.get(infoHash.toHex()) ?? [])]))]
   }

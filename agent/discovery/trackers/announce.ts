@@ -74,7 +74,9 @@ export type AnnounceParams = {
   readonly signal: AbortSignal
   onPeers(peers: readonly Peer[]): void
   onExternalAddress(address: string): void
-  /** Called for each request. The promise resolves when it has ended, which may be after the announce has. */
+  /**
+   * Called for each request sent. `ended` resolves when the request ends, possibly after `announce` returns.
+   */
   onRequest(ended: Promise<unknown>): void
 }
 
@@ -132,7 +134,8 @@ async function announceToUrl(context: AnnounceContext, params: SignedAnnounce): 
   if (!resolved.ok) return { kind: 'silent', reason: resolved.reason }
   const { addresses } = resolved
   if (params.signal.aborted) return { kind: 'silent', reason: 'canceled' }
-  // Only for UDP: unrelated HTTP trackers often share the address of one reverse proxy.
+  // Treat a UDP tracker's host name and addresses as one tracker. This is not done for HTTP, because
+  // unrelated HTTP trackers often share the address of one reverse proxy.
   if (isUdpUrl(params.url))
     for (const address of addresses) context.hosts.markSameTracker(hostPort.host, address)
   const families = ([4, 6] as const).filter((one) => addresses.some((a) => a.includes(':') === (one === 6)))
@@ -289,7 +292,7 @@ async function announceHttp(
 }
 
 type ReplyHandlers = Pick<AnnounceParams, 'event' | 'onPeers' | 'onExternalAddress'> & {
-  /** See `Reply.from`. */
+  /** The `ADDRESS:PORT` of the tracker that responded. */
   readonly from: string
   onTrackerId(id: string): void
   /** Starts to resolve the peers that have a host name, and returns their number. */

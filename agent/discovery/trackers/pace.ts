@@ -11,7 +11,9 @@ export type Clock = {
   after(ms: number, run: () => void): unknown
 }
 
-/** Priority, from highest to lowest: `leaving`, `leecher`, `seeder`. */
+/**
+ * An announce's queue priority, from highest to lowest: `leaving` (a `stopped` event), `leecher`, `seeder`.
+ */
 export type AnnouncePriority = 'leaving' | 'leecher' | 'seeder'
 
 type TrackerQueue = {

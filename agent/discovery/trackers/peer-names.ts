@@ -4,13 +4,13 @@ import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { mayReferTo } from '../address-policy.ts'
 import { createDnsCache, type Lookup } from '../resolver.ts'
 
-/** Names beyond these limits are dropped; the next announce brings them again. */
+/** Maximum number of peer host names resolved per tracker response. Further names are dropped. */
 const MAX_PER_RESPONSE = 32
 const MAX_QUEUED_LOOKUPS = 256
 const MAX_ADDRESSES_PER_NAME = 4
 const HOST_NAME_PATTERN = /^(?=.*[a-z])[\w.-]{1,253}$/i
 
-/** Looks up one name at a time, so that slow names cannot delay the lookups of trackers. */
+/** Resolves peer host names one at a time, so that slow ones cannot delay the DNS lookups of trackers. */
 export class PeerNames {
   private readonly lookup: Lookup
   private queue = Promise.resolve()

@@ -1,4 +1,4 @@
-// Irregular tracker responses that other clients accept, sent over real sockets.
+// Tests irregular tracker responses that other clients accept. They are sent over real sockets.
 
 import assert from 'node:assert/strict'
 import { createSocket } from 'node:dgram'
@@ -69,7 +69,7 @@ for (const [name, response] of Object.entries({
     )
   })
 
-test('a UDP response that ends with a truncated peer yields its whole peers', async (t) => {
+test('a UDP response that ends with a truncated peer yields the complete peers before it', async (t) => {
   const socket = createSocket('udp4').unref()
   socket.on('message', (bytes, { port }) => {
     const { kind, transactionId } = decodeRequest(bytes) as { kind: string; transactionId: number }
@@ -86,7 +86,7 @@ test('a UDP response that ends with a truncated peer yields its whole peers', as
   t.after(() => socket.close())
 })
 
-test('a public tracker cannot refer to a private address by name, or queue unlimited lookups', async () => {
+test('peer host names from a public tracker cannot yield private addresses or queue unlimited DNS lookups', async () => {
   const names = new PeerNames(async () => ['127.0.0.1', '10.0.0.1', '93.184.216.34'])
   const { promise, resolve } = Promise.withResolvers<readonly Peer[]>()
   const peers = Array(100).fill({ address: 'peer.example', port: 1 })

@@ -25,7 +25,7 @@ type ScrapeEntry = {
   readonly onCounts: (url: string, counts: SwarmCounts) => void
   /** Index of the URL to try next. */
   urlIndex: number
-  /** Infinity while a scrape is in flight. */
+  /** Time of the torrent's next scrape, or Infinity while one is in flight. */
   dueMs: number
 }
 
@@ -89,7 +89,7 @@ export class Scrapes {
     if (counts === null) this.scheduleBatch()
   }
 
-  /** Returns null if there is no valid response. */
+  /** Scrapes a UDP tracker. Returns the counts per infohash, or null if there is no valid response. */
   private async scrapeUdp(url: string, infoHashes: Uint8Array[]): Promise<readonly SwarmCounts[] | null> {
     const hostPort = hostPortOf(url)!
     const resolved = await this.context.addressPolicy.resolve(hostPort)

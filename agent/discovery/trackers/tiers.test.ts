@@ -206,6 +206,6 @@ function runRandomScenario(seed: number): void {
 const noResponseReply: Reply = { kind: 'silent', reason: '' }
 const failureReply: Reply = { kind: 'refused', reason: '', retrySeconds: null }
 
-test('with random trackers, respects intervals, sends completed once and sends stopped to every joined tracker', () => {
+test('with random trackers, respects intervals, sends completed once and sends stopped to every tracker that lists the peer', () => {
   for (let seed = 1; seed <= 60; seed++) runRandomScenario(seed)
 })

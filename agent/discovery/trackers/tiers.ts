@@ -74,7 +74,7 @@ const MAX_RETRY_MS = 1_800_000
 const MIN_INTERVAL_MS = 10_000
 /** If a tracker has not responded after this long, the next one is tried in parallel. */
 const FAILOVER_DELAY_MS = 3000
-/** The same delay when the next tracker is a replica of the same cluster. */
+/** Delay before the next tracker is tried in parallel, if it is a replica of the slow tracker's cluster. */
 const REPLICA_FAILOVER_MS = 1000
 /** Maximum random extension of an interval, as a fraction. */
 const INTERVAL_JITTER_FRACTION = 0.05
@@ -99,7 +99,7 @@ export class Tiers {
   private readonly randomUnit: () => number
   private readonly sharedInfo: SharedTrackerInfo
 
-  /** The second argument returns a random number in [0, 1). */
+  /** `randomUnit` returns a random number in [0, 1). */
   constructor(isPrivate: boolean, randomUnit: () => number, known: SharedTrackerInfo) {
     this.isPrivate = isPrivate
     this.randomUnit = randomUnit
@@ -107,8 +107,8 @@ export class Tiers {
   }
 
   /**
-   * Replaces the tracker list. Existing trackers keep their state, unless they are in `reset` and have not
-   * been joined. `refusal` returns why a URL is unsupported, or null.
+   * Replaces the tracker list. Existing trackers keep their state, unless they are in `reset` and do not list
+   * this peer. `refusal` returns why a URL is unsupported, or null.
    */
   setTrackers(
     tiers: readonly (readonly string[])[],
@@ -225,8 +225,8 @@ export class Tiers {
   }
 
   /**
-   * Records that the download finished. Joined trackers get `completed` immediately, and others as their
-   * first event.
+   * Records that the download finished. Trackers that already list this peer get `completed` immediately, and
+   * others as their first event.
    */
   markCompleted(): void {
     if (this.completion !== 'none') return
@@ -252,7 +252,7 @@ export class Tiers {
     )
   }
 
-  /** Ends the session. Returns copies of the trackers that may know this peer and must receive `stopped`. */
+  /** Ends announcing. Returns copies of the trackers that may know this peer and must receive `stopped`. */
   endSession(): Tracker[] {
     const toNotify = this.trackers
       .filter(({ isRegistered, state }) => isRegistered || state === 'announcing')

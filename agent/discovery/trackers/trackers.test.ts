@@ -208,7 +208,7 @@ test('shutdown waits for the `stopped` announces of torrents that were just stop
   assert.equal(tracker.announces.filter(({ event }) => event === 'stopped').length, 2)
 })
 
-test('sends `stopped` to the next tracker when the joined one is unresponsive', async () => {
+test('sends `stopped` to the next tracker when the one that received `started` is unresponsive', async () => {
   const [failed, replica] = [await fakeTracker(), await fakeTracker()]
   const one = openTestTrackers([failed.udp, replica.udp]).add(
     makeTorrentOptions([[failed.udp], [replica.udp]], { private: true }),
@@ -234,7 +234,7 @@ function delayFirstAnnounce(tracker: FakeTracker, event: string): Promise<() => 
   })
 }
 
-/** A round trip of another torrent: announces that were not held back have arrived when it resolves. */
+/** Announces another torrent and awaits the response, so that undelayed earlier announces have arrived. */
 async function announceOtherTorrent(trackers: Trackers, url: string): Promise<void> {
   const responded = Promise.withResolvers<void>()
   trackers.add(makeTorrentOptions([[url]], { infoHashes: [new Uint8Array(20)], onState: responded.resolve }))
@@ -251,7 +251,7 @@ function startTorrentSession(trackers: Trackers, url: string, more: Partial<Torr
 }
 
 for (const slow of ['started', 'stopped'])
-  test(`announces keep their order across a pause when the HTTP tracker is slow with ${slow}`, async () => {
+  test(`announces keep their order across a pause when the HTTP tracker is slow to process ${slow}`, async () => {
     const tracker = await fakeTracker()
     const trackers = openTestTrackers([tracker.http])
     const held = delayFirstAnnounce(tracker, slow)
@@ -268,7 +268,7 @@ for (const slow of ['started', 'stopped'])
     assert.deepEqual(announcedEvents(tracker), ['started', 'stopped', 'started'])
   })
 
-test('`started` waits for the UDP retransmission of `stopped`, for each info-hash', async () => {
+test('after a pause, `started` waits for the UDP retransmission of `stopped` for each info-hash', async () => {
   const tracker = await fakeTracker()
   const trackers = openTestTrackers([tracker.udp])
   const hybrid = { infoHashes: [INFO_HASH, SECOND_INFO_HASH] }
@@ -284,7 +284,7 @@ test('`started` waits for the UDP retransmission of `stopped`, for each info-has
   assert.deepEqual(announcedEvents(tracker, SECOND_INFO_HASH), ['started', 'stopped', 'started'])
 })
 
-test('a `completed` that is in flight during a pause is not repeated', async () => {
+test('a `completed` announce that is in flight during a pause is not repeated', async () => {
   const tracker = await fakeTracker()
   const trackers = openTestTrackers([tracker.http])
   const first = startTorrentSession(trackers, tracker.http)
@@ -300,7 +300,7 @@ test('a `completed` that is in flight during a pause is not repeated', async () 
   assert.deepEqual(announcedEvents(tracker), ['started', 'completed', 'stopped', 'started', 'stopped'])
 })
 
-test('a download that ends just before the session does sends `completed` before `stopped`', async () => {
+test('a torrent that finishes just before it is stopped announces `completed` before `stopped`', async () => {
   const tracker = await fakeTracker()
   const trackers = openTestTrackers([tracker.udp])
   const { torrentTrackers, responded } = startTorrentSession(trackers, tracker.udp)

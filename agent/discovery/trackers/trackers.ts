@@ -26,14 +26,15 @@ import {
 } from './tiers.ts'
 import { openUdpTrackers } from './udp.ts'
 
-/** Timeout for one torrent's `stopped`, and for all torrents at shutdown. */
+/** Timeout for one torrent's `stopped` announces, and for those of all torrents at shutdown. */
 const STOPPED_TIMEOUT_MS = 4000
-/** Maximum number of trackers tried for `stopped` within that timeout. */
+/** Maximum number of trackers that a `stopped` announce is tried on until one responds. */
 const MAX_STOPPED_ATTEMPTS = 3
-/** How long `stopped` waits for an earlier announce; longer for `completed`, which must not be repeated. */
+/** How long a `stopped` announce waits for an earlier announce that is still in flight. */
 const IN_FLIGHT_MS = 1000
+/** How long `stopped` waits for a `completed` announce in flight, which must not be repeated. */
 const IN_FLIGHT_COMPLETED_MS = 2500
-/** Maximum `numwant`. */
+/** Maximum number of peers requested in one announce (`numwant`). */
 const MAX_NUMWANT = 200
 /** Maximum number of connections to one HTTP tracker. */
 const MAX_SOCKETS_PER_TRACKER = 8
@@ -65,7 +66,7 @@ export type TrackersOptions = {
 export type TorrentOptions = {
   /** The 20-byte peer ID used in handshakes. */
   readonly peerId: Uint8Array
-  /** 20 bytes each (see wire/bittorrent/metainfo.ts). A hybrid torrent has two. */
+  /** The torrent's 20-byte infohashes (see wire/bittorrent/metainfo.ts). A hybrid torrent has two. */
   readonly infoHashes: readonly Uint8Array[]
   /** The torrent's own tracker tiers (BEP 12). A tier is used only if the earlier ones fail. */
   readonly tiers: readonly (readonly string[])[]
@@ -73,9 +74,9 @@ export type TorrentOptions = {
   readonly extraTiers?: readonly (readonly string[])[]
   /** True for a private torrent (BEP 27), which uses one tracker at a time. */
   readonly private: boolean
-  /** An earlier session finished the download, and no tracker has acknowledged `completed` yet. */
+  /** True if the download finished earlier, but no tracker has acknowledged the `completed` event yet. */
   readonly completed?: boolean
-  /** A tracker acknowledged `completed`. May be called after `stop`, which waits for it. Must not reject. */
+  /** Called when a tracker acknowledges the `completed` event, even while `stop` runs. It must not reject. */
   onCompletedAcknowledged?(): Promise<void>
   stats(): AnnounceStats
   onPeers(peers: readonly Peer[]): void
@@ -99,17 +100,17 @@ export type TrackerView = {
 }
 
 export type TorrentTrackers = {
-  /** Reports that the download just finished. Not for a torrent that was found complete. */
+  /** Reports that the download just finished. Do not call it if the files were already complete. */
   completed(): void
   /**
-   * Replaces the trackers. Existing ones keep their schedule, except those in the third argument that have
+   * Replaces the trackers. Existing ones keep their schedule, except those listed in `reset` that have
    * never succeeded.
    */
   setTiers(tiers: TieredUrls, extraTiers?: TieredUrls, reset?: readonly string[]): void
   /** True if there is no tracker, or they fail or return no peers, so that other peer sources are needed. */
   isFailing(): boolean
   view(): TrackerView[]
-  /** Ends the session. Resolves when each tracker has responded to `stopped` or timed out. */
+  /** Stops announcing. Resolves when each tracker has responded to `stopped` or timed out. */
   stop(): Promise<void>
 }
 
@@ -204,7 +205,7 @@ type AnnounceExchange = {
   readonly url: string
   readonly event: Event
   readonly reply: Promise<Reply>
-  /** Resolves when none of its requests is in flight or will be retransmitted. */
+  /** Resolves when none of the announce's requests is in flight or will be retransmitted. */
   readonly settled: Promise<unknown>
   abort(): void
 }
@@ -217,7 +218,7 @@ class TorrentAnnouncer implements TorrentTrackers {
   private readonly onClosed: () => void
   private readonly trackerIds = new Map<string, Map<string, string>>()
   private timer: NodeJS.Timeout | undefined
-  /** `superseded`: it is leaving, and a later session of the torrent has begun. */
+  /** `leaving`: `stopped` is being sent. `superseded`: the same, but the torrent has been started again. */
   private phase: 'running' | 'leaving' | 'superseded' | 'aborted' = 'running'
   private leavePromise: Promise<void> | null = null
   private readonly processExit = Promise.withResolvers<void>()
@@ -276,7 +277,7 @@ class TorrentAnnouncer implements TorrentTrackers {
     for (const exchange of this.inFlight) exchange.abort()
   }
 
-  /** Sends `stopped` to each tracker that may know this peer, and holds back later sessions meanwhile. */
+  /** Sends `stopped` to each tracker that may know this peer, and delays a restart's announces until then. */
   private async leaveAllTrackers(): Promise<void> {
     clearTimeout(this.timer)
     this.phase = 'leaving'
@@ -287,7 +288,8 @@ class TorrentAnnouncer implements TorrentTrackers {
       const contacted = tiers.endSession().filter(({ url }) => this.latestAnnounceByUrl.has(url))
       return contacted.map((tracker) => ({ tracker, done: this.announceStopped(tracker, all, stats) }))
     })
-    // Any other tracker may be a replica with the same swarm, so all of them wait for a short time.
+    // If the torrent restarts, its announces to every tracker wait briefly for these `stopped` announces,
+    // because any tracker may be a replica with the same swarm.
     const grace = Promise.all(
       stops.map(({ tracker, done }) =>
         withTimeout(tracker.isRegistered ? STOPPED_TIMEOUT_MS : UNRESPONSIVE_AFTER_MS, done),
@@ -336,7 +338,7 @@ class TorrentAnnouncer implements TorrentTrackers {
       await new Promise<void>((resolve) =>
         this.shared.pacer.schedule(trackerOrigin(next), 'leaving', resolve),
       )
-      // A later session may have announced to the other trackers by now.
+      // If the torrent was started again, it may already have announced to the other trackers, so skip them.
       if (this.phase === 'aborted' || (this.phase === 'superseded' && next !== url)) return
       const stopped = this.send(next, 'stopped', stats)
       if (isUdpUrl(next)) void withTimeout(timeoutMs, stopped.settled).then(stopped.abort)

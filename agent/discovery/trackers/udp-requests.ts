@@ -22,7 +22,8 @@ const CONNECTION_ID_TTL_MS = 60_000
  */
 const CACHED_ID_TIMEOUT_MS = 2000
 /**
- * The next endpoint is tried after this many round-trip times of the previous one, within the bounds below.
+ * The next endpoint is tried after this many round-trip times of the previous one, but no earlier than
+ * `MIN_FAILOVER_MS` and no later than `MAX_FAILOVER_MS`.
  */
 const FAILOVER_RTTS = 4
 const MIN_FAILOVER_MS = 300
@@ -54,7 +55,7 @@ export type UdpRequestSpec = {
   done(outcome: RequestOutcome): void
 }
 
-/** `sent` is the number of transmissions. */
+/** Retransmission state of one UDP transaction. `sent` is the number of times that it was transmitted. */
 type TransmissionState = { transaction: number; sentMs: number; dueMs: number; sent: number }
 
 type Server = Endpoint & {

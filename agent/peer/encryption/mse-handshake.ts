@@ -26,7 +26,8 @@ const CRYPTO_RC4 = 2
 
 export type MseCallbacks = {
   /**
-   * Called on success. `first` holds decrypted bytes that have already arrived and must be processed first.
+   * Called when the MSE handshake succeeds. `first` holds decrypted bytes that have already arrived and must
+   * be processed first.
    */
   onEstablished(transport: PeerTransport, first: Buffer): void
   failed(reason: string): void
@@ -34,14 +35,14 @@ export type MseCallbacks = {
 
 const randomPadding = (): Buffer => randomBytes(randomInt(MAX_PADDING_BYTES + 1))
 
-/** Shared by both sides of the handshake. Buffers input until the next step has enough. */
+/** Base class of the MSE initiator and receiver. It buffers input until the next step has enough. */
 abstract class MseHandshake implements TransportListener {
   protected readonly transport: PeerTransport
   protected readonly callbacks: MseCallbacks
   protected readonly keys: Keys
   protected secret: Buffer = Buffer.alloc(0)
   protected buffered: Buffer = Buffer.alloc(0)
-  /** The next step. It consumes buffered input and returns false if it needs more. */
+  /** The next step of the handshake. It consumes buffered input and returns false if it needs more. */
   protected nextStep: (() => boolean) | null = () => this.readKey()
 
   constructor(transport: PeerTransport, result: MseCallbacks, keys: Keys) {
@@ -130,7 +131,7 @@ const encodeUintBE = (value: number, bytes: 2 | 4): Buffer => {
   return buffer
 }
 
-/** The initiator's side. The receiver selects the crypto method. */
+/** The MSE handshake of an outgoing connection. The receiver selects the crypto method. */
 export class MseInitiator extends MseHandshake {
   private readonly infoHash: Uint8Array
   private readonly offeredMethods: number
@@ -190,8 +191,8 @@ export class MseInitiator extends MseHandshake {
 }
 
 /**
- * The receiver's side. `findTorrent` maps HASH('req2', infohash) to the infohash, or to null for an unknown
- * torrent.
+ * The MSE handshake of an incoming connection. `findTorrent` maps HASH('req2', infohash) to the infohash, or
+ * to null for an unknown torrent.
  */
 export class MseReceiver extends MseHandshake {
   private readonly findTorrent: (name: Buffer) => Uint8Array | null

@@ -5,8 +5,8 @@ import { createServer, connect as dial, type Server, Socket } from 'node:net'
 import type { PeerTransport, TransportListener } from './transport.ts'
 
 /**
- * Size of the shared buffer. It fits in a core's cache together with the copy's destination. Twice the size
- * costs three times the CPU.
+ * Size of the read buffer that all sockets share. It fits in a core's cache together with the copy's
+ * destination. Twice the size costs three times the CPU.
  */
 const READ_BUFFER_BYTES = 256 * 1024
 /**

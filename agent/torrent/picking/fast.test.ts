@@ -13,7 +13,7 @@ test('the allowed fast set matches the example in BEP 6', () => {
   assert.deepEqual(allowed.slice(0, 9), [1059, 431, 808, 1217, 287, 376, 1188, 353, 508])
 })
 
-test('the set has all pieces of a tiny torrent and is the same within an IPv6 /64', () => {
+test('the allowed fast set has all pieces of a tiny torrent and is the same within an IPv6 /64', () => {
   assert.deepEqual(allowedFastSet('2001:db8::1', infoHash, 3, sha1).toSorted(), [0, 1, 2])
   const [first, second] = ['2001:db8::1', '2001:db8::2'].map((candidate) =>
     allowedFastSet(candidate, infoHash, 5000, sha1),

@@ -8,7 +8,7 @@ import type { Peer } from '../state/peer.ts'
 import { priorityOfPieces } from '../state/priorities.ts'
 import type { Torrent } from '../state/torrent.ts'
 
-/** True if the peer has a piece that can be started. */
+/** True if the peer has a wanted piece whose download has not started yet. */
 export const hasStartablePiece = (t: Torrent, peer: Peer): boolean =>
   (peer.bitfield === null ? t.picker.startableCount : peer.startablePieces) > 0
 

@@ -127,7 +127,7 @@ test('a peer that lost half its pieces serves the rest, is not banned, and gets 
   )
 })
 
-test('gets a rejected piece from another peer even if it was reserved for the first', () => {
+test('gets a rejected piece from another peer even if it was reserved for the peer that rejected it', () => {
   for (const leaves of [false, true]) {
     const fixture = new Fixture(1)
     fixture.serveAgain(1, (peer) => {
@@ -156,7 +156,7 @@ test('frees the buffers of partial pieces that no peer has any more', () => {
   assert.equal(fixture.missingPieceCount, PIECE_COUNT / 2)
 })
 
-test('restores the full pipeline after a peer rejects all requests, chokes and unchokes', () => {
+test('restores the full request pipeline after a peer rejects all requests, chokes and unchokes', () => {
   const fixture = new Fixture(1)
   fixture.serveAgain(1, (peer) => {
     peer.hasVerifiedPiece = true

@@ -8,7 +8,8 @@ import type { Torrent } from '../state/torrent.ts'
 import { addPeerPiece, removePeerPiece } from './interest.ts'
 
 /**
- * If a peer without `reqq` rejects while this many requests are outstanding, assume that its queue is full.
+ * If a peer that gave no queue size (`reqq`) rejects while this many requests are outstanding, assume that
+ * its queue is full.
  */
 const QUEUE_FULL_THRESHOLD = 64
 /** Initial delay before a rejected piece is requested again. It doubles on repeated rejects. */

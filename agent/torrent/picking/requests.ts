@@ -14,8 +14,8 @@ import { evictStalledPiece } from './stalled-pieces.ts'
 import { needsInOrderPieces, nextInOrder, nextInRun } from './web-seed-ranges.ts'
 
 /**
- * The pipeline is refilled once this share of it, or the count below, is free. A write costs nearly as much
- * as a block, but the remaining requests must last for a round trip.
+ * A request pipeline is refilled once this share of it, or `MAX_REFILL_THRESHOLD` slots, is free. A write
+ * costs nearly as much as a block, but the remaining requests must last for a round trip.
  */
 const REFILL_FRACTION = 1 / 3
 const MAX_REFILL_THRESHOLD = 64
@@ -29,17 +29,17 @@ const MIN_PROBATION_BLOCKS = 64
 const MAX_EXCESS_REJECTS = 256
 /** The maximum availability value, used to mean no rarity limit. */
 const NO_RARITY_LIMIT = 0xffff
-/** For `requestFromPartials`: no piece of another peer is this rare. */
+/** An availability limit that no piece meets, so that a peer continues only the pieces that it started. */
 const OWN_PIECES_ONLY = -1
-/** Minimum buffer share, in blocks, of a peer in slow start. */
+/** Minimum share of the piece buffers, in blocks, for a peer whose request pipeline is in slow start. */
 const MIN_BUFFER_SHARE_BLOCKS = 8
 /** A peer gets duplicate requests only up to this many outstanding requests. */
 const MAX_OUTSTANDING_FOR_DUPLICATES = 8
 /**
- * Delay before searching again after finding no block to duplicate. A block is duplicated only if this peer
- * is expected to be faster by the factor and margin below.
+ * In endgame mode, the delay before searching again after finding no block to request a second time.
  */
 const ENDGAME_RETRY_MS = 250
+/** A block is requested from a second peer only if that should be this many times faster, plus a margin. */
 const ENDGAME_SPEEDUP = 2
 const ENDGAME_MARGIN_MS = 1000
 /** Maximum share of a torrent's blocks that is requested twice. Most of these also arrive twice. */
@@ -133,7 +133,7 @@ function requestFromPartials(t: Torrent, peer: Peer, slots: number, limit: numbe
   return count
 }
 
-/** A web seed is receiving the piece in a long response, and `peer` can begin another one instead. */
+/** True if a web seed is sending the piece in a long HTTP response, and `peer` can start another piece. */
 function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
   if (partial.startedBy === peer.number) return false
   const owner = t.peers.get(partial.startedBy)
@@ -149,8 +149,8 @@ function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
 
 /**
  * Returns the availability of the rarest piece that this peer could start, or `NO_RARITY_LIMIT` if rarity
- * does not matter. Otherwise a peer with the only copy of a piece would be kept busy with common blocks, and
- * might leave.
+ * does not matter. Without this limit, a peer with the only copy of a piece would be kept busy with common
+ * blocks, and might leave.
  */
 function rarestAvailabilityFor(t: Torrent, peer: Peer): number {
   if (!t.picker.hasRare || t.inFlight.isFull || t.readers.size > 0 || t.sequential !== null)
@@ -230,11 +230,11 @@ function requestEndgame(t: Torrent, peer: Peer, slots: number, effects: Effects)
     t.counts.duplicated += count
     slotsLeft -= count
   }
-  // Back off only if nothing was found.
+  // Delay the next search only if no block was worth requesting a second time.
   if (t.counts.duplicated === before) peer.nextDuplicateMs = t.nowMs + ENDGAME_RETRY_MS
 }
 
-/** Sends duplicate requests for slow pieces that a reader is blocked on. Returns the number requested. */
+/** Sends duplicate requests for slow pieces that a streaming reader awaits. Returns the number requested. */
 function duplicateForReaders(t: Torrent, peer: Peer, slots: number, effects: Effects): number {
   let count = 0
   for (const reader of t.readers.values()) {
@@ -284,7 +284,9 @@ const expectedWaitMs = (t: Torrent, { outstandingRequests, downRate, lastProgres
     downRate === 0 ? 0 : (outstandingRequests * BLOCK_BYTES * 1000) / downRate,
   )
 
-/** Refills the pipelines of starved peers after blocks or buffers became free. */
+/**
+ * Sends requests to the peers for which there was nothing to request, after blocks or buffers became free.
+ */
 export function fillStarvedPipelines(t: Torrent, effects: Effects): void {
   for (const peer of t.peers.values()) if (peer.isStarved) fillPipeline(t, peer, effects)
 }

@@ -7,10 +7,10 @@ import type { ReaderRange, Torrent } from '../state/torrent.ts'
 
 /** Read-ahead window, in pieces after the first missing one. */
 const READ_AHEAD_PIECES = 64
-/** Maximum number of readers. A new one evicts the oldest. */
+/** Maximum number of streaming readers per torrent. A new one evicts the oldest. */
 const MAX_READERS = 16
 
-/** Sets a reader's range. `last < first` removes the reader. */
+/** Sets the range of pieces that a streaming reader wants. `last < first` removes the reader. */
 export function setReaderRange(t: Torrent, reader: number, first: number, last: number): void {
   t.readers.delete(reader)
   if (last < first) return
@@ -40,7 +40,7 @@ function advanceReader(t: Torrent, reader: ReaderRange): void {
   while (reader.first <= reader.last && !t.picker.wants(reader.first)) reader.first++
 }
 
-/** Returns the piece that a reader is blocked on, or -1. */
+/** Returns the piece that a streaming reader is waiting for, or -1. */
 export function pieceBlockingReader(t: Torrent, reader: ReaderRange): number {
   advanceReader(t, reader)
   return reader.first <= reader.last ? reader.first : -1

@@ -11,7 +11,7 @@ import { mayRequestFromPartial, returnPieceToPicker } from './interest.ts'
 /** A piece that has received blocks is kept for this long after its last progress. */
 const STALLED_AFTER_MS = 10_000
 
-/** The peer that was sending this piece cannot finish it: its buffer may be taken without the usual wait. */
+/** Marks a partial piece that its peer cannot finish, so that its buffer may be evicted immediately. */
 export function markPieceStalled(t: Torrent, piece: number): void {
   const partial = t.inFlight.get(piece)
   if (partial !== null) partial.lastProgressMs = t.nowMs - STALLED_AFTER_MS

@@ -6,7 +6,10 @@ import type { Peer } from '../state/peer.ts'
 import type { Torrent } from '../state/torrent.ts'
 import { hasStartablePiece, peerHasPiece } from './interest.ts'
 
-/** The next piece of the web seed's run, or the start of a new run. `best` is the picker's own choice. */
+/**
+ * Returns the piece that follows the web seed's last one, or else the start of a new run of consecutive
+ * pieces. `best` is the piece that the rarest-first picker chose.
+ */
 export function nextInRun(t: Torrent, peer: Peer, best: number): number {
   const priority = t.priorities?.[best]
   const isEligible = (piece: number): boolean =>
@@ -18,27 +21,28 @@ export function nextInRun(t: Torrent, peer: Peer, best: number): number {
   if (peer.lastPiece >= 0 && isEligible(peer.lastPiece + 1)) return peer.lastPiece + 1
   let first = best
   while (isEligible(first - 1)) first--
-  // Starting right behind another web seed would cut its run short.
+  // Do not start at the piece that another web seed needs next, which would cut its HTTP response short.
   const before = first > 0 ? t.inFlight.get(first - 1) : null
   return before !== null && before.startedBy !== peer.number && t.peers.get(before.startedBy)?.webSeed
     ? best
     : first
 }
 
-/** No block of this partial piece is requested from any peer. */
+/** True if no block of this partial piece is currently requested from any peer. */
 const isAbandoned = (partial: PartialPiece): boolean =>
   partial.freeCount + partial.receivedCount === partial.blockCount
 
 /**
- * Whether the web seed must get its pieces from `nextInOrder`. A new one also does while there are abandoned
- * pieces: if it turns out to ignore `Range`, leaving them behind would cost a second pass.
+ * True if pieces must be requested from the web seed in ascending order, because it ignores `Range`. Also
+ * true for a new web seed while there are partial pieces without requests: if it turns out to ignore `Range`,
+ * skipping them would mean reading the file twice.
  */
 export const needsInOrderPieces = (t: Torrent, peer: Peer): boolean =>
   peer.ignoresRange || (peer.lastPiece < 0 && t.inFlight.piecesWithFreeBlocks.some(isAbandoned))
 
 /**
- * For a server that ignores `Range`: the next piece in the torrent's order that needs requests, or -1. Going
- * back means reading the file again from its start, so it happens only after the last piece.
+ * For a server that ignores `Range`, returns the next piece in the torrent's order that needs requests, or
+ * -1. Going back means reading the file again from its start, so it happens only after the last piece.
  */
 export function nextInOrder(t: Torrent, peer: Peer): number {
   const { piecesCount } = t.contents

@@ -11,7 +11,7 @@ const MAX_KNOWN_ADDRESSES = 2000
 const MAX_BANNED_ADDRESSES = 10_000
 /** Maximum number of concurrent connection attempts per torrent. */
 const MAX_CONCURRENT_DIALS = 16
-/** Delay after the first failure. It doubles with each further failure. */
+/** Delay before redialing an address after its first failure. It doubles with each further failure. */
 const RETRY_FIRST_MS = 5000
 const MAX_RETRY_MS = 900_000
 /** An address is forgotten after this many consecutive failures, unless it was added manually. */
@@ -21,7 +21,7 @@ const MIN_KNOWN_ADDRESSES = 50
 /** Delay before reconnecting to a peer that was connected. */
 const RECONNECT_DELAY_MS = 10_000
 
-/** Trust by source. Higher values are dialed first and evicted last. */
+/** How much each peer source is trusted. Addresses with higher values are dialed first and evicted last. */
 const TRUST_BY_SOURCE: Record<Source, number> = {
   manual: 6,
   tracker: 5,
@@ -82,7 +82,7 @@ export class Candidates {
    * rejects it.
    */
   add({ address, port }: Candidate, source: Source, seeder = false, pexSource: PeerNumber = 0): boolean {
-    // Earlier versions stored pinned peers with any port of five digits.
+    // The port can exceed 65,535, because earlier versions stored pinned peers with any five-digit port.
     if (port === 0 || port > 65_535 || this.bannedAddresses.has(address)) return false
     if (!isSourceAllowed(source, this.isPrivate)) return false
     const before = this.entriesByEndpoint.get(endpointKey(address, port))

@@ -36,7 +36,7 @@ export type PeerInfo = {
 }
 
 export type TorrentEvent =
-  /** Sent once per second. */
+  /** The timer event, which the I/O layer sends once per second. */
   | { kind: 'tick' }
   | { kind: 'found'; source: Source; peers: readonly Candidate[] }
   | ({ kind: 'connected' } & PeerInfo)
@@ -45,9 +45,9 @@ export type TorrentEvent =
   | { kind: 'disconnected'; peer: PeerNumber }
   | { kind: 'choke' | 'unchoke' | 'interested' | 'not-interested'; peer: PeerNumber }
   | { kind: 'have'; peer: PeerNumber; piece: number }
-  /** The peer is a web seed (BEP 19). Comes again if the server turns out to ignore `Range`. */
+  /** The peer is a web seed (BEP 19). The event is sent again if the server turns out to ignore `Range`. */
   | { kind: 'web-seed'; peer: PeerNumber; ignoresRange: boolean }
-  /** A web seed cannot deliver this piece. `have` reverses it. */
+  /** A web seed cannot deliver this piece. A later `have` event makes it available again. */
   | { kind: 'dont-have'; peer: PeerNumber; piece: number }
   /** The bitfield as received, high bit first (BEP 3). The state machine validates it. */
   | { kind: 'bitfield'; peer: PeerNumber; bitfield: Uint8Array }
@@ -153,7 +153,7 @@ export type Effects = {
   suggest(peer: PeerNumber, piece: number): void
   /** Sends a PEX message (BEP 11). */
   pex(peer: PeerNumber, added: readonly PexPeer[], dropped: readonly Candidate[]): void
-  /** A web seed has sent wrong bytes of this piece. Shells without web seeds omit it. */
+  /** A web seed has sent wrong bytes of this piece. I/O layers without web seeds omit this method. */
   onCorruptPiece?(peer: PeerNumber, piece: number): void
   connect(candidate: Candidate): void
   disconnect(peer: PeerNumber, reason: string): void

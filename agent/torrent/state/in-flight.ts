@@ -68,7 +68,7 @@ export class InFlight {
     partial.piece = -1
   }
 
-  /** Frees the tables if no piece is in flight. */
+  /** Frees the lookup table and the reusable `PartialPiece` objects if no piece is in flight. */
   releaseIfIdle(): void {
     if (this.count > 0) return
     this.slotOf = null

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BLOCK_BYTES, PartialPiece } from './partial-piece.ts'
 
-test('a block requested from two peers is freed when both give it back, in either order', () => {
+test('a block requested from two peers can be requested again once both requests are released, in either order', () => {
   for (const order of [
     [1, 2],
     [2, 1],

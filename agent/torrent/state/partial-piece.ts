@@ -68,7 +68,7 @@ export class PartialPiece {
     return Math.min(BLOCK_BYTES, this.lengthBytes - block * BLOCK_BYTES)
   }
 
-  /** Makes `assignNext` return the free blocks in ascending order, also those that were given back. */
+  /** Makes `assignNext` return the free blocks in ascending order, including those of released requests. */
   sortFree(): void {
     this.freeBlocks.subarray(0, this.freeCount).sort().reverse()
   }

@@ -27,7 +27,7 @@ export class Peer {
   pieces = 0
   /** Number of pieces that the peer has and we want. For a seeder, use the picker's counts instead. */
   wantedPieces = 0
-  /** Number of those pieces that can be started now. */
+  /** Number of wanted pieces that the peer has and whose download has not started yet. */
   startablePieces = 0
 
   /** True if the peer is choking us. */
@@ -41,24 +41,25 @@ export class Peer {
   /** True if the peer is upload-only (BEP 21). */
   uploadOnly = false
 
-  /** An HTTP server (BEP 19), and whether it sends whole files instead of ranges. */
+  /** True if the peer is a web seed, that is, an HTTP server (BEP 19). */
   webSeed = false
+  /** True for a web seed that ignores the `Range` header and sends whole files. */
   ignoresRange = false
-  /** The piece that was last begun with it, or -1. */
+  /** The piece whose download from this peer was started most recently, or -1. */
   lastPiece = -1
 
-  /** Number of outstanding requests. */
+  /** Number of block requests that we have sent to the peer and that it has not yet fulfilled. */
   outstandingRequests = 0
   /** Target number of outstanding requests (pipeline depth). */
   queueDepth = INITIAL_PIPELINE_DEPTH
   maxRequests = DEFAULT_PEER_REQQ
-  /** True if the peer has sent `reqq`. */
+  /** True if the peer has told us the size of its request queue (`reqq`, BEP 10). */
   sentReqq = false
-  /** True during slow start, when the depth grows with each block. */
+  /** True during slow start, when the request pipeline grows with each received block. */
   inSlowStart = true
   /** True if the pipeline had space but there was nothing to request. */
   isStarved = false
-  /** Earliest time for sending it duplicate requests for other peers' blocks. */
+  /** Earliest time for sending this peer duplicate requests for other peers' blocks. */
   nextDuplicateMs = 0
   /** Time of the last block, or of the first request after an idle period. */
   lastProgressMs: number
@@ -87,20 +88,20 @@ export class Peer {
   nextPexMs = 0
   /** Time of the peer's last PEX message. */
   lastPexMs = Number.NEGATIVE_INFINITY
-  /** The peers that we have sent to it by PEX. */
+  /** The peers that we have sent to this peer by PEX. */
   readonly pexSent = new Map<PeerNumber, Candidate>()
 
-  /** An older duplicate connection to the same peer until one is closed, or 0. */
+  /** The number of an older, duplicate connection to the same peer, or 0 if there is none. */
   duplicateOf: PeerNumber = 0
   /** User-assigned priority. */
   rank: PeerRank = 'normal'
-  /** True once a piece that it sent alone has verified, which allows a deeper pipeline. */
+  /** True once a piece from this peer alone has passed its hash check, which allows more requests. */
   hasVerifiedPiece = false
-  /** True if it contributed to a corrupt piece. It then downloads only pieces of its own. */
+  /** True if the peer contributed to a corrupt piece. We then download whole pieces from it alone. */
   onParole = false
   /** Number of unrequested blocks received. */
   unrequestedBlocks = 0
-  /** Flood cost of its messages in the current choking round (agent/torrent/smart-ban.ts). */
+  /** Penalty points for the peer's messages in the current choking round. Too many get it banned. */
   floodCost = 0
 
   /** Number of blocks queued for upload to the peer. */

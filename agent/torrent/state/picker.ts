@@ -17,7 +17,7 @@ const BUCKETS_PER_PRIORITY = 256
 export const RARE_AVAILABILITY_THRESHOLD = 3
 /** Number of pieces scanned in rarity order before falling back to scanning the peer's bitfield. */
 const MAX_PIECES_SCANNED = 1024
-/** Number of pieces compared in that fallback. */
+/** Number of pieces compared when the picker falls back to scanning the peer's bitfield. */
 const MAX_PIECES_SAMPLED = 64
 
 /** Piece state: not started. It is in a bucket if it is wanted. */
@@ -48,7 +48,7 @@ export class Picker {
   startableCount = 0
   private readonly random: () => number
   private readonly have: Uint8Array
-  /** Null while nothing is wanted. */
+  /** The pieces' states, priorities and availability, or null while no piece is wanted. */
   private tables: RarityTables | null = null
 
   /** `have` belongs to the torrent. The picker only reads it. */
@@ -119,7 +119,7 @@ export class Picker {
     return this.tables?.availability[piece] ?? 0
   }
 
-  /** True if a rare piece can be started. */
+  /** True if a wanted piece that fewer than three non-seeders have is not yet started. */
   get hasRare(): boolean {
     const t = this.tables
     if (t === null || this.startableCount === 0) return false
@@ -189,7 +189,7 @@ export class Picker {
     if (t.priority[piece] !== 0) this.insert(t, piece)
   }
 
-  /** Marks a taken piece as complete. */
+  /** Marks a started piece as complete. */
   markComplete(piece: number): void {
     const t = this.tables
     if (t === null) return

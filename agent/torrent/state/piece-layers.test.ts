@@ -76,7 +76,7 @@ test('requests missing piece layers and accepts only hashes that verify', () => 
   assert.deepEqual(roots.get(PIECE_COUNT)?.root, Uint8Array.from(sha256('piece 1299')))
 })
 
-test('rejects requests for hashes that it does not have', () => {
+test('rejects hash requests for piece layers that are not known', () => {
   const server = new PieceRoots(contents, knownLayers, hash)
   const [request] = new PieceRoots(contents, new Map(), hash).missingRequests(1)
   assert.notEqual(server.hashesFor(request!), null)

@@ -47,7 +47,7 @@ export class PieceRoots {
   private readonly pieceLayerHeight: number
   /** File indices by Merkle root, built on the first request for block hashes. */
   private byRoot: Map<string, number> | null = null
-  /** Number of incomplete layers. */
+  /** Number of piece layers that still lack hashes. */
   private incompleteLayerCount = 0
   /** Callbacks waiting for missing hashes. */
   private hashWaiters: (() => void)[] = []
@@ -207,8 +207,8 @@ export class PieceRoots {
   }
 
   /**
-   * Builds the response to such a request from all block hashes of the piece. Returns null if the proof is
-   * not known.
+   * Builds the response to a request for block hashes from all block hashes of the piece. Returns null if the
+   * proof is not known.
    */
   blockHashResponse(request: HashRequest, piece: number, leaves: Uint8Array): Uint8Array | null {
     const width = this.get(piece)?.width

@@ -49,7 +49,7 @@ export class Torrent {
   readonly rankByAddress = new Map<string, PeerRank>()
   /** Hash failures whose corrupt sender has not been identified yet. */
   hashFailures: HashFailure[] = []
-  /** True if blocks or buffers became free in this step. Starved peers then get requests at its end. */
+  /** True if blocks or buffers became free in this step. Waiting peers then get requests at its end. */
   hasFreedBlocks = false
   /** Piece priorities from 0 to 3, or null if all are normal. */
   priorities: Uint8Array | null
@@ -74,7 +74,7 @@ export class Torrent {
   upBytes = 0
   readonly counts = { failedPieces: 0, banned: 0, snubbed: 0, duplicated: 0 }
 
-  /** Time of the current step. */
+  /** Time of the event that is being processed, in milliseconds. */
   nowMs = 0
   /** Times of the last rate measurement and the last choking round. */
   lastMeasuredAtMs = 0
@@ -149,7 +149,7 @@ export const newTorrent = (
   settings: Partial<Settings> = {},
 ): Torrent => new Torrent(contents, have, random, settings)
 
-/** The inclusive range of pieces that a reader wants. */
+/** The inclusive range of pieces that a streaming reader wants. */
 export type ReaderRange = { first: number; last: number }
 
 /** A piece that failed its hash check, with each block's hash and sender. */

@@ -118,7 +118,7 @@ export async function startFakeTracker(host = '127.0.0.1', udpPort = 0): Promise
   return tracker
 }
 
-/** Counts returned for every scrape. */
+/** The swarm counts that the fake tracker returns for every scrape. */
 const SCRAPE_COUNTS = { seeders: 7, completed: 0, leechers: 1 }
 
 const toHex = (bytes: Uint8Array): string => Buffer.from(bytes).toString('hex')
