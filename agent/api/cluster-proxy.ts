@@ -33,7 +33,7 @@ export class ClusterProxy {
   private readonly replicaOrigins: readonly string[]
   private readonly token: string
   /** Index of the replica to try first, normally the last one that responded. */
-  private preferredIndex = 0
+  private preferredReplicaIndex = 0
 
   /** `origins` are the replicas' HTTP origins, such as `http://127.0.0.1:8168`. */
   constructor(origins: readonly string[], token: string) {
@@ -47,13 +47,13 @@ export class ClusterProxy {
       return sendConnectError(response, 413, 'resource_exhausted', 'the request is too large')
     const clientClosed = new AbortController()
     response.once('close', () => clientClosed.abort())
-    const { replicaOrigins, preferredIndex } = this
+    const { replicaOrigins, preferredReplicaIndex } = this
     for (let tried = 0; tried < replicaOrigins.length; tried++) {
-      const at = (preferredIndex + tried) % replicaOrigins.length
+      const at = (preferredReplicaIndex + tried) % replicaOrigins.length
       const upstreamResponse = await this.callReplica(replicaOrigins[at]!, request, body, clientClosed.signal)
       if (upstreamResponse === null) continue
       // After a timeout, start with the next replica, even if the client has already disconnected.
-      this.preferredIndex = upstreamResponse === 'silent' ? (at + 1) % replicaOrigins.length : at
+      this.preferredReplicaIndex = upstreamResponse === 'silent' ? (at + 1) % replicaOrigins.length : at
       if (clientClosed.signal.aborted) return
       if (upstreamResponse === 'silent')
         return sendConnectError(response, 504, 'deadline_exceeded', 'the tracker did not respond in time')
@@ -75,11 +75,11 @@ export class ClusterProxy {
    * reconnects.
    */
   proxyWebSocket({ headers }: IncomingMessage, socket: Duplex, head: Buffer, tried = 0): void {
-    const { replicaOrigins, preferredIndex } = this
+    const { replicaOrigins, preferredReplicaIndex } = this
     const names = ['sec-websocket-key', 'sec-websocket-version'] as const
     const handshakeHeaders = Object.fromEntries(names.map((name) => [name, headers[name] ?? '']))
     const upstreamRequest = ask(
-      `${replicaOrigins[(preferredIndex + tried) % replicaOrigins.length]}${RELAY_PATH}`,
+      `${replicaOrigins[(preferredReplicaIndex + tried) % replicaOrigins.length]}${RELAY_PATH}`,
       {
         headers: {
           ...handshakeHeaders,

@@ -20,7 +20,7 @@ export class Feed {
   private readonly agent: Pick<ControlledAgent, 'agentRow' | 'torrentRows'>
   private readonly subscribers = new Set<FeedSubscriber>()
   /** Subscribers that missed a patch. They get a full snapshot once their buffer has drained. */
-  private readonly needSnapshot = new Set<FeedSubscriber>()
+  private readonly subscribersNeedingSnapshot = new Set<FeedSubscriber>()
   private readonly torrents = new Map<string, TorrentRow>()
   private lastAgentRow: AgentRow | null = null
   private sequenceNumber = 0
@@ -41,13 +41,13 @@ export class Feed {
       this.timer = setInterval(() => this.broadcastChanges(), this.tickMs)
     }
     this.subscribers.add(subscriber)
-    if (subscriber.isBehind()) this.needSnapshot.add(subscriber)
+    if (subscriber.isBehind()) this.subscribersNeedingSnapshot.add(subscriber)
     else this.sendSnapshot(subscriber)
   }
 
   unsubscribe(subscriber: FeedSubscriber): void {
     this.subscribers.delete(subscriber)
-    this.needSnapshot.delete(subscriber)
+    this.subscribersNeedingSnapshot.delete(subscriber)
     if (this.subscribers.size === 0) clearInterval(this.timer)
   }
 
@@ -57,13 +57,13 @@ export class Feed {
     const message = patch === null ? '' : JSON.stringify(patch)
     for (const subscriber of this.subscribers)
       if (subscriber.isBehind()) {
-        if (patch !== null) this.needSnapshot.add(subscriber)
-      } else if (this.needSnapshot.has(subscriber)) this.sendSnapshot(subscriber)
+        if (patch !== null) this.subscribersNeedingSnapshot.add(subscriber)
+      } else if (this.subscribersNeedingSnapshot.has(subscriber)) this.sendSnapshot(subscriber)
       else if (patch !== null) subscriber.send(message)
   }
 
   private sendSnapshot(subscriber: FeedSubscriber): void {
-    this.needSnapshot.delete(subscriber)
+    this.subscribersNeedingSnapshot.delete(subscriber)
     const state: State = {
       kind: 'state',
       number: this.sequenceNumber,
@@ -84,7 +84,7 @@ export class Feed {
       const difference = before === undefined ? row : changedProperties(before, row)
       if (difference !== null) changed.push({ ...difference, infoHash: row.infoHash })
     }
-    const removed = this.torrents.size === seen ? [] : this.pruneRemoved()
+    const removed = this.torrents.size === seen ? [] : this.pruneRemovedTorrents()
     const agentRow = this.agent.agentRow()
     const agent = this.lastAgentRow === null ? agentRow : changedProperties(this.lastAgentRow, agentRow)
     this.lastAgentRow = agentRow
@@ -98,7 +98,7 @@ export class Feed {
     }
   }
 
-  private pruneRemoved(): string[] {
+  private pruneRemovedTorrents(): string[] {
     const present = new Set<string>()
     for (const { infoHash } of this.agent.torrentRows()) present.add(infoHash)
     const removed = [...this.torrents.keys()].filter((infoHash) => !present.has(infoHash))

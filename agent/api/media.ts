@@ -142,7 +142,7 @@ export class Media {
     response.writeHead(range.partial ? 206 : 200, { 'content-type': type ?? ATTACHMENT_TYPE })
     if (request.method === 'HEAD' || from === to) response.end()
     else if (this.activeReadCount >= MAX_CONCURRENT_READS) response.destroy()
-    else await this.streamBody(found.read(from, to, this.signalOf(response, principal)), response)
+    else await this.streamBody(found.read(from, to, this.streamAbortSignal(response, principal)), response)
     return true
   }
 
@@ -159,7 +159,7 @@ export class Media {
     this.stopController.abort()
   }
 
-  private signalOf(response: ServerResponse, { revoked }: Principal): AbortSignal {
+  private streamAbortSignal(response: ServerResponse, { revoked }: Principal): AbortSignal {
     const clientClosed = new AbortController()
     response.once('close', () => clientClosed.abort())
     return AbortSignal.any([clientClosed.signal, this.stopController.signal, revoked])

@@ -45,8 +45,8 @@ export class RelayClient {
   private nameplate = ''
   private nameplateTimer: NodeJS.Timeout | undefined
   private nextUrlIndex = 0
-  private retryMs = 0
-  private timer: NodeJS.Timeout | undefined
+  private reconnectDelayMs = 0
+  private heartbeatOrReconnectTimer: NodeJS.Timeout | undefined
   private isConnected = false
   private isStopped = false
 
@@ -101,8 +101,8 @@ export class RelayClient {
 
   /** Restarts the heartbeat timeout. */
   private resetHeartbeatTimeout(socket: WebSocket): void {
-    clearTimeout(this.timer)
-    this.timer = setTimeout(() => {
+    clearTimeout(this.heartbeatOrReconnectTimer)
+    this.heartbeatOrReconnectTimer = setTimeout(() => {
       this.onDisconnect(socket, 0, 'the relay timed out')
       socket.close()
     }, HEARTBEAT_TIMEOUT_MS)
@@ -114,7 +114,7 @@ export class RelayClient {
     const { kind, channel, body } = frame
     if (kind === FRAME_KIND.heartbeat && !this.isConnected) {
       this.isConnected = true
-      this.retryMs = 0
+      this.reconnectDelayMs = 0
       this.options.onStatus(true, '')
       this.sendNameplate()
     }
@@ -137,21 +137,24 @@ export class RelayClient {
   private onDisconnect(socket: WebSocket, code: number, reason: string): void {
     if (socket !== this.socket || this.isStopped) return
     this.socket = null
-    clearTimeout(this.timer)
+    clearTimeout(this.heartbeatOrReconnectTimer)
     clearTimeout(this.nameplateTimer)
     for (const session of this.sessions.values()) session.closeSilently()
     this.sessions.clear()
     // Reconnect immediately the first time, then back off. An authorization failure waits the maximum delay.
-    const wait = code === CLOSE.unauthorized ? MAX_RETRY_MS : this.retryMs
-    this.retryMs = Math.min(Math.max(this.retryMs * 2, MIN_RETRY_MS), MAX_RETRY_MS)
+    const wait = code === CLOSE.unauthorized ? MAX_RETRY_MS : this.reconnectDelayMs
+    this.reconnectDelayMs = Math.min(Math.max(this.reconnectDelayMs * 2, MIN_RETRY_MS), MAX_RETRY_MS)
     this.isConnected = false
     this.options.onStatus(false, reason || 'the relay is unreachable')
-    this.timer = setTimeout(() => this.connectToRelay(), wait * (0.75 + Math.random() / 2))
+    this.heartbeatOrReconnectTimer = setTimeout(
+      () => this.connectToRelay(),
+      wait * (0.75 + Math.random() / 2),
+    )
   }
 
   stop(): void {
     this.isStopped = true
-    clearTimeout(this.timer)
+    clearTimeout(this.heartbeatOrReconnectTimer)
     for (const session of this.sessions.values()) session.closeSilently()
     this.socket?.close()
   }

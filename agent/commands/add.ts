@@ -233,13 +233,13 @@ async function runPublishCommand(context: CommandContext, path = ''): Promise<nu
       printStatus(`hashed ${Math.floor(fraction * 100)} %`)
     },
   )
-  reportLeftOut(context, published)
+  reportOmittedPasskeyFields(context, published)
   if (json) printJson(context, published)
   else print(`${published.infoHash}\n${published.magnet}\n${published.torrent}`)
   return OK
 }
 
-function reportLeftOut(
+function reportOmittedPasskeyFields(
   { printStatus }: CommandContext,
   { omittedTrackersCount, omittedFields }: PublishResult | ExportResult,
 ): void {
@@ -263,7 +263,7 @@ async function exportTorrent(context: CommandContext, arg = '', file?: string): 
   const passkeys = options.withPasskeys === true
   const exported = await client.request({ command: 'export', torrent: infoHash, passkeys })
   const { name, torrent, magnet } = exported
-  reportLeftOut(context, exported)
+  reportOmittedPasskeyFields(context, exported)
   const bytes = Buffer.from(torrent, 'base64')
   if (file === '-') {
     process.stdout.write(bytes)

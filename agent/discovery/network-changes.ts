@@ -12,19 +12,20 @@ const PROBE_ADDRESSES = { 4: '198.51.100.1', 6: '2001:db8::1' } as const
 /** Detects suspends and source address changes from observations. It uses no clocks or sockets itself. */
 export class NetworkChangeDetector {
   private lastAddresses = ''
-  private offsetMs: number | null = null
+  private wallClockOffsetMs: number | null = null
 
   /**
    * Records an observation and returns true if the agent should re-announce. `addresses` is empty while
    * offline. `realMs` advances during suspend and `awakeMs` does not.
    */
   observe(addresses: string, realMs: number, awakeMs: number): boolean {
-    const offsetMs = realMs - awakeMs
-    const wasSuspended = this.offsetMs !== null && offsetMs - this.offsetMs > SUSPEND_THRESHOLD_MS
+    const wallClockOffsetMs = realMs - awakeMs
+    const wasSuspended =
+      this.wallClockOffsetMs !== null && wallClockOffsetMs - this.wallClockOffsetMs > SUSPEND_THRESHOLD_MS
     // While offline, keep the previous state and compare against it once the network is back.
     if (addresses === '') return false
     const addressChanged = this.lastAddresses !== '' && this.lastAddresses !== addresses
-    this.offsetMs = offsetMs
+    this.wallClockOffsetMs = wallClockOffsetMs
     this.lastAddresses = addresses
     return addressChanged || wasSuspended
   }

@@ -8,7 +8,7 @@ import { readTrackerRecord, type TrackerPort } from '@skep/wire/tracker/tracker-
 const CACHE_TTL_MS = 3_600_000
 /** Cache lifetime after a DNS failure. */
 const FAILURE_TTL_MS = 600_000
-const MAX_WAIT_MS = 1000
+const MAX_LOOKUP_WAIT_MS = 1000
 /** Timeout for one query to one name server. */
 const QUERY_TIMEOUT_MS = 3000
 /** Maximum number of cached hosts. They come from untrusted torrents, so the oldest are evicted. */
@@ -43,7 +43,7 @@ export class TrackerRecords {
     if (entry.pending === null && performance.now() < entry.expiresAtMs) return entry.ports
     entry.pending ??= this.query(host, entry)
     const { promise: timeout, resolve } = Promise.withResolvers<void>()
-    const timer = setTimeout(resolve, MAX_WAIT_MS)
+    const timer = setTimeout(resolve, MAX_LOOKUP_WAIT_MS)
     await Promise.race([entry.pending, timeout])
     clearTimeout(timer)
     return entry.ports

@@ -66,11 +66,11 @@ export class BlockQueue {
   /** Removes the first block. */
   shift(): void {
     this.count--
-    this.drop()
-    while (this.usedSlots > 0 && this.length === 0) this.drop()
+    this.advanceHead()
+    while (this.usedSlots > 0 && this.length === 0) this.advanceHead()
   }
 
-  private drop(): void {
+  private advanceHead(): void {
     this.headSlot = (this.headSlot + 1) % (this.ring.length / INTEGERS_PER_ENTRY)
     this.usedSlots--
   }

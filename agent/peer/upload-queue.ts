@@ -39,7 +39,7 @@ export class UploadQueue {
   private borrowedBytes = 0
   private headers: Buffer | null = null
   private batchBytes = MIN_BATCH_BYTES
-  private sentMs = 0
+  private batchSentAtMs = 0
   /** The piece being read from disk, or -1 if none. */
   loadingPiece = -1
 
@@ -100,17 +100,17 @@ export class UploadQueue {
       this.borrowedBytes < maxBytes &&
       this.borrowedBlocks.length < MAX_BATCH_BLOCKS
     )
-      if (!this.lendNext()) break
+      if (!this.addNextBlockToBatch()) break
     if (this.borrowedBlocks.length === 0) this.readAhead()
     else {
-      this.sentMs = nowMs
+      this.batchSentAtMs = nowMs
       this.limiter.spend(this.borrowedBytes)
       this.writeBatch()
     }
     return 0
   }
 
-  private lendNext(): boolean {
+  private addNextBlockToBatch(): boolean {
     const { piece, begin, length } = this.queue
     const bytes = this.source.lend(piece, begin, length)
     if (bytes === null) return false
@@ -137,7 +137,7 @@ export class UploadQueue {
     for (const block of this.borrowedBlocks) this.source.release(block)
     this.borrowedBlocks.length = 0
     this.borrowedBytes = 0
-    const elapsedMs = performance.now() - this.sentMs
+    const elapsedMs = performance.now() - this.batchSentAtMs
     if (elapsedMs < FAST_WRITE_MS) this.batchBytes = Math.min(MAX_BATCH_BYTES, this.batchBytes * 2)
     else if (elapsedMs > SLOW_WRITE_MS) this.batchBytes = Math.max(MIN_BATCH_BYTES, this.batchBytes / 2)
     this.onServed(blocks, bytes)

@@ -52,11 +52,11 @@ export class SendScheduler {
       this.rateLimitedSenders.add(sender)
       minWait = Math.min(minWait, wait)
     }
-    this.runLimited(minWait)
+    this.serveRateLimitedSenders(minWait)
   }
 
   /** Serves the rate-limited senders round-robin until all are blocked, then sets a timer. */
-  private runLimited(waitMs: number): void {
+  private serveRateLimitedSenders(waitMs: number): void {
     let minWait = waitMs
     const nowMs = performance.now()
     for (let progressed = true; progressed && minWait <= YIELD_MS; ) {
@@ -77,6 +77,6 @@ export class SendScheduler {
 
   private readonly wake = (): void => {
     this.timer = null
-    this.runLimited(YIELD_MS)
+    this.serveRateLimitedSenders(YIELD_MS)
   }
 }

@@ -151,7 +151,7 @@ export class Member {
         if (queue === undefined) this.uploadQueues.set(to, [{ piece, begin, length }])
         else queue.push({ piece, begin, length })
         if (!this.uploadOrder.includes(to)) this.uploadOrder.push(to)
-        this.sendNext()
+        this.uploadNextBlock()
       },
       cancelUpload: (to, piece, begin, length) => {
         const queue = this.uploadQueues.get(to) ?? []
@@ -175,7 +175,7 @@ export class Member {
   }
 
   /** Sends one block at a time, rotating through the peers. */
-  private sendNext(): void {
+  private uploadNextBlock(): void {
     if (this.isSending || this.hasLeft || this.isStalled) return
     let to = this.uploadOrder.shift()
     while (to !== undefined && !this.uploadQueues.get(to)?.length) to = this.uploadOrder.shift()
@@ -193,14 +193,14 @@ export class Member {
         link.send(this, { kind: 'block', peer, piece, begin, length }, data)
       }
       this.handleEvent({ kind: 'served', peer: to, blocks: 1, bytes: length })
-      this.sendNext()
+      this.uploadNextBlock()
     })
   }
 
   /** Resumes this simulated agent's uploads after an injected stall. */
   endStall(): void {
     this.isStalled = false
-    this.sendNext()
+    this.uploadNextBlock()
   }
 
   forgetPeer(peer: PeerNumber): void {

@@ -185,7 +185,7 @@ export class Swarm {
       !seeder.hasLeft &&
       seeder.torrent.upBytes >= enough * world.contents.lengthBytes
     ) {
-      this.copiesWhenSeederLeft = this.rarestCopies()
+      this.copiesWhenSeederLeft = this.copiesOfRarestPiece()
       world.leave(seeder)
     }
     for (const member of this.agents) {
@@ -200,7 +200,7 @@ export class Swarm {
     }
   }
 
-  private rarestCopies(): number {
+  private copiesOfRarestPiece(): number {
     const { pieces } = this.options
     let min = Number.POSITIVE_INFINITY
     for (let piece = 0; piece < pieces; piece++) {

@@ -13,7 +13,7 @@ export class Link {
   private readonly world: World
   private readonly ends: readonly [Member, Member]
   private readonly numbers: readonly [number, number]
-  private readonly arrivesMs: [number, number] = [0, 0]
+  private readonly lastArrivalMsBySender: [number, number] = [0, 0]
   private open = true
 
   constructor(world: World, ends: [Member, Member], numbers: [number, number]) {
@@ -39,8 +39,8 @@ export class Link {
       at = Math.max(at, to.downlinkFreeAtMs) + (event.length * 1000) / to.options.downBytesPerSecond
       to.downlinkFreeAtMs = at
     }
-    at = Math.max(at, this.arrivesMs[side])
-    this.arrivesMs[side] = at
+    at = Math.max(at, this.lastArrivalMsBySender[side])
+    this.lastArrivalMsBySender[side] = at
     this.world.clock.after(at - this.world.clock.now(), () => {
       if (this.open) to.deliver(this, event, data)
     })

@@ -16,7 +16,7 @@ const MAX_TRANSFERS = 3
 const STALLED_AFTER_MS = 3000
 /** A transfer with no progress for this long is abandoned, and restarted later. */
 const TRANSFER_TIMEOUT_MS = 20_000
-const RETRY_MS = 30_000
+const TRANSFER_RETRY_MS = 30_000
 /** Maximum number of outstanding metadata requests per peer. */
 const MAX_OUTSTANDING_PARTS = 8
 const MAX_CONNECTIONS = 30
@@ -24,7 +24,7 @@ const MAX_CONNECTIONS = 30
  * Maximum number of unverified metadata parts held across all peers. It fits two copies of the maximum size,
  * so one malicious peer cannot crowd out an honest one.
  */
-const MAX_HELD_PARTS = (2 * MAX_METADATA_BYTES) / PART_BYTES
+const MAX_UNVERIFIED_PARTS = (2 * MAX_METADATA_BYTES) / PART_BYTES
 /** Weight of the latest sample in the smoothed time between two metadata parts from a peer. */
 const PART_TIME_SMOOTHING_WEIGHT = 0.1
 /** Maximum piece count accepted from a peer while the real count is unknown. */
@@ -237,18 +237,18 @@ function onMetadataMessage(
   peer.lastProgressMs = state.nowMs
   if (peer.receivedCount === parts.length) verifyMetadata(state, peer, parts as Uint8Array[], effects)
   else if (peer.next < parts.length) effects.askMetadata(peer.info.peer, peer.next++)
-  limitMemory(state)
+  limitUnverifiedParts(state)
 }
 
 /**
  * Limits the memory for unverified metadata, counting received parts rather than claimed sizes. Over the
  * limit, the transfer that would finish last is dropped, so the fastest one always completes.
  */
-function limitMemory(state: Metadata): void {
+function limitUnverifiedParts(state: Metadata): void {
   const sending = [...state.peers.values()].filter(
     ({ parts, receivedCount }) => parts !== null && receivedCount > 0,
   )
-  if (sending.reduce((sum, { receivedCount }) => sum + receivedCount, 0) <= MAX_HELD_PARTS) return
+  if (sending.reduce((sum, { receivedCount }) => sum + receivedCount, 0) <= MAX_UNVERIFIED_PARTS) return
   const remainingMs = (peer: MetadataPeer): number => {
     const idleMs = state.nowMs - peer.lastProgressMs
     return idleMs >= STALLED_AFTER_MS
@@ -289,7 +289,7 @@ function banPeer(state: Metadata, peer: MetadataPeer, effects: MetadataEffects):
 /** Abandons the peer's transfer and schedules a retry. */
 function abandonTransfer(state: Metadata, peer: MetadataPeer): void {
   peer.parts = null
-  peer.notBeforeMs = state.nowMs + RETRY_MS
+  peer.notBeforeMs = state.nowMs + TRANSFER_RETRY_MS
 }
 
 function checkTimeout(state: Metadata, peer: MetadataPeer): void {

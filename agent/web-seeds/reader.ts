@@ -81,7 +81,7 @@ export class Reader {
   private readonly host: string
   private readonly closeController = new AbortController()
   private body: OpenResponse | null = null
-  private rangeBytes = FIRST_RANGE_BYTES
+  private maxRangeLengthBytes = FIRST_RANGE_BYTES
   private timedOut = false
 
   constructor(options: ReaderOptions) {
@@ -131,7 +131,7 @@ export class Reader {
     if (body === null) return null
     const ahead = body.file === file && from >= body.position && from < body.end
     if (ahead && (!body.partial || from - body.position <= MAX_GAP_BYTES + body.buffered.length)) return body
-    this.rangeBytes = Math.max(MIN_RANGE_BYTES, this.rangeBytes / 4)
+    this.maxRangeLengthBytes = Math.max(MIN_RANGE_BYTES, this.maxRangeLengthBytes / 4)
     this.discardResponse()
     return null
   }
@@ -166,7 +166,7 @@ export class Reader {
   private rangeEnd(file: number, from: number): number {
     const { pieceLengthBytes, files } = this.options.contents
     const { offsetBytes, lengthBytes } = files[file]!
-    const limit = offsetBytes + Math.min(lengthBytes, from + this.rangeBytes)
+    const limit = offsetBytes + Math.min(lengthBytes, from + this.maxRangeLengthBytes)
     let piece = Math.floor((offsetBytes + from) / pieceLengthBytes) + 1
     while (piece * pieceLengthBytes < limit && this.options.isNeeded(piece)) piece++
     return Math.min(lengthBytes, piece * pieceLengthBytes - offsetBytes)
@@ -196,8 +196,8 @@ export class Reader {
         : await this.withTimeout(body.chunks.next()).catch(() => null)
     if (next?.done === false && body.partial)
       throw new ServerError(`${this.host} sent more than the requested range`)
-    if (body.deliveredBytes >= this.rangeBytes)
-      this.rangeBytes = Math.min(MAX_RANGE_BYTES, 4 * this.rangeBytes)
+    if (body.deliveredBytes >= this.maxRangeLengthBytes)
+      this.maxRangeLengthBytes = Math.min(MAX_RANGE_BYTES, 4 * this.maxRangeLengthBytes)
     this.discardResponse()
   }
 

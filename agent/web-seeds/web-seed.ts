@@ -80,7 +80,7 @@ export class WebSeed implements PeerTransport {
 
   /** Sends `have all` and the extension handshake. */
   sendInitialMessages(): void {
-    this.deliverShort(MESSAGE.haveAll)
+    this.deliverShortMessage(MESSAGE.haveAll)
     const extended = encodeExtendedHandshake({
       client: 'web seed',
       name: '',
@@ -96,7 +96,7 @@ export class WebSeed implements PeerTransport {
   }
 
   unchoke(): void {
-    this.deliverShort(MESSAGE.unchoke)
+    this.deliverShortMessage(MESSAGE.unchoke)
   }
 
   /** Sends the torrent a keep-alive, so that it does not drop an idle web seed. HTTP has its own timeout. */
@@ -125,7 +125,7 @@ export class WebSeed implements PeerTransport {
       if (this.isFetching) return
       this.isFetching = true
       // Defer, so that the other requests from this event loop iteration are queued first.
-      setImmediate(() => void this.fetchAll())
+      setImmediate(() => void this.fetchRequestedBlocks())
     } else if (kind === MESSAGE.cancel) {
       const block = this.requests.find(
         (request) => request.piece === piece && request.begin === begin && !request.canceled,
@@ -154,14 +154,14 @@ export class WebSeed implements PeerTransport {
 
   // The following methods fetch blocks from the HTTP server and deliver them to the torrent.
 
-  private async fetchAll(): Promise<void> {
+  private async fetchRequestedBlocks(): Promise<void> {
     while (this.requests.length > 0 && !this.closed) {
       const { piece, begin, length, canceled } = this.requests.shift()!
       const fetched =
         !canceled && this.failures.isAvailable(piece) && (await this.fetchBlock(piece, begin, length))
       while (this.paused !== null) await this.paused.promise
       if (fetched) this.deliver(this.pieceMessage.subarray(0, BLOCK_HEAD_BYTES + length))
-      else this.deliverShort(MESSAGE.reject, piece, begin, length)
+      else this.deliverShortMessage(MESSAGE.reject, piece, begin, length)
     }
     this.isFetching = false
   }
@@ -194,7 +194,7 @@ export class WebSeed implements PeerTransport {
     this.failures.requestFailed(file, 0, null, performance.now())
   }
 
-  private deliverShort(kind: number, piece = 0, begin = 0, length = 0): void {
+  private deliverShortMessage(kind: number, piece = 0, begin = 0, length = 0): void {
     const message = Buffer.alloc(MAX_SHORT_MESSAGE_BYTES)
     this.deliver(message.subarray(0, encodeShortMessage(message, 0, kind, piece, begin, length)))
   }

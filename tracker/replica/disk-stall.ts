@@ -1,7 +1,7 @@
-// Handles a member whose disk writes fail. Its core is blocked on a Ready, so this class sends the messages
-// that need no persistence. A follower reports that it is alive but not ready. A leader transfers leadership
-// or, if no majority can write, keeps sending heartbeats so that reads continue and changes are rejected
-// explicitly. This class also decides whether a majority can write.
+// Handles a member whose disk writes fail. Its Raft core is blocked until the write succeeds, so this class
+// sends the messages that need no persistence. A follower reports that it is alive but cannot write. A leader
+// transfers leadership or, if no majority can write, keeps sending heartbeats so that reads continue and
+// changes are rejected explicitly. This class also decides whether a majority can write.
 
 import type { ConfState, Status } from '@skep/raft'
 import type { Feed } from './batches/feed.ts'
@@ -29,7 +29,7 @@ export type DiskStallOptions<T> = {
   readonly diskHealth: DiskHealth
   readonly events: EventLog
   readonly others: () => readonly number[]
-  /** Returns the best transfer target, or 0 if there is none. */
+  /** Returns the best member to take over leadership, or 0 if there is none. */
   readonly successor: () => number
   /** Called before TimeoutNow is sent to `to`. */
   readonly releaseLease: (to: number) => void
@@ -51,7 +51,7 @@ export class DiskStall<T> {
     return this.sinceMs !== null
   }
 
-  /** Updates `rejectingChanges` from the members' disk readiness. */
+  /** Updates `rejectingChanges` according to whether a majority of the voters can write to disk. */
   updateRejecting(confState: ConfState, term: number, nowMs: number): void {
     const { id, diskHealth, events, batcher } = this.options
     diskHealth.record(id, this.failing, nowMs)
@@ -66,7 +66,8 @@ export class DiskStall<T> {
   runOnce(status: Status, nowMs: number): void {
     const { feed, forwarder, intervalMs, transport } = this.options
     feed.rejectWaiting()
-    // Report in-flight batches as unknown, because clients cannot wait for the disk to recover.
+    // Report the outcome of in-flight batches as unknown, because clients cannot wait for the disk to
+    // recover.
     forwarder.abandon(Number.POSITIVE_INFINITY)
     feed.publishOutcomes()
     if (nowMs < this.lastSentMs + intervalMs) return
@@ -105,8 +106,8 @@ export class DiskStall<T> {
   }
 
   /**
-   * Responds to a heartbeat in place of the core, whose response is blocked. The response promises nothing
-   * that must be persisted.
+   * Responds to a heartbeat in place of the Raft core, which is blocked by the failed write. The response
+   * promises nothing that must be persisted.
    */
   respondToHeartbeat(leader: number, term: number): void {
     const { transport, group, id } = this.options

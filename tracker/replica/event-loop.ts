@@ -8,7 +8,7 @@ import { LogWriteFailed } from './log/log.ts'
 import type { Member } from './member.ts'
 import { DONE, WRITING } from './ready-loop/replica.ts'
 
-/** Initial delay between log recovery attempts. It doubles up to the maximum below. */
+/** Initial delay between log recovery attempts. It doubles up to MAX_RETRY_MS. */
 const INITIAL_RETRY_MS = 100
 const MAX_RETRY_MS = 5000
 /** Interval at which a member with a failing log notifies the other members and its clients. */
@@ -44,7 +44,7 @@ export const runEventLoop = async (s: EventLoopOptions, loopStats: EventLoopStat
   const { member } = s
   while (!s.shouldExit()) {
     // A write outside the loop (snapshot, compaction) has failed. The log accepts nothing until it recovers,
-    // so do not take a Ready, whose entries could not be persisted.
+    // so do not take new entries from the Raft core, because they could not be persisted.
     if (s.log.failed !== null && !(await recoverLog(s, loopStats))) return
     const now = s.now()
     s.beforeIteration(now)
@@ -78,8 +78,8 @@ const awaitWrite = async (
 }
 
 /**
- * Blocks the loop until the log has recovered, because a Ready must be on disk before it is sent or counted
- * as stored. Returns false if the loop was stopped first.
+ * Blocks the loop until the log has recovered, because Raft entries and votes must be on disk before they are
+ * acknowledged. Returns false if the loop was stopped first.
  */
 const recoverLog = async (s: EventLoopOptions, loopStats: EventLoopStats): Promise<boolean> => {
   for (let wait = INITIAL_RETRY_MS; s.log.failed !== null; wait = Math.min(2 * wait, MAX_RETRY_MS)) {

@@ -38,7 +38,7 @@ export type ClusterEvent = {
 /** Maximum number of events kept. */
 const MAX_EVENTS = 1000
 /**
- * Maximum number of audit events ('audit') among them, so that a busy script cannot push out the elections.
+ * Maximum number of audit events kept, so that many control API requests cannot evict the election events.
  */
 const MAX_AUDIT_EVENTS = 500
 

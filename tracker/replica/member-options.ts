@@ -37,13 +37,13 @@ export type MemberOptions<T> = {
   readonly snapshots: SnapshotTransport | null
   readonly keepaliveMs: number
   /**
-   * Number of missed keepalives after which the leader is considered dead. The election timeout is `missed *
-   * keepaliveMs`.
+   * Number of missed keepalives after which the leader is considered dead. The election timeout is this
+   * number times `keepaliveMs`.
    */
   readonly maxMissedKeepalives: number
-  /** How long a batch or section waits for more changes. */
+  /** Minimum time for which changes accumulate before they are sent or proposed as a batch. */
   readonly lingerMs: number
-  /** Maximum time that a change waits for its outcome. */
+  /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
   readonly requestTimeoutMs: number
   readonly allowUnsyncedWrites: boolean
   readonly snapshotLogBytes: number
@@ -54,8 +54,8 @@ export type MemberOptions<T> = {
   /** If true, the leader transfers leadership to a caught-up member with a higher preference. */
   readonly preferHighest?: boolean
   /**
-   * Returns true if this member leads by request. It then ignores preferences until the next election or
-   * membership change.
+   * Returns true if this member became leader through a requested transfer. It then ignores leadership
+   * preferences until the next election or membership change.
    */
   readonly leadsByRequest?: () => boolean
   /**

@@ -20,7 +20,7 @@ import { LeadershipTransfers } from './planned-transfers.ts'
 import { Replica } from './ready-loop/replica.ts'
 import { NOTICE_REJECTED } from './transport/frames/frame-body.ts'
 
-/** Ticks per keepalive interval. The election timeout is `maxMissedKeepalives` times this. */
+/** Ticks per keepalive interval. The election timeout in ticks is `maxMissedKeepalives` times this. */
 export const KEEPALIVE_TICKS = 10
 /**
  * Ticks between heartbeats. A follower's lease starts at a timestamp that made a round trip to the leader,
@@ -29,11 +29,14 @@ export const KEEPALIVE_TICKS = 10
  */
 const HEARTBEAT_TICKS = 2
 
-/** Access from the components to the member. Hooks are not called until wiring is complete. */
+/**
+ * Callbacks through which a member's components read and change its state. They are not called until all
+ * components exist.
+ */
 export type MemberHooks = {
   readonly events: EventLog
   readonly peers: Peers
-  /** Returns the time of the current step. */
+  /** Returns the time that was passed to the member's current call, in milliseconds. */
   readonly now: () => number
   /** Returns the Raft status as last read by the member. */
   readonly status: () => Status
@@ -42,7 +45,7 @@ export type MemberHooks = {
   readonly joint: () => JointExit
   readonly others: () => readonly number[]
   readonly releaseLease: () => void
-  /** Stops this incarnation, with a reason. */
+  /** Stops this process for the given reason, because it runs from a stale or duplicate data directory. */
   readonly rejectIncarnation: (reason: string) => void
   readonly onLeadershipChange: (isLeader: boolean, nowMs: number) => void
   readonly onConfigurationChange: (confState: ConfState, entry: Entry | null) => void

@@ -35,11 +35,14 @@ export class Member<T> {
   private readonly outgoing: OutgoingMessages
   private readonly candidacy: Candidacy
   private status: Status
-  /** Time of the current step, shared by all components. */
+  /** The time that was passed to the current call. All components use it as the current time. */
   private nowMs: number
-  /** True if entries arrived since the last turn, so an acknowledgement is about to be sent to the leader. */
+  /**
+   * True if entries arrived since the last loop iteration, so an acknowledgement is about to be sent to the
+   * leader.
+   */
   private receivedEntriesThisTurn = false
-  /** Start time of the last turn. */
+  /** Start time of the last loop iteration. */
   private iterationStartMs = 0
   private readonly linger: Linger
   private jointExit: JointExit
@@ -58,7 +61,7 @@ export class Member<T> {
   private readonly isTooOld = (id: number): boolean =>
     this.peers.isTooOld(id, this.options.clusterVersion?.() ?? 0)
   badMessages = 0
-  /** The reason why the cluster rejects this incarnation, or ''. */
+  /** The reason why the cluster rejects this process as a stale or duplicate copy of the member, or ''. */
   private rejectionReason = ''
 
   /** The log must be open and the state machine restored from its snapshot. */
@@ -147,7 +150,7 @@ export class Member<T> {
 
   /**
    * Runs one iteration (see `Replica.runOnce`) and flushes the transport. Throws IncarnationRejected if the
-   * cluster has rejected this incarnation.
+   * cluster has rejected this process as a stale or duplicate copy of the member.
    */
   runOnce(nowMs: number): ReturnType<Replica['runOnce']> {
     if (this.rejectionReason !== '') throw new IncarnationRejected(this.rejectionReason)
@@ -167,7 +170,7 @@ export class Member<T> {
     return didWork
   }
 
-  /** Completes the last turn once its write is on disk. */
+  /** Completes the last loop iteration once its write is on disk. */
   finish(nowMs: number): void {
     this.nowMs = nowMs
     const installed = this.replica.installing
@@ -234,7 +237,7 @@ export class Member<T> {
     this.updateFromFrame(frame)
   }
 
-  /** Steps a Raft message. Returns false if it was not passed to the core. */
+  /** Passes a received Raft message to the core. Returns false if it was ignored or handled elsewhere. */
   private stepRaftMessage(frame: Frame): boolean {
     const type = raftType(frame.body)
     const { nowMs } = this
@@ -253,12 +256,17 @@ export class Member<T> {
     return true
   }
 
-  /** Marks this incarnation as rejected, so that `runOnce` throws. '' has no effect. */
+  /**
+   * Marks this process as a stale or duplicate copy of the member, so that `runOnce` throws. An empty reason
+   * has no effect.
+   */
   rejectIncarnation(reason: string): void {
     this.rejectionReason ||= reason
   }
 
-  /** Updates the lease and the election timer from a frame whose message has been stepped. */
+  /**
+   * Updates the lease and the election timer from a frame whose message the Raft core has already processed.
+   */
   private updateFromFrame(frame: Frame): void {
     if (this.leases.processFrame(frame, this.status, this.replica.applied))
       this.candidacy.election.resetTimer(this.nowMs)
@@ -369,7 +377,7 @@ export class Member<T> {
     this.diskStall.end(this.status.term, nowMs)
   }
 
-  /** Reports timed-out changes as unknown. Must be called periodically. */
+  /** Reports the outcome of timed-out changes as unknown. Must be called periodically. */
   abandonTimedOut(nowMs: number): void {
     this.forwarder.abandon(nowMs - this.options.requestTimeoutMs)
   }
@@ -387,8 +395,8 @@ export class Member<T> {
   }
 
   /**
-   * Steps a MsgSnap whose snapshot is complete and synced as `record`. `record` is null if the log already
-   * covers the snapshot; stepping the message then tells the leader so.
+   * Passes to the Raft core a MsgSnap whose snapshot is complete and synced as `record`. `record` is null if
+   * the log already covers the snapshot; the core's response then tells the leader so.
    */
   stepSnapshot(message: Uint8Array, record: SnapshotRecord | null, nowMs: number): void {
     this.nowMs = nowMs
@@ -405,7 +413,7 @@ export class Member<T> {
     this.replica.reportSnapshot(to, ok)
   }
 
-  /** Proposes a standalone entry (see `Replica.propose`). */
+  /** Proposes a log entry that is not part of a batch (see `Replica.propose`). */
   async propose(data: Uint8Array): Promise<Outcome> {
     await this.jointExit.inProgress
     return this.replica.propose(data)

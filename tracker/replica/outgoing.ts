@@ -1,6 +1,6 @@
 // Filters outgoing Raft messages. Empty appends, which only carry the commit index, are delayed by up to the
-// linger time in case a real append replaces them. MsgSnap is handed to the snapshot sender, and the last
-// MsgTimeoutNow is kept for resending.
+// linger time in case an append with entries replaces them. MsgSnap is handed to the snapshot sender, and the
+// last MsgTimeoutNow is kept for resending.
 
 import { MSG_APP, MSG_SNAP, MSG_TIMEOUT_NOW, MSG_VOTE_RESP, messageInfo } from '@skep/raft/message.ts'
 import type { Linger } from './batches/linger.ts'

@@ -1,13 +1,13 @@
-// Per-member state derived from received frames: last contact, disk readiness, term and supported cluster
+// Per-member state derived from received frames: last contact, disk health, term and supported cluster
 // version.
 
 import type { Frame } from './transport/frames/frame.ts'
 
 export type MemberContact = {
   readonly id: number
-  /** Time of its last frame, on the local clock. */
+  /** Time of the last frame from the member, on the local clock. */
   lastContactMs: number
-  /** True if it reports that its disk writes fail. */
+  /** True if the member reports that its disk writes fail. */
   diskFailing: boolean
   term: number
 }
@@ -54,7 +54,10 @@ export class Peers {
     this.snapshotWithheldFrom.add(id)
   }
 
-  /** Marks a member's version as supported. Returns true if a snapshot was withheld from it. */
+  /**
+   * Call this when a member supports the cluster version. Returns true, once, if a snapshot was withheld from
+   * it while it did not.
+   */
   admit(id: number): boolean {
     return this.snapshotWithheldFrom.delete(id)
   }

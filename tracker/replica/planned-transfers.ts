@@ -9,7 +9,7 @@ import { LeadershipTransfer, pickSuccessor } from './leadership/transfer.ts'
 import type { OutgoingMessages } from './outgoing.ts'
 import type { Replica } from './ready-loop/replica.ts'
 
-/** Maximum lag, in entries, of an automatically chosen target. */
+/** Maximum number of entries by which an automatically chosen next leader may be behind. */
 const MAX_SUCCESSOR_LAG = 10_000
 /** Number of keepalive intervals that a leader waits before transferring to the preferred member. */
 const PREFERENCE_DELAY_KEEPALIVES = 10
@@ -17,11 +17,11 @@ const PREFERENCE_DELAY_KEEPALIVES = 10
 export type LeadershipTransfersOptions = {
   readonly id: number
   readonly keepaliveMs: number
-  /** How long a target may take to catch up. */
+  /** How long the target of a leadership transfer may take to catch up. */
   readonly timeoutMs: number
   readonly preference: (id: number) => number
   readonly preferHighest: boolean
-  /** See MemberOptions. */
+  /** Returns true if this member became leader through a requested transfer. */
   readonly leadsByRequest: () => boolean
   readonly replica: Replica
   readonly diskHealth: DiskHealth
@@ -40,8 +40,8 @@ export class LeadershipTransfers {
   private timeoutNowSentMs = 0
   private preferenceCheckedMs = Number.POSITIVE_INFINITY
   /**
-   * True while a request for this member to lead can still override the preference. The next field records
-   * that one was seen.
+   * True from this member's election until the next membership change. During that time it stays the leader
+   * despite a preferred member if its leadership was requested (`leadsByRequest`).
    */
   private requestApplies = false
   private leadsByRequest = false
@@ -98,7 +98,7 @@ export class LeadershipTransfers {
     })
   }
 
-  /** Returns the best transfer target, or 0 if no member is eligible. */
+  /** Returns the best member to take over leadership, or 0 if no member is eligible. */
   successor(nowMs: number): number {
     const { id, replica, diskHealth, preference } = this.options
     const fit = (other: number): boolean => diskHealth.isReady(other, nowMs)
@@ -142,11 +142,12 @@ export class LeadershipTransfers {
   private startAutomaticTransfer(nowMs: number): void {
     const { replica, preference, preferHighest, id, keepaliveMs } = this.options
     if (!replica.isLeader) return
-    // Any earlier target has this configuration in its log and is no longer a voter, so it cannot campaign.
+    // If this member is the only voter, the target of an earlier transfer is no longer a voter and cannot
+    // campaign.
     if (this.timeoutNowSent && replica.isSoleVoter) this.timeoutNowSent = false
     if (this.timeoutNowSent) {
-      // The earlier target may still campaign at any time, so this term can have no lease. The only way
-      // forward is another transfer.
+      // The target of an earlier transfer may still campaign at any time, so this term can have no lease. The
+      // only way forward is another transfer.
       const to = this.successor(nowMs)
       if (to !== 0) void this.begin(to, nowMs)
       return

@@ -107,7 +107,7 @@ class RunningDht implements Dht {
   private readonly familyNodes: readonly FamilyNode[]
   private readonly schedule: Schedule
   private timer: NodeJS.Timeout | undefined
-  private bootstrapAt: number
+  private nextBootstrapAt: number
   private bootstrapRetryMs = BOOTSTRAP_RETRY_MS
   private closed = false
 
@@ -124,14 +124,14 @@ class RunningDht implements Dht {
       known += nodes.length
     }
     // Give saved nodes time to respond first, to avoid load on the public bootstrap nodes.
-    this.bootstrapAt = known === 0 ? now : now + BOOTSTRAP_RETRY_MS
+    this.nextBootstrapAt = known === 0 ? now : now + BOOTSTRAP_RETRY_MS
     this.tick()
   }
 
   private tick(): void {
     const now = performance.now()
     for (const { node } of this.familyNodes) node.tick(now)
-    if (now >= this.bootstrapAt) void this.bootstrapIfNeeded(now)
+    if (now >= this.nextBootstrapAt) void this.bootstrapIfNeeded(now)
     // With an empty routing table, a lookup would end immediately and push the next attempt far back.
     const hasNoNodes = this.familyNodes.every(({ node }) => node.size === 0)
     while (!hasNoNodes) {
@@ -147,7 +147,7 @@ class RunningDht implements Dht {
   /** Queries the bootstrap nodes for each address family that knows too few nodes. */
   private async bootstrapIfNeeded(now: number): Promise<void> {
     const toBootstrap = this.familyNodes.filter(({ node }) => node.needsBootstrap)
-    this.bootstrapAt = now + this.bootstrapRetryMs
+    this.nextBootstrapAt = now + this.bootstrapRetryMs
     this.bootstrapRetryMs =
       toBootstrap.length === 0
         ? BOOTSTRAP_RETRY_MS

@@ -115,17 +115,17 @@ export class Node {
   /** True once a bootstrap node or a saved node has responded. */
   private bootstrapped = false
   private lastResponseAt = -1
-  private pingedAt: number
-  private newNodePings = 0
-  private housekeepingAt: number
+  private lastMaintenancePingAt: number
+  private pendingNewcomerPings = 0
+  private lastHousekeepingAt: number
 
   constructor(options: NodeOptions, now: number) {
     this.options = options
     this.table = new Table(options.id)
     this.tokens = new Tokens(options.random, now)
     this.rateLimiter = new QueryRateLimiter(readTransactionId(options.random(4)))
-    this.pingedAt = now
-    this.housekeepingAt = now
+    this.lastMaintenancePingAt = now
+    this.lastHousekeepingAt = now
   }
 
   get id(): Uint8Array {
@@ -213,15 +213,15 @@ export class Node {
       onResponse(null, now)
     }
     for (const running of this.runningLookups) this.advanceLookup(running, now)
-    if (now - this.pingedAt >= PING_INTERVAL_MS) {
-      this.pingedAt = now
+    if (now - this.lastMaintenancePingAt >= PING_INTERVAL_MS) {
+      this.lastMaintenancePingAt = now
       const silent = this.table.nextToPing(now)
       if (silent !== null) this.addNode(silent, now)
       const sparseBucket = this.table.nextBucketToRefresh(now)
       if (sparseBucket !== null) this.startLookup(this.randomIdWithPrefix(sparseBucket), null, now)
     }
-    if (now - this.housekeepingAt < HOUSEKEEPING_INTERVAL_MS) return
-    this.housekeepingAt = now
+    if (now - this.lastHousekeepingAt < HOUSEKEEPING_INTERVAL_MS) return
+    this.lastHousekeepingAt = now
     this.store.removeExpired(now)
   }
 
@@ -392,7 +392,7 @@ export class Node {
     if (this.otherFamilyNode !== null && this.otherFamilyNode.size < K)
       for (const node of this.filterReachable(others.slice(0, K), from))
         this.otherFamilyNode.addNode(node, now)
-    if (externalEndpoint !== null) this.learnAddress(externalEndpoint.address, from, now)
+    if (externalEndpoint !== null) this.recordExternalAddress(externalEndpoint.address, from, now)
     pending.onResponse(response, now)
   }
 
@@ -400,7 +400,7 @@ export class Node {
    * Records a report of our external address. If our ID is invalid for the agreed address (BEP 42), picks a
    * new ID and keeps the good nodes.
    */
-  private learnAddress(address: string, from: Endpoint, now: number): void {
+  private recordExternalAddress(address: string, from: Endpoint, now: number): void {
     const agreed = this.externalAddress.recordVote(address, subnetOf(from.address))
     if (agreed === null || isValidNodeId(agreed, this.id)) return
     const known = this.table.closestGoodNodes(this.id, this.table.size, now)
@@ -416,10 +416,14 @@ export class Node {
       response === null ? encodeDhtError(transaction, 203) : encodeDhtResponse(transaction, response, from),
       from,
     )
-    if (readOnly || !this.table.recordQuery({ id, ...from }, now) || this.newNodePings >= MAX_NEWCOMER_PINGS)
+    if (
+      readOnly ||
+      !this.table.recordQuery({ id, ...from }, now) ||
+      this.pendingNewcomerPings >= MAX_NEWCOMER_PINGS
+    )
       return
-    this.newNodePings++
-    this.sendQuery({ method: 'ping' }, from, () => this.newNodePings--, now)
+    this.pendingNewcomerPings++
+    this.sendQuery({ method: 'ping' }, from, () => this.pendingNewcomerPings--, now)
   }
 
   private respondTo(query: DhtQuery, from: Endpoint, now: number): DhtResponse | null {

@@ -25,7 +25,7 @@ const MAX_REPLACEMENTS = 8
 const GOOD_NODE_MAX_AGE_MS = 15 * 60_000
 const FAILURES_UNTIL_BAD = 2
 /** Delay before retrying a node after one timeout, which may have been packet loss. */
-const RETRY_MS = 15_000
+const PING_RETRY_MS = 15_000
 /** A node is removed after this many failures even if there is no replacement. */
 const MAX_FAILURES = 6
 
@@ -162,7 +162,7 @@ export class Table {
     for (const node of this.byEndpoint.values()) {
       const at = Math.max(node.seenAt, node.triedAt)
       const due =
-        node.failures === 0 ? GOOD_NODE_MAX_AGE_MS : isBad(node) ? GOOD_NODE_MAX_AGE_MS / 3 : RETRY_MS
+        node.failures === 0 ? GOOD_NODE_MAX_AGE_MS : isBad(node) ? GOOD_NODE_MAX_AGE_MS / 3 : PING_RETRY_MS
       if (now - at >= due && (found === null || at < Math.max(found.seenAt, found.triedAt))) found = node
     }
     if (found !== null) found.triedAt = now
@@ -196,7 +196,7 @@ export class Table {
   private insert(node: TableNode): void {
     const bucket = this.bucketOf(node.id)
     const same = bucket.nodes.find((other) => compareDistance(this.id, other.id, node.id) === 0)
-    const neighbor = isLocalAddress(node.address) ? undefined : this.inSubnet(node.subnet)
+    const neighbor = isLocalAddress(node.address) ? undefined : this.findNodeInSubnet(node.subnet)
     for (const other of new Set([same, neighbor])) {
       if (other === undefined) continue
       if (!isBad(other)) return
@@ -221,7 +221,7 @@ export class Table {
     this.byEndpoint.set(endpointKey(node), node)
   }
 
-  private inSubnet(subnet: string): TableNode | undefined {
+  private findNodeInSubnet(subnet: string): TableNode | undefined {
     for (const node of this.byEndpoint.values()) if (node.subnet === subnet) return node
     return undefined
   }

@@ -4,7 +4,7 @@
 /** Gap between requests to one tracker, in milliseconds. 1,000 torrents take 25 s. */
 const REQUEST_GAP_MS = 25
 /** Gap between `stopped` announces. It is short because they come in bulk and shutdown waits only briefly. */
-const LEAVING_GAP_MS = 0.5
+const STOPPED_ANNOUNCE_GAP_MS = 0.5
 
 export type Clock = {
   now(): number
@@ -46,7 +46,7 @@ export class AnnouncePacer {
     const { leaving, leecher, seeder } = queue.waiting
     queue.timerPending = false
     while (queue.nextSlotMs <= this.clock.now()) {
-      const gapMs = leaving.length > 0 ? LEAVING_GAP_MS : REQUEST_GAP_MS
+      const gapMs = leaving.length > 0 ? STOPPED_ANNOUNCE_GAP_MS : REQUEST_GAP_MS
       const send = leaving.shift() ?? leecher.shift() ?? seeder.shift()
       if (send === undefined) {
         this.queues.delete(tracker)

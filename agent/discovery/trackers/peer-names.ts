@@ -5,7 +5,7 @@ import { mayReferTo } from '../address-policy.ts'
 import { createDnsCache, type Lookup } from '../resolver.ts'
 
 /** Maximum number of peer host names resolved per tracker response. Further names are dropped. */
-const MAX_PER_RESPONSE = 32
+const MAX_NAMES_PER_RESPONSE = 32
 const MAX_QUEUED_LOOKUPS = 256
 const MAX_ADDRESSES_PER_NAME = 4
 const HOST_NAME_PATTERN = /^(?=.*[a-z])[\w.-]{1,253}$/i
@@ -33,7 +33,7 @@ export class PeerNames {
   ): number {
     const withHostName = peers
       .filter(({ address, port }) => port > 0 && HOST_NAME_PATTERN.test(address))
-      .slice(0, Math.min(MAX_PER_RESPONSE, MAX_QUEUED_LOOKUPS - this.queuedCount))
+      .slice(0, Math.min(MAX_NAMES_PER_RESPONSE, MAX_QUEUED_LOOKUPS - this.queuedCount))
     this.queuedCount += withHostName.length
     for (const { address: host, port } of withHostName)
       this.queue = this.queue.then(async () => {

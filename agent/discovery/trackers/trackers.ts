@@ -31,9 +31,9 @@ const STOPPED_TIMEOUT_MS = 4000
 /** Maximum number of trackers that a `stopped` announce is tried on until one responds. */
 const MAX_STOPPED_ATTEMPTS = 3
 /** How long a `stopped` announce waits for an earlier announce that is still in flight. */
-const IN_FLIGHT_MS = 1000
+const IN_FLIGHT_WAIT_MS = 1000
 /** How long `stopped` waits for a `completed` announce in flight, which must not be repeated. */
-const IN_FLIGHT_COMPLETED_MS = 2500
+const IN_FLIGHT_COMPLETED_WAIT_MS = 2500
 /** Maximum number of peers requested in one announce (`numwant`). */
 const MAX_NUMWANT = 200
 /** Maximum number of connections to one HTTP tracker. */
@@ -356,7 +356,7 @@ class TorrentAnnouncer implements TorrentTrackers {
     await Promise.all(
       pending().map(async ({ event, settled, abort }) => {
         if (!isUdpUrl(url)) await Promise.race([settled, this.processExit.promise])
-        await withTimeout(event === 'completed' ? IN_FLIGHT_COMPLETED_MS : IN_FLIGHT_MS, settled)
+        await withTimeout(event === 'completed' ? IN_FLIGHT_COMPLETED_WAIT_MS : IN_FLIGHT_WAIT_MS, settled)
         if (!isUdpUrl(url)) return
         abort()
         await settled

@@ -227,10 +227,10 @@ export class UdpRequests {
       sent: 0,
       usesCachedId: server.idExpiresAtMs > nowMs,
     }
-    attempt.transaction = this.transactionOf(attempt)
+    attempt.transaction = this.allocateTransactionId(attempt)
     request.attempts.add(attempt)
     if (attempt.usesCachedId) this.sendRequest(attempt, nowMs)
-    else this.waitForId(attempt, nowMs)
+    else this.waitForConnectionId(attempt, nowMs)
   }
 
   /** Retransmissions reuse the transaction ID, so a late response to an earlier one still counts. */
@@ -242,12 +242,12 @@ export class UdpRequests {
     this.send(server, encodeRequest(request.spec.buildRequest(server.id, transaction)))
   }
 
-  private waitForId(attempt: Attempt, nowMs: number): void {
+  private waitForConnectionId(attempt: Attempt, nowMs: number): void {
     const { server } = attempt
     attempt.dueMs = NEVER_MS
     server.waiting.add(attempt)
     if (server.connect !== null) return
-    server.connect = { transaction: this.transactionOf(server), sentMs: nowMs, dueMs: nowMs, sent: 0 }
+    server.connect = { transaction: this.allocateTransactionId(server), sentMs: nowMs, dueMs: nowMs, sent: 0 }
     this.connectingServers.add(server)
     this.sendConnect(server, nowMs)
   }
@@ -271,7 +271,7 @@ export class UdpRequests {
     server.id = id
     server.idExpiresAtMs = nowMs + CONNECTION_ID_TTL_MS
     const waiting = [...server.waiting]
-    this.disconnect(server)
+    this.clearPendingConnect(server)
     for (const attempt of waiting) this.sendRequest(attempt, nowMs)
   }
 
@@ -282,7 +282,7 @@ export class UdpRequests {
     // Keep the cached ID if another request obtained it after this attempt was sent.
     if (server.idExpiresAtMs - CONNECTION_ID_TTL_MS <= attempt.sentMs) server.idExpiresAtMs = INFINITE_PAST_MS
     if (server.idExpiresAtMs > nowMs) this.sendRequest(attempt, nowMs)
-    else this.waitForId(attempt, nowMs)
+    else this.waitForConnectionId(attempt, nowMs)
   }
 
   private finishRequest(request: PendingRequest, outcome: RequestOutcome): void {
@@ -300,17 +300,17 @@ export class UdpRequests {
     attempt.request.attempts.delete(attempt)
     this.transactions.delete(attempt.transaction)
     attempt.server.waiting.delete(attempt)
-    if (attempt.server.waiting.size === 0) this.disconnect(attempt.server)
+    if (attempt.server.waiting.size === 0) this.clearPendingConnect(attempt.server)
   }
 
-  private disconnect(server: Server): void {
+  private clearPendingConnect(server: Server): void {
     if (server.connect !== null) this.transactions.delete(server.connect.transaction)
     server.connect = null
     this.connectingServers.delete(server)
     server.waiting.clear()
   }
 
-  private transactionOf(owner: Attempt | Server): number {
+  private allocateTransactionId(owner: Attempt | Server): number {
     let transaction = this.random32()
     while (this.transactions.has(transaction)) transaction = (transaction + 1) >>> 0
     this.transactions.set(transaction, owner)

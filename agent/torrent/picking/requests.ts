@@ -126,7 +126,7 @@ function requestFromPartials(t: Torrent, peer: Peer, slots: number, limit: numbe
       partial.startedBy === peer.number ||
       limit === NO_RARITY_LIMIT ||
       t.picker.availabilityOf(partial.piece) <= limit
-    if (isEligible && mayRequestFromPartial(peer, partial) && !isInRun(t, peer, partial))
+    if (isEligible && mayRequestFromPartial(peer, partial) && !isStreamingFromWebSeed(t, peer, partial))
       count += requestBlocks(t, peer, partial, slots - count, effects)
     if (t.inFlight.piecesWithFreeBlocks[i] === partial) i++
   }
@@ -134,7 +134,7 @@ function requestFromPartials(t: Torrent, peer: Peer, slots: number, limit: numbe
 }
 
 /** True if a web seed is sending the piece in a long HTTP response, and `peer` can start another piece. */
-function isInRun(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
+function isStreamingFromWebSeed(t: Torrent, peer: Peer, partial: PartialPiece): boolean {
   if (partial.startedBy === peer.number) return false
   const owner = t.peers.get(partial.startedBy)
   if (owner === undefined || !owner.webSeed || owner.snubbed || owner.lastPiece !== partial.piece)
@@ -226,7 +226,7 @@ function requestEndgame(t: Torrent, peer: Peer, slots: number, effects: Effects)
   for (const partial of t.inFlight) {
     if (slotsLeft <= 0) break
     if (!mayRequestFromPartial(peer, partial)) continue
-    const count = duplicateBlocks(t, peer, partial, slotsLeft, effects)
+    const count = sendDuplicateRequests(t, peer, partial, slotsLeft, effects)
     t.counts.duplicated += count
     slotsLeft -= count
   }
@@ -240,7 +240,7 @@ function duplicateForReaders(t: Torrent, peer: Peer, slots: number, effects: Eff
   for (const reader of t.readers.values()) {
     const partial = t.inFlight.get(pieceBlockingReader(t, reader))
     if (partial === null || partial.freeCount > 0 || !mayRequestFromPartial(peer, partial)) continue
-    count += duplicateBlocks(
+    count += sendDuplicateRequests(
       t,
       peer,
       partial,
@@ -251,7 +251,7 @@ function duplicateForReaders(t: Torrent, peer: Peer, slots: number, effects: Eff
   return count
 }
 
-function duplicateBlocks(
+function sendDuplicateRequests(
   t: Torrent,
   peer: Peer,
   partial: PartialPiece,

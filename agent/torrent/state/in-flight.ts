@@ -61,7 +61,7 @@ export class InFlight {
   }
 
   endPiece(partial: PartialPiece): void {
-    this.removeFromOpen(partial)
+    this.removeFromPiecesWithFreeBlocks(partial)
     this.freeSlots.push(this.slotOf![partial.piece]! - 1)
     this.slotOf![partial.piece] = 0
     this.count--
@@ -78,7 +78,7 @@ export class InFlight {
 
   /** Updates the piece's membership in `piecesWithFreeBlocks` after its free blocks have changed. */
   updateOpen(partial: PartialPiece): void {
-    if (partial.freeCount === 0) this.removeFromOpen(partial)
+    if (partial.freeCount === 0) this.removeFromPiecesWithFreeBlocks(partial)
     else if (partial.openIndex < 0) partial.openIndex = this.piecesWithFreeBlocks.push(partial) - 1
   }
 
@@ -91,7 +91,7 @@ export class InFlight {
       }
   }
 
-  private removeFromOpen(partial: PartialPiece): void {
+  private removeFromPiecesWithFreeBlocks(partial: PartialPiece): void {
     if (partial.openIndex < 0) return
     // Preserve the order, so that older pieces are finished first.
     this.piecesWithFreeBlocks.splice(partial.openIndex, 1)

@@ -42,11 +42,11 @@ export class PieceRoots {
   private readonly hash: Hash
   private readonly layers = new Map<string, Layer>()
   /** Layers by file index. */
-  private readonly byFile: (Layer | undefined)[]
+  private readonly layerByFileIndex: (Layer | undefined)[]
   /** Height of the piece layer above the leaves. */
   private readonly pieceLayerHeight: number
   /** File indices by Merkle root, built on the first request for block hashes. */
-  private byRoot: Map<string, number> | null = null
+  private fileIndexByRoot: Map<string, number> | null = null
   /** Number of piece layers that still lack hashes. */
   private incompleteLayerCount = 0
   /** Callbacks waiting for missing hashes. */
@@ -58,7 +58,7 @@ export class PieceRoots {
     this.contents = contents
     this.hash = hash
     this.pieceLayerHeight = treeHeightFor(contents.pieceLengthBytes / LEAF_BYTES)
-    this.byFile = contents.files.map(({ piecesRoot, lengthBytes }) => {
+    this.layerByFileIndex = contents.files.map(({ piecesRoot, lengthBytes }) => {
       if (piecesRoot === null || lengthBytes <= contents.pieceLengthBytes) return undefined
       const name = latin1(piecesRoot)
       const layer = this.layers.get(name) ?? this.newLayer(piecesRoot, lengthBytes, known.get(name))
@@ -79,7 +79,7 @@ export class PieceRoots {
   get(piece: number): { readonly root: Uint8Array; readonly width: number } | null {
     const { pieceLengthBytes, files } = this.contents
     const at = this.fileOf(piece)
-    const layer = this.byFile[at]
+    const layer = this.layerByFileIndex[at]
     const { lengthBytes, offsetBytes, piecesRoot } = files[at]!
     if (layer === undefined)
       return piecesRoot && { root: piecesRoot, width: treeWidthFor(Math.ceil(lengthBytes / LEAF_BYTES)) }
@@ -195,10 +195,10 @@ export class PieceRoots {
    */
   requestedPiece(request: HashRequest): number | null {
     const { files, pieceLengthBytes } = this.contents
-    this.byRoot ??= new Map(
+    this.fileIndexByRoot ??= new Map(
       files.flatMap((file, i) => (file.piecesRoot ? [[latin1(file.piecesRoot), i]] : [])),
     )
-    const file = files[this.byRoot.get(latin1(request.piecesRoot)) ?? -1]
+    const file = files[this.fileIndexByRoot.get(latin1(request.piecesRoot)) ?? -1]
     if (file === undefined || request.baseLayer !== 0 || !isValidHashRequest(request, file.lengthBytes))
       return null
     const blocks = pieceLengthBytes / LEAF_BYTES

@@ -1,13 +1,14 @@
-// Sequence numbers for one member's batches. Batch n of an incarnation is applied only after batch n - 1, so
-// a batch can be resent to every new leader and is still applied at most once.
+// Sequence numbers for one member's batches of changes. Batch n of an incarnation (one start of the member's
+// process) is applied only after batch n - 1, so a batch can be resent to every new leader and is still
+// applied at most once.
 //
 // A leader proposes only the batch that follows the last one that it proposed or applied for that member. It
 // ignores earlier batches, and later ones must be resent. If it cannot store entries, it rejects the batch.
 //
 // Rejecting batch n guarantees that this leader has not appended n or any later batch, and never will, so the
 // member reuses n for its next batch. A delayed copy of the rejected batch must not be mistaken for the new
-// one. Each batch therefore carries the leader's term and an epoch, which the member increments after
-// each rejection. The leader accepts nothing from an older epoch.
+// one. Each batch therefore carries the leader's term and an epoch, which the member increments after each
+// rejection. The leader accepts nothing from an older epoch.
 
 /**
  * Returns true if batch number `a` comes after `b`, using serial number arithmetic. Numbers are 32-bit and
@@ -22,12 +23,13 @@ export type Batch<T> = {
   /** Start of the batch's timeout, in milliseconds on this member's clock. */
   readonly sentMs: number
   /**
-   * True once its changes were reported as unknown. No client waits for it, but it must still be resolved.
+   * True once the batch has timed out and clients were told that its outcome is unknown. It is still resent
+   * until it is applied or rejected.
    */
   abandoned: boolean
 }
 
-/** Modulus of epoch numbers. */
+/** An epoch counts a member's rejected batches. It is 16 bits wide and wraps around at this value. */
 const EPOCH_MODULUS = 0x10000
 
 /** Returns true if epoch `a` is older than `b`, using serial number arithmetic. */
@@ -41,14 +43,17 @@ export const batchNumberOf = (wire: number): number => (wire % 2 ** 32) | 0
 
 export class InFlightBatches<T> {
   readonly incarnation: number
-  /** Epoch of the batch numbers, incremented on each rejection. */
+  /**
+   * Incremented each time the leader rejects a batch, so that a reused batch number can be told from its
+   * earlier use.
+   */
   epoch = 0
   /** Maximum number of batches in flight. */
   readonly limit: number
   private inFlight: Batch<T>[] = []
   private nextNumber: number
 
-  /** An incarnation's first batch is number 1. Only tests pass another `first`. */
+  /** Batch numbers start at 1 with each start of the process. Only tests pass another `first`. */
   constructor(incarnation: number, limit: number, first = 1) {
     this.incarnation = incarnation
     this.limit = limit
@@ -81,7 +86,10 @@ export class InFlightBatches<T> {
     return number
   }
 
-  /** Removes and returns the batches up to `number`, which have been applied. Ignores other incarnations. */
+  /**
+   * Removes and returns the batches up to `number`, which have been applied. Returns none if they came from
+   * another incarnation (start) of this member.
+   */
   takeApplied(incarnation: number, number: number): Batch<T>[] {
     if (incarnation !== this.incarnation) return []
     let n = 0
@@ -103,15 +111,15 @@ export class InFlightBatches<T> {
   }
 
   /**
-   * Returns, in order, the batches after `last`, this member's last applied batch. A new leader may lack
-   * them.
+   * Returns, in order, the batches after `last`, this member's last applied batch. They must be resent,
+   * because a new leader may lack them.
    */
   unresolved(last: { incarnation: number; number: number }): Batch<T>[] {
     if (last.incarnation !== this.incarnation) return [...this.inFlight]
     return this.inFlight.filter((b) => isAfter(b.number, last.number))
   }
 
-  /** Marks the batches sent before `beforeMs` as abandoned. Returns the newly abandoned ones. */
+  /** Marks the batches sent before `beforeMs` as timed out, and returns those that were not marked before. */
   abandon(beforeMs: number): Batch<T>[] {
     const timedOut = this.inFlight.filter((b) => !b.abandoned && b.sentMs < beforeMs)
     for (const b of timedOut) b.abandoned = true
@@ -125,7 +133,7 @@ type LastBatch = { readonly incarnation: number; readonly number: number; readon
 export class ExpectedBatches {
   private readonly members = new Map<number, LastBatch>()
   private readonly term: number
-  private readonly takeApplied: (member: number) => { incarnation: number; number: number }
+  private readonly lastAppliedBatchOf: (member: number) => { incarnation: number; number: number }
 
   /**
    * `applied` returns a member's last applied batch. It is used until this leader has accepted or rejected a
@@ -133,13 +141,13 @@ export class ExpectedBatches {
    */
   constructor(term: number, applied: (member: number) => { incarnation: number; number: number }) {
     this.term = term
-    this.takeApplied = applied
+    this.lastAppliedBatchOf = applied
   }
 
   /**
    * Classifies a batch that was sent to the leader of `term`:
    * - 'accept': it is the next one.
-   * - 'duplicate': it is a duplicate or meant for another term. Ignore it.
+   * - 'duplicate': it was already accepted, or is meant for another term. Ignore it.
    * - 'early': an earlier batch is missing. It will be resent.
    * - 'refused': its epoch was already rejected. Repeat the rejection.
    */
@@ -175,6 +183,6 @@ export class ExpectedBatches {
   }
 
   private lastBatchOf(member: number): LastBatch {
-    return this.members.get(member) ?? { ...this.takeApplied(member), epoch: null }
+    return this.members.get(member) ?? { ...this.lastAppliedBatchOf(member), epoch: null }
   }
 }

@@ -2,7 +2,7 @@
 // of wall-clock time and never goes backwards. It does not catch up after a period without a leader or with a
 // stalled disk.
 
-/** Maximum amount by which one entry advances the clock. */
+/** Maximum time by which one log entry advances the cluster time. */
 const MAX_STEP_MS = 2000
 
 export class ClusterClock {

@@ -3,10 +3,13 @@
 // the outcome.
 
 export type FeedBatch<T> = {
-  /** The batch's section of a log entry. It is a view that is valid until the next call. */
+  /**
+   * The encoded batch, which becomes one section of a log entry. The bytes are valid until the next batch is
+   * built.
+   */
   readonly section: Uint8Array
   readonly content: T
-  /** Arrival time of the oldest change. */
+  /** Arrival time of the oldest change in the batch. */
   readonly sinceMs: number
 }
 
@@ -14,8 +17,8 @@ export interface Feed<T> {
   /** True if changes are acknowledged when they enter a batch, without waiting for the commit. */
   readonly relaxed: boolean
   /**
-   * Returns the time at which the next batch is due, given a linger time of `lingerMs`. A result at or before
-   * `nowMs` means now. Infinity means that nothing is waiting.
+   * Returns the time at which the next batch is due, if changes accumulate for `lingerMs` between batches. A
+   * result at or before `nowMs` means now. Infinity means that nothing is waiting.
    */
   nextDueMs(nowMs: number, lingerMs: number): number
   /**
@@ -28,22 +31,27 @@ export interface Feed<T> {
    * the state machine, and the front ends must not be notified twice.
    */
   reportOutcome(content: T, outcome: 'applied' | 'refused' | 'unknown'): void
-  /** Rejects all waiting changes because nothing can be stored. Returns their number. */
+  /**
+   * Rejects all changes that are not in a batch yet, for example when the disk fails. Returns their number.
+   */
   rejectWaiting(): number
   /**
-   * Drops the unbatched changes that arrived before `beforeMs` and reports them as unknown. Returns their
-   * number.
+   * Drops the unbatched changes that arrived before `beforeMs` and reports their outcome as unknown. Returns
+   * their number.
    */
   dropWaiting(beforeMs: number): number
-  /** Publishes the queued outcomes to the front ends. */
+  /** Tells the front ends the queued outcomes of their changes: applied, rejected or unknown. */
   publishOutcomes(): void
-  /** Encodes a log entry with cluster time `timeMs`. An entry without sections only advances the time. */
+  /**
+   * Encodes a log entry with cluster time `timeMs`. Each section is one encoded batch. An entry without any
+   * only advances the time.
+   */
   encodeEntry(timeMs: number, sections: readonly Uint8Array[]): Uint8Array
   /** Returns the bootstrap entry, which a leader must propose first, or null once it has been applied. */
   bootstrapEntry(): Uint8Array | null
   /**
-   * Returns true if `section` is well-formed and is that batch of that member. Other sections never enter the
-   * log.
+   * Returns true if `section` is a well-formed encoded batch with this member ID, incarnation and batch
+   * number. The leader appends only such batches to the log.
    */
   isValidSection(section: Uint8Array, member: number, incarnation: number, number: number): boolean
   /** Returns the applied cluster time in milliseconds. */

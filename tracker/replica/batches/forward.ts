@@ -9,11 +9,11 @@ import type { Linger } from './linger.ts'
 
 /**
  * Maximum number of batches in flight to the leader. The first is sent when it is due. Further ones are sent
- * only in the same write as an append acknowledgement, which gives group commit.
+ * only in the same write as an append acknowledgement, so that they are committed together.
  */
 const MAX_FORWARDED_BATCHES = 4
 /**
- * Maximum number of a leader's own unapplied batches. This also bounds what remains after it loses
+ * Maximum number of a leader's own unapplied batches. This also limits how many it must resend after it loses
  * leadership.
  */
 const MAX_IN_FLIGHT_BATCHES = 64
@@ -29,10 +29,11 @@ export type BatchForwarderOptions<T> = {
   readonly linger: Pick<Linger, 'ms'>
   /** Sends a batch. Returns false if it was not sent and must be retried. */
   readonly send: (leaderId: number, wireNumber: number, section: Uint8Array) => boolean
-  /** An unresolved batch is resent to the same leader after this long. */
+  /** A batch that was neither applied nor rejected is resent to the same leader after this long. */
   readonly resendAfterMs: number
   /**
-   * Called if the log contains a batch of this member that this incarnation should have created but did not.
+   * Called if the log contains a batch with this member's ID that neither this process nor an earlier one
+   * created. Another process must be running from a copy of the data directory.
    */
   readonly onForeignBatch: (incarnation: number, number: number) => void
 }
@@ -43,12 +44,12 @@ export class BatchForwarder<T> {
   /** The leader that batches are sent to, or 0 for none. */
   private leaderId = 0
   private term = 0
-  /** Number of the last batch sent to that leader, or null if none was sent. */
+  /** Number of the last batch sent to the current leader, or null if none was sent. */
   private lastSentBatchNumber: number | null = null
   private lastSentAtMs = Number.NEGATIVE_INFINITY
   /** Earliest time of the next send, after the connection was full or down. */
   private blockedUntilMs = Number.NEGATIVE_INFINITY
-  /** Counts of batches sent for the first time, resent, and rejected by a leader. */
+  /** Number of batches sent for the first time. The next two fields count resent and rejected batches. */
   forwarded = 0
   resent = 0
   rejected = 0
@@ -119,7 +120,8 @@ export class BatchForwarder<T> {
           this.resent++
         }
     if (piggyback ? batches.inFlightCount >= MAX_FORWARDED_BATCHES : this.isWaitingForRound) return
-    // Do not send refreshes early. They would trigger another append, and so on without end.
+    // Peer refreshes are sent only when due. If they joined every acknowledgement, each would cause another
+    // append and acknowledgement, without end.
     if (this.options.feed.nextDueMs(nowMs, piggyback ? 0 : this.options.linger.ms) > nowMs) return
     const batch = this.createBatch(nowMs)
     if (batch === null) return
@@ -179,20 +181,26 @@ export class BatchForwarder<T> {
     this.options.feed.publishOutcomes()
   }
 
-  /** Called when the state machine has applied a batch and reported its parts. */
+  /** Called when the state machine has applied a batch and reported the outcome of its changes. */
   onBatchApplied(member: number, incarnation: number, number: number): void {
     if (member !== this.options.id) return
     this.checkOwnership(incarnation, number)
     this.batches.takeApplied(incarnation, number)
   }
 
-  /** Calls `onForeignBatch` unless the batch was created by this incarnation or an earlier one. */
+  /**
+   * Calls `onForeignBatch` unless the batch was created by this process or by an earlier start of this
+   * member.
+   */
   private checkOwnership(incarnation: number, number: number): void {
     const batch = incarnation === this.options.incarnation && isAfter(this.batches.next, number)
     if (incarnation >= this.options.incarnation && !batch) this.options.onForeignBatch(incarnation, number)
   }
 
-  /** Resolves the batches contained in a restored snapshot, for which the state machine reported nothing. */
+  /**
+   * Reports this member's batches that a restored snapshot contains as applied. The state machine does not
+   * report them.
+   */
   onSnapshotRestored(): void {
     const last = this.options.feed.lastBatch(this.options.id)
     this.checkOwnership(last.incarnation, last.number)
@@ -201,7 +209,7 @@ export class BatchForwarder<T> {
     this.options.feed.publishOutcomes()
   }
 
-  /** Reports changes that have waited since before `beforeMs` as unknown. */
+  /** Times out the changes that arrived before `beforeMs` and reports their outcome as unknown. */
   abandon(beforeMs: number): void {
     const timedOut = this.batches.abandon(beforeMs)
     for (const b of timedOut) this.options.feed.reportOutcome(b.content.content, 'unknown')

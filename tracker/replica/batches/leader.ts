@@ -9,13 +9,13 @@ import type { BatchForwarder } from './forward.ts'
 import type { Linger } from './linger.ts'
 import type { EntrySource } from './source.ts'
 
-/** Maximum total size of the sections in one entry. A single section may exceed it. */
+/** Maximum total size of the batches in one log entry. A single batch may exceed it. */
 const MAX_ENTRY_BYTES = 1024 * 1024
-/** Size of waiting sections at which they are proposed without lingering. */
+/** Once the queued batches reach this size, the leader proposes them without waiting for more. */
 const FLUSH_BYTES = 64 * 1024
 /**
  * Maximum wait for the previous entry to commit. Waiting lets one append carry both the new commit index and
- * the next entry. If a round takes longer, entries are pipelined.
+ * the next entry. If a commit takes longer, entries are pipelined.
  */
 const MAX_ROUND_MS = 50
 /** Interval between an idle leader's empty entries, which advance the cluster time so that peers expire. */
@@ -25,8 +25,8 @@ const IDLE_MS = 1000
  */
 const DROPPED_RETRY_MS = 2
 /**
- * Maximum size of the sections waiting for a proposal. Further ones are dropped and later resent. Each member
- * sends at most four at once, unless it was the previous leader.
+ * Maximum total size of the batches that wait to be proposed. The leader drops further ones, and their
+ * senders resend them. Each member sends at most four at once, unless it was the previous leader.
  */
 const MAX_WAITING_BYTES = 16 * 1024 * 1024
 
@@ -62,7 +62,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   private lastOffered: 'first' | number = 0
   private offeredAtMs = 0
   private bootstrapInFlight = false
-  /** Sections that arrived before this leader had applied the entries of earlier terms. */
+  /** Batches that arrived before this leader had applied the entries of earlier terms. */
   private earlySections: { term: number; section: Section }[] = []
   private isLeading = false
   private lastEntryAtMs = Number.NEGATIVE_INFINITY
@@ -70,11 +70,14 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   /** True while proposals are paused for a leadership transfer. */
   pausedForTransfer = false
   private rejectingChanges = false
-  /** Counts of sections that were proposed for other members, rejected, or received out of order. */
+  /**
+   * Number of batches proposed for other members. The next two fields count rejected and out-of-order
+   * batches.
+   */
   proposedSections = 0
   rejected = 0
   earlySectionCount = 0
-  /** Number of malformed sections. */
+  /** Number of received batches that were malformed or came from a non-member. */
   malformedSections = 0
 
   constructor(options: LeaderBatcherOptions<T>) {
@@ -90,7 +93,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     this.pausedForTransfer = false
     this.bootstrapInFlight = false
     this.notBeforeMs = Number.NEGATIVE_INFINITY
-    // Requeue this member's unresolved batches from its time as a follower or an earlier leader.
+    // Queue the batches that this member created before it became leader and that are not applied yet.
     for (const { number, section } of forwarder.unresolvedBatches()) this.enqueueOwnBatch(number, section)
     for (const { term, section } of this.earlySections.splice(0)) this.handleBatch(term, section)
     this.options.onLeading(true, nowMs)
@@ -103,7 +106,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     this.options.onLeading(false, 0)
   }
 
-  /** Discards waiting sections from senders that are no longer in `members`. */
+  /** Discards the queued batches from senders that are no longer in `members`. */
   retainOnly(members: ReadonlySet<number>): void {
     this.earlySections = this.earlySections.filter(({ section }) => members.has(section.member))
     this.waitingSections = this.waitingSections.filter(({ member }) => members.has(member))
@@ -176,7 +179,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     }
   }
 
-  /** Handles a batch that another member sent to the leader of `term`. Copies the section. */
+  /** Handles a batch that another member sent to the leader of `term`. Copies its bytes. */
   receive(term: number, member: number, incarnation: number, wire: number, section: Uint8Array): void {
     if (term !== this.options.term()) return
     const number = batchNumberOf(wire)

@@ -1,6 +1,6 @@
-// Tracks standalone proposals (settings, access lists, membership) until their outcome is known. A proposal
-// is reported as rejected only once another entry is applied at its index. If that cannot be determined, the
-// outcome is 'unknown'.
+// Tracks the proposals that are not batched (settings, access lists, membership) until their outcome is
+// known. A proposal is reported as rejected only once another entry is applied at its index. If that cannot
+// be determined, the outcome is 'unknown'.
 
 import type { Entry } from '@skep/raft'
 import { ENTRY_NORMAL } from '@skep/raft'
@@ -10,7 +10,10 @@ type OutcomeCallback = (outcome: Outcome) => void
 type PendingProposal = { readonly index: number; readonly term: number; readonly done: OutcomeCallback }
 
 export class Proposals {
-  /** Proposals since the last Ready, in order. `done` is null if the outcome is tracked elsewhere. */
+  /**
+   * Proposals whose log index is not known yet, in order. The core's next Ready reveals it. `done` is null if
+   * the outcome is tracked elsewhere.
+   */
   private awaitingIndex: {
     readonly term: number
     readonly change: boolean
@@ -46,7 +49,7 @@ export class Proposals {
     this.awaitingCommit.sort((a, b) => a.index - b.index)
   }
 
-  /** Resolves the proposals up to an applied entry. */
+  /** Reports the outcome of each proposal whose index is at most that of the entry just applied. */
   resolveApplied(index: number, term: number): void {
     for (let w = this.awaitingCommit[0]; w !== undefined && w.index <= index; w = this.awaitingCommit[0]) {
       this.awaitingCommit.shift()
@@ -72,8 +75,9 @@ export class Proposals {
 }
 
 /**
- * Returns true if the entry can be a proposal of that kind. A new leader's empty entry is not a proposal. An
- * empty configuration change is one: it leaves a joint configuration.
+ * Returns true if the entry can be a proposed configuration change (if `change`) or a normal proposal. A new
+ * leader's empty entry is not a proposal. An empty configuration change is one: it leaves a joint
+ * configuration.
  */
 const matchesProposalKind = (entry: Entry, change: boolean): boolean =>
   change ? entry.type !== ENTRY_NORMAL : entry.type === ENTRY_NORMAL && entry.data.byteLength > 0

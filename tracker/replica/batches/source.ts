@@ -11,7 +11,10 @@ export interface EntrySource {
   nextDueMs(nowMs: number): number
   /** Returns the next entry, which the caller copies, or null if there is none. */
   next(nowMs: number): Uint8Array | null
-  /** Reports whether that entry was appended. If it was not, offer it again later. */
+  /**
+   * Reports whether Raft appended the entry that `next` returned. If not, the source must offer it again
+   * later.
+   */
   onProposed(appended: boolean): void
   /** Called each time this replica has become leader and applied the entries of earlier terms. */
   onBecameLeader(nowMs: number): void

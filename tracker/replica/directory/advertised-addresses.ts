@@ -1,30 +1,33 @@
 // Tracks advertised addresses that differ from the directory. A replica that restarts at a new address
 // advertises it when it connects, its peers pass it on, and the leader updates the directory (see
 // tracker/replica/membership/plan.ts). Until then both addresses are dialed. Each address belongs to one
-// incarnation and is trusted once the leader confirms that incarnation (see
-// tracker/replica/directory/incarnations.ts), because it might come from a copy.
+// incarnation (one start of a replica) and is trusted once the leader confirms that incarnation (see
+// tracker/replica/directory/incarnations.ts), because it might come from a copy of the member's data
+// directory.
 
 import { type Directory, MAX_MEMBERS, parseMemberAddress } from './directory.ts'
 
 export type AdvertisedAddress = {
   readonly id: number
-  /** `host:port`. */
+  /** The `host:port` at which the member says that it can be reached. */
   readonly address: string
-  /** The incarnation that advertised the address. */
+  /** The member's start count (incarnation) when it advertised the address. */
   readonly incarnation: number
-  /** The incarnation's unique nonce. Absent from version 0.1.0. */
+  /** A random value that identifies this start of the member. Version 0.1.0 does not send it. */
   readonly nonce?: string
-  /** True if that incarnation connected to this member directly. */
+  /**
+   * True if the advertising process connected to this member directly, instead of being reported by another.
+   */
   readonly seen?: boolean
 }
 
 /**
- * State of an incarnation. It is `unconfirmed` until a leader has accepted it as `current`, and
- * `superseded` once a newer one exists.
+ * State of an incarnation (one start of a replica). It is `unconfirmed` until a leader has accepted it as
+ * `current`, and `superseded` once a newer one exists.
  */
 export type IncarnationState = 'current' | 'unconfirmed' | 'superseded'
 
-/** Maximum number of incarnations kept per member. */
+/** Maximum number of addresses kept per member, one for each incarnation (start of its process). */
 const MAX_INCARNATIONS = 3
 
 export class AdvertisedAddresses {

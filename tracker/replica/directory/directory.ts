@@ -22,20 +22,20 @@ export type Member = {
 export type RemovedMember = {
   readonly id: number
   readonly name: string
-  /** Index of the entry that removed it, or 0 if unknown. */
+  /** Index of the log entry that removed the member, or 0 if unknown. */
   readonly index: number
 }
 
 export type Directory = {
-  /** Sorted by ID. */
+  /** The current members, sorted by ID. */
   readonly members: readonly Member[]
-  /** Oldest first. */
+  /** The most recently removed members, oldest first. */
   readonly removed: readonly RemovedMember[]
 }
 
 /**
- * Maximum number of removed members to remember. They are told of their removal if they reconnect; older ones
- * are treated as unknown.
+ * Maximum number of removed members to remember. A remembered one is told of its removal if it reconnects.
+ * Others are treated as unknown.
  */
 const MAX_REMOVED_MEMBERS = 256
 /** Maximum number of members, including learners. */
@@ -57,7 +57,10 @@ export const memberIdsOf = (c: ConfState): number[] => [
 export const encodeContext = (members: readonly Member[]): Uint8Array =>
   new TextEncoder().encode(JSON.stringify({ version: 1, members }))
 
-/** Decodes the member records in a context. An empty context, as in a leave-joint entry, has none. */
+/**
+ * Decodes the member records in a configuration change's context. The entry that leaves a joint configuration
+ * has an empty context and thus none.
+ */
 const decodeContext = (context: Uint8Array): readonly Member[] => {
   if (context.length === 0) return []
   try {
@@ -164,8 +167,8 @@ export const checkAdmission = (
         `${label} was removed from this cluster by log entry ${removed.index}, and member IDs are never reused. ` +
         'To rejoin as a new member, stop it, delete its data directory and start it with --join.',
     }
-  // It may have joined while this member was down and be the leader now. Rejecting it would keep this member
-  // from catching up.
+  // The unknown member may have joined while this member was down and be the leader now. Rejecting it would
+  // keep this member from catching up.
   if (parseMemberAddress(hello.address ?? '') !== null) return null
   return {
     code: 'unknown member',

@@ -13,16 +13,19 @@ import type { Replica } from '../ready-loop/replica.ts'
 import { type Hello, type IncarnationInfo, isCount, type Rejection } from '../transport/frames/frame-body.ts'
 import type { AdvertisedAddress, IncarnationState } from './advertised-addresses.ts'
 
-/** The recorded incarnation of a member. */
+/** What this replica has recorded about the current incarnation (process start) of a member. */
 export type KnownIncarnation = {
   readonly id: number
   readonly nonce: string
   readonly incarnation: number
-  /** Number of log batches that it has reported as synced. */
+  /** Number of log write batches that the member has reported as synced to disk. */
   readonly batch: number
 }
 
-/** Context for the admission check, in addition to the recorded incarnations. */
+/**
+ * The Raft and connection state that is needed to check whether a connecting member runs from a copied data
+ * directory.
+ */
 export type IncarnationContext = {
   readonly name: string
   /** True if this member is the leader, so that its rejections are final. */
@@ -35,8 +38,8 @@ export type IncarnationContext = {
   /** The connecting member's match index, or 0 if it has none or this member is not the leader. */
   readonly match: number
   /**
-   * Another connected incarnation of the same member, or null. `alive` is true if it has responded since the
-   * new one connected.
+   * Another process that is connected with the same member ID, or null. `alive` is true if it has responded
+   * since the new one connected.
    */
   readonly rival: { readonly alive: boolean } | null
 }
@@ -49,7 +52,8 @@ const MAX_KNOWN_INCARNATIONS = 64
 const CRC_BYTES = 4
 
 /**
- * The cluster has rejected this incarnation, because it knows a newer one or another one is still running.
+ * The cluster has rejected this process, because its data directory is outdated or another process with the
+ * same member ID is running.
  */
 export class IncarnationRejected extends Error {
   override readonly name = 'IncarnationRejected'
@@ -84,8 +88,8 @@ export const checkHeartbeatCommit = (
 }
 
 /**
- * Returns the error message for a batch in the log that this incarnation should have created but did not.
- * Incarnation numbers are unique per directory, so another process must have run from a copy of it.
+ * Returns the error message for a batch in the log that has this member's ID but that this process did not
+ * create. Incarnation numbers are unique per directory, so another process must have run from a copy of it.
  */
 export const foreignBatchMessage = (incarnation: number, number: number): string =>
   staleCopyMessage(
@@ -97,13 +101,19 @@ export class IncarnationRegistry {
   private readonly selfId: number
   readonly ownIncarnation: IncarnationInfo
   private readonly known = new Map<number, KnownIncarnation>()
-  /** The incarnation of each member that was admitted last, possibly not yet confirmed by a leader. */
+  /**
+   * The incarnation (process start) of each member that was admitted last, possibly not yet confirmed by a
+   * leader.
+   */
   private readonly admitted = new Map<number, IncarnationInfo>()
   /** ID, term and incarnation nonce of the leader whose report was accepted last. */
   private lastLeader = { id: 0, term: 0, nonce: '' }
   /** The reason why this data directory must not be used again, or ''. */
   private rejectionReason = ''
-  /** Urgency of unsaved changes. 'now', used for a new incarnation, needs a synced write. */
+  /**
+   * How urgently the registry must be saved: '' if it is unchanged, 'soon' without fsync, or 'now' with
+   * fsync.
+   */
   saveUrgency: '' | 'soon' | 'now' = ''
   /** Number of rejected connections. `lastRejectionReason` is the latest reason. */
   rejectedCount = 0
@@ -138,8 +148,9 @@ export class IncarnationRegistry {
   }
 
   /**
-   * Checks a connecting incarnation. Returns the rejection, or null to admit it. The caller must then close
-   * the connections of the member's other incarnations.
+   * Checks that a connecting member does not run from a stale or duplicate copy of its data directory.
+   * Returns the rejection, or null to admit it. The caller must then close the connections of the member's
+   * other incarnations.
    */
   check(id: number, info: IncarnationInfo | null, context: IncarnationContext): Rejection | null {
     if (info === null) return null
@@ -249,8 +260,8 @@ export class IncarnationRegistry {
   }
 
   /**
-   * Returns true if the report comes from the real leader. A term has one leader incarnation, so a different
-   * nonce in the same term is a copy.
+   * Returns true if the status report comes from the real leader. Only one process leads a term, so a report
+   * with another nonce in that term comes from a copy of the leader's data directory.
    */
   private isFromLeader(
     reported: readonly KnownIncarnation[],
@@ -298,7 +309,10 @@ export class IncarnationRegistry {
   }
 }
 
-/** Checks a connecting member's incarnation. Returns the rejection, or null to admit it. */
+/**
+ * Checks that a connecting member does not run from a copied data directory. Returns the rejection, or null
+ * to admit it.
+ */
 export const admitIncarnation = (
   registry: IncarnationRegistry,
   replica: Pick<Replica, 'isLeader' | 'status' | 'progress'>,

@@ -23,7 +23,8 @@ export class MembersMachine implements StateMachine {
   directory: Directory
 
   /**
-   * `directory` is the initial one, from bootstrap or the join response. Snapshots and log entries update it.
+   * `directory` is the initial member directory, from bootstrap or the join response. Snapshots and log
+   * entries update it.
    */
   constructor(machine: StateMachine, directory: Directory, onRemoved: (id: number) => void = () => {}) {
     this.machine = machine

@@ -5,9 +5,12 @@
 
 import type { Member } from './directory.ts'
 
-/** First cluster version whose directory stores numbers. Older versions would drop them. */
+/**
+ * First cluster version whose member directory stores member numbers (`--id`). Older versions would drop
+ * them.
+ */
 export const MEMBER_NUMBERS_MIN_VERSION = 3
-/** Maximum member number. */
+/** Maximum member number (`--id`). */
 export const MAX_MEMBER_NUMBER = 65_535
 
 /**

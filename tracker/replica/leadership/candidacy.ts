@@ -10,7 +10,7 @@ export type CandidacyOptions = ElectionTimes & {
   readonly id: number
   /** Returns a member's priority. The member with the highest one campaigns first. */
   readonly preference: (id: number) => number
-  /** True on the first start or for a single member, when no leader's lease can depend on this member. */
+  /** True on the first start or for a sole voter, when no leader's lease can depend on this member. */
   readonly skipStartupWait: boolean
 }
 
@@ -62,7 +62,7 @@ export class Candidacy {
     return Math.max(this.election.nextCampaignMs(rank, voters.length), this.silentUntilMs)
   }
 
-  /** Records a campaign. Returns true if it is the first since a leader was heard. */
+  /** Records a campaign. Returns true if it is the first since the last message from a leader. */
   recordCampaign(nowMs: number): boolean {
     this.election.recordCampaign(nowMs)
     this.campaigns++

@@ -14,7 +14,7 @@ export class DiskHealth {
     this.reportTtlMs = reportTtlMs
   }
 
-  /** Records the readiness flag of a frame. Returns true if the member's state changed. */
+  /** Records whether a member reports that its disk writes fail. Returns true if that has changed. */
   record(member: number, diskFailing: boolean, nowMs: number): boolean {
     const wasReady = this.failingUntilMs.has(member)
     if (diskFailing) this.failingUntilMs.set(member, nowMs + this.reportTtlMs)

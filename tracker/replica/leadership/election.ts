@@ -27,9 +27,9 @@ export const campaignRankOf = (s: CampaignRankInput): number => {
  */
 const [MARGIN_TICKS, MAX_MARGIN_MS] = [1.5, 20]
 /**
- * Maximum spacing between ranks in the first round after a leader failure. Later rounds are a full tick
- * apart. The short spacing limits the outage if the first candidate lacks the last entry and cannot win.
- * Distant members may split the first vote, but not the next.
+ * Maximum delay between the first campaigns of successive candidates after a leader failure. In later rounds
+ * they campaign a full tick apart. The short spacing limits the outage if the first candidate lacks the last
+ * entry and cannot win. Distant members may split the first vote, but not the next.
  */
 const MAX_RANK_SPACING_MS = 40
 /** The retry interval doubles after each run of this many campaigns, at most twice. */
@@ -50,7 +50,7 @@ export class Election {
     this.lastContactMs = lastContactMs
   }
 
-  /** Skips the initial timeout, because there has never been a leader. */
+  /** Skips the first election timeout, for when no leader's lease can depend on this member. */
   skipInitialTimeout(nowMs: number): void {
     this.lastContactMs = nowMs - this.timeoutMs - this.marginMs
     this.notBeforeMs = nowMs
@@ -69,7 +69,7 @@ export class Election {
     return Math.min(MARGIN_TICKS * this.times.tickMs, MAX_MARGIN_MS)
   }
 
-  /** Earliest time at which any rank may campaign. */
+  /** Time at which the election timeout ends. This member never campaigns earlier. */
   get earliestCampaignMs(): number {
     return this.lastContactMs + this.timeoutMs
   }
@@ -81,7 +81,7 @@ export class Election {
     this.lastCampaignAtMs = Number.NEGATIVE_INFINITY
   }
 
-  /** Postpones campaigning by one round, because another member is campaigning. */
+  /** Postpones this member's campaign by one tick per voter, because another member is campaigning. */
   postpone(nowMs: number, voters: number): void {
     this.notBeforeMs = nowMs + voters * this.times.tickMs
   }

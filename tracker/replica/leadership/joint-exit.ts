@@ -11,7 +11,10 @@
 import type { ConfState } from '@skep/raft'
 
 export class JointExit {
-  /** Resolves when this member's leave-joint proposal is decided. Null if there is none in progress. */
+  /**
+   * Resolves when this member's proposal to leave the joint configuration has an outcome. Null if there is
+   * none in progress.
+   */
   inProgress: Promise<void> | null = null
   private isJoint = false
   /** The only members that are sent entries until an entry after `index` commits. Null means all members. */
@@ -19,8 +22,8 @@ export class JointExit {
   private index = 0
 
   /**
-   * Starts with the restriction active, because after a restart or snapshot the age of `confState` is
-   * unknown.
+   * At first only voters are sent entries, because after a restart or snapshot a joint configuration may have
+   * just ended.
    */
   constructor(confState: ConfState, applied: number) {
     this.isJoint = confState.votersOutgoing.length > 0
@@ -39,7 +42,7 @@ export class JointExit {
     this.inProgress = decided
   }
 
-  /** Stops waiting for the proposal. Called when leadership changes. */
+  /** Stops waiting for the proposal to leave the joint configuration. Called when leadership changes. */
   forget(): void {
     this.inProgress = null
   }

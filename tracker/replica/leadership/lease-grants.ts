@@ -4,8 +4,8 @@
 import { followerLeaseUntil, type LeaseGrant } from './lease.ts'
 
 /**
- * Maximum number of grants waiting for their commit index. When the list is full, the newest grant replaces
- * the last one.
+ * Maximum number of lease grants that wait for their commit index to be applied. When the list is full, the
+ * newest grant replaces the last one.
  */
 const MAX_PENDING_GRANTS = 64
 
@@ -24,7 +24,7 @@ export class LeaseGrants {
     this.pendingGrants = []
   }
 
-  /** Adds the grant from a leader's frame of the current term. */
+  /** Adds the read lease granted in a leader's frame of the current term. */
   add(grant: LeaseGrant, applied: number): void {
     const untilMs = followerLeaseUntil(grant, Number.POSITIVE_INFINITY, this.leaseMs)
     if (!(untilMs > this.leaseUntilMs)) return

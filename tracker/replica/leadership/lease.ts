@@ -13,7 +13,7 @@ import type { ConfState, Status } from '@skep/raft'
  */
 const SAFETY_FACTOR = 0.9
 
-/** Returns the lease duration. */
+/** Returns the duration of a read lease, which is shorter than the shortest election timeout. */
 export const leaseMs = (electionTicks: number, tickMs: number): number =>
   Math.floor(SAFETY_FACTOR * (electionTicks - 1) * tickMs)
 

@@ -26,7 +26,7 @@ export class Leases {
   private readonly leaseMs: number
   private readonly grants: LeaseGrants
   private readonly keepalive: (to: number) => void
-  /** Members that have been told about this term's lease. */
+  /** The members that this leader has already told about its read lease in this term. */
   private readonly notifiedMembers = new Set<number>()
   private readonly echoes = new Echoes()
   private leader = 0
@@ -57,8 +57,8 @@ export class Leases {
   }
 
   /**
-   * Processes a frame after its Raft message has been stepped. Returns true if it is an append or heartbeat
-   * from the leader, which resets the election timer.
+   * Records a frame's timestamps and lease grant, after the Raft core has processed its message. Returns true
+   * if it is an append or heartbeat from the leader, which resets the election timer.
    */
   processFrame(frame: Frame, status: Status, applied: number): boolean {
     const isLeader = status.role === 'leader'

@@ -59,8 +59,8 @@ export class LeadershipTransfer {
 }
 
 /**
- * Returns the most preferred voter that is active, passes `eligible` and is at most `lag` entries behind.
- * Returns 0 if there is none.
+ * Returns the next leader: the most preferred other voter that is active, passes `eligible` and is at most
+ * `lag` entries behind. Returns 0 if there is none.
  */
 export const pickSuccessor = (
   self: number,

@@ -8,10 +8,10 @@ import { setImmediate as breathe } from 'node:timers/promises'
 import type { BlobWriter } from './disk.ts'
 
 const { O_CREAT, O_RDONLY, O_TRUNC, O_WRONLY } = constants
-/** Available on Linux only. */
+/** The flag that bypasses the page cache, or 0 on systems that lack it. */
 const O_DIRECT = constants.O_DIRECT ?? 0
 
-/** Size of each read or write. */
+/** Size of each read from or write to a large file. */
 export const PIECE_BYTES = 1024 * 1024
 /** A writer yields to the event loop after copying this many bytes. */
 const YIELD_BYTES = 256 * 1024

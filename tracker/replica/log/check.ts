@@ -1,6 +1,6 @@
-// Verifies the whole log when it is opened, without writing. Cross-checks the meta record, the mark file, the
-// entries' CRC chain and the snapshot, and throws LogDamaged on any inconsistency. Also encodes the snapshot
-// record.
+// Verifies the whole log when it is opened, without writing. Cross-checks the metadata record, the mark file
+// (a checkpoint of the last synced write), the entries' CRC chain and the snapshot, and throws LogDamaged on
+// any inconsistency. Also encodes the snapshot record.
 
 import { crc32 } from 'node:zlib'
 import type { KeyValue, LogDisk } from './disk.ts'
@@ -88,8 +88,8 @@ export const checkLog = async (
 }
 
 /**
- * Returns true if the meta record is still in its initial state. Only then may the mark be missing: each
- * start writes one batch and then the mark before anything else.
+ * Returns true if the log's metadata is still in its initial state. Only then may the mark file (the
+ * checkpoint of the last synced write) be missing, because it is created right after the first write.
  */
 const isInitialMeta = ({ hardState, last, incarnation, snapshotIndex, identityCrc }: Meta): boolean =>
   [hardState.term, last.index, incarnation, snapshotIndex, identityCrc].every((word) => word === 0)
@@ -149,7 +149,7 @@ const checkEntries = async (
     const view = new DataView(key.buffer, key.byteOffset, key.byteLength)
     const index = view.getUint32(5) * 2 ** 32 + view.getUint32(9)
     if (stopAtFirst) return [value.byteLength]
-    // Left over from a compaction whose batch was not synced. The snapshot already covers it.
+    // This entry is left over from a compaction whose batch was not synced. The snapshot already covers it.
     if (index <= meta.before.index) continue
     if (index !== at.index + 1)
       throw damaged(

@@ -1,5 +1,5 @@
-// The storage interface of the log: an ordered key-value store with atomic batches, a small mark file that is
-// overwritten in place, and snapshot files (blobs). It is implemented by LevelDB on real
+// The storage interface of the log: an ordered key-value store with atomic batches, a small checkpoint file
+// (the mark) that is overwritten in place, and snapshot files (blobs). It is implemented by LevelDB on real
 // files, and in memory.
 
 export type Pair = { readonly key: Uint8Array; readonly value: Uint8Array }
@@ -21,14 +21,14 @@ export interface KeyValue {
 
 export interface BlobWriter {
   write(parts: readonly Uint8Array[]): Promise<void>
-  /** Atomically makes the blob durable under its name. */
+  /** Syncs the snapshot file and atomically gives it its final name. */
   finish(): Promise<void>
   abort(): Promise<void>
 }
 
 /**
- * Size of one slot of the mark file. Its two slots are written alternately, so that a torn write leaves one
- * intact.
+ * Size of one slot of the mark file, which records the last synced write. Its two slots are written
+ * alternately, so that a torn write leaves one intact.
  */
 export const MARK_SLOT_BYTES = 64
 
@@ -41,14 +41,18 @@ export interface LogDisk {
    */
   prepareDirectory(): Promise<boolean>
   openStore(): Promise<KeyValue>
-  /** Returns the raw contents of both slots, or null if the mark file does not exist. */
+  /**
+   * Returns both slots of the mark file, which records the last synced write, or null if the file does not
+   * exist.
+   */
   readMark(): Uint8Array | null
-  /** Writes a slot synchronously, without fsync. */
+  /** Overwrites one of the mark file's two slots synchronously, without fsync. */
   writeMark(slot: number, bytes: Uint8Array): void
   syncMark(): Promise<void>
   createBlob(name: string): Promise<BlobWriter>
   /**
-   * Returns the blob's chunks, each valid only until the next is read, or null if the blob does not exist.
+   * Returns a snapshot file's contents in chunks, each valid only until the next is read, or null if the file
+   * does not exist.
    */
   readBlob(name: string): Promise<AsyncIterable<Uint8Array> | null>
   listBlobs(): Promise<string[]>

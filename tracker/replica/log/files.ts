@@ -2,8 +2,8 @@
 // format or store, or with a missing format file. Layout:
 //
 //   FORMAT        format version and store name; written once, before everything else
-//   owner         pid, host and start time of the current user; informational, the store holds the lock
-//   mark          two 64-byte slots, overwritten in place
+//   owner         pid, host and start time of the process that uses the log; the lock is in store/
+//   mark          checkpoint of the last synced write: two 64-byte slots, overwritten in place
 //   store/        the key-value store
 //   snapshots/    snapshot files, with the suffix `.part` while incomplete
 

@@ -19,7 +19,7 @@ export const initializeLog = async (
   await log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [], snapshot, sync: true })
 }
 
-/** Returns the latest entries, oldest first. Their size may exceed the limit by one entry. */
+/** Returns the latest entries, oldest first. Their total size may exceed `maxBytes` by one entry. */
 export const newestEntries = (log: LogStore, maxBytes: number): Entry[] => {
   const out: Entry[] = []
   let bytes = 0

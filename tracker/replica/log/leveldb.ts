@@ -10,9 +10,9 @@ import { fileDisk } from './files.ts'
 import { isDiskFullError, LogDamaged } from './log.ts'
 
 /**
- * Size of LevelDB's memtable. Every table starts with the meta record, so all tables overlap and LevelDB
- * rewrites its whole first level after every four. Write amplification is 3.2 with this and the table size
- * below, and 4.3 with 2 MiB for both.
+ * Size of LevelDB's memtable. Every LevelDB table file starts with the log's metadata record, so all tables
+ * overlap and LevelDB rewrites its whole first level after every four. Write amplification is 3.2 with this
+ * value and TABLE_BYTES, and 4.3 with 2 MiB for both.
  */
 const WRITE_BUFFER_BYTES = 4 * 1024 * 1024
 const TABLE_BYTES = 1024 * 1024

@@ -4,8 +4,8 @@
 import type { ConfState, Entry, HardState } from '@skep/raft'
 
 /**
- * The durable state of one Ready. Its data may be short-lived views, because `append` copies it before
- * returning.
+ * The Raft state that one loop iteration must persist. Its data may be short-lived views, because `append`
+ * copies it before returning.
  */
 export type LogBatch = {
   readonly hardState: HardState | null
@@ -19,7 +19,10 @@ export type LogBatch = {
    * after it.
    */
   readonly snapshot?: SnapshotRecord | null
-  /** Whether to fsync. False only with `--fsync interval`, and never if the term or vote changed. */
+  /**
+   * True if the write must be synced. It is false only with `--fsync interval`, if term and vote are
+   * unchanged.
+   */
   readonly sync: boolean
 }
 
@@ -31,7 +34,7 @@ export type SnapshotRecord = {
   /** Total size of the chunks that `readSnapshot` yields. */
   readonly bytes: number
   readonly chunks: number
-  /** Chained CRC-32 over all frames. */
+  /** CRC-32 over all chunks of the snapshot. */
   readonly crc: number
 }
 
@@ -57,11 +60,17 @@ export interface LogStore {
    * replica.
    */
   readonly identity: Uint8Array | null
-  /** The other members' incarnations, as stored with `setIncarnations`, or null if none were stored. */
+  /**
+   * The encoded records of the other members' latest starts (incarnations), as stored with `setIncarnations`,
+   * or null if none were stored.
+   */
   readonly incarnations: Uint8Array | null
-  /** The batch counter when the log was opened. It is never reset during the data directory's lifetime. */
+  /**
+   * Number of write batches that the log had when it was opened, counted since the data directory was
+   * created.
+   */
   readonly batchAtOpen: number
-  /** Number of the last batch that is known to be durable. */
+  /** Number of the last write batch that is known to be durable. */
   readonly syncedBatch: number
   /**
    * True if the machine crashed while running with `--fsync interval`. Acknowledged changes may be missing.

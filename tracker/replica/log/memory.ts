@@ -11,7 +11,10 @@ type UnsyncedWrite = { readonly puts: readonly [string, Uint8Array][]; readonly 
 export type CrashOptions = {
   /** Returns true if an unsynced write, indexed from the oldest, survives. By default none does. */
   readonly survives?: (index: number, count: number) => boolean
-  /** True if the mark's unsynced contents survive. Defaults to true, as when only the process is killed. */
+  /**
+   * True if unsynced writes to the mark file (the log's checkpoint) survive. Defaults to true, as when only
+   * the process is killed.
+   */
   readonly keepsUnsyncedMark?: boolean
 }
 
@@ -20,7 +23,7 @@ export type MemoryDisk = LogDisk & {
   fault: 'none' | 'full' | 'fails' | 'fails-but-lands'
   /** Awaited after a write becomes visible and before it is durable, to simulate disk latency. */
   delay: (() => Promise<void>) | null
-  /** Counters for tests that assert that nothing was written. */
+  /** Number of writes, for tests that assert that nothing was written. `syncs` counts the synced ones. */
   writes: number
   syncs: number
   /** Simulates a crash and returns the disk after the reboot. Writes to the old disk never complete. */

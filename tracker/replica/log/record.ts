@@ -1,5 +1,5 @@
-// Binary encoding of the log: keys, CRC-chained entries, the meta record and the mark. Integers are
-// little-endian, except in keys, which are big-endian so that they sort.
+// Binary encoding of the log: keys, CRC-chained entries, the metadata record and the mark (a checkpoint kept
+// outside the store). Integers are little-endian, except in keys, which are big-endian so that they sort.
 
 import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'
@@ -32,7 +32,9 @@ const recordKey = (kind: number, group: number): Uint8Array => {
 export const metaKey = (group: number): Uint8Array => recordKey(1, group)
 export const snapshotKey = (group: number): Uint8Array => recordKey(3, group)
 export const identityKey = (group: number): Uint8Array => recordKey(4, group)
-/** Key of the other members' incarnations. Version 0.1.0 ignores it. */
+/**
+ * Returns the key of the record of the other members' latest starts (incarnations). Version 0.1.0 ignores it.
+ */
 export const incarnationsKey = (group: number): Uint8Array => recordKey(5, group)
 /** Returns the key range that contains all entries of a group. */
 export const entryRange = (group: number): [Uint8Array, Uint8Array] => [
@@ -85,9 +87,9 @@ export const decodeEntryRecord = (bytes: Uint8Array, index: number): EntryRecord
 
 /** Summary of the log's state, rewritten atomically with every batch. */
 export type Meta = {
-  /** Number of batches written, including this one. */
+  /** Number of write batches so far, including the one that stored this record. */
   readonly batch: number
-  /** The last batch known to be durable when this one started. */
+  /** Number of the last write batch that was known to be durable when this record was written. */
   readonly syncedBatch: number
   readonly hardState: HardState
   /** The entry before the first stored one, where the CRC chain and Raft's term checks start. */
@@ -142,7 +144,10 @@ export const decodeMeta = (bytes: Uint8Array): Meta | null => {
  * returns, so it is never ahead of the disk.
  */
 export type Mark = {
-  /** Number of marks written, including this one. The slot with the higher number is newer. */
+  /**
+   * Sequence number of this checkpoint. Of the mark file's two slots, the one with the higher number is
+   * newer.
+   */
   readonly sequence: number
   readonly batch: number
   readonly lastIndex: number
@@ -154,7 +159,7 @@ export type Mark = {
   readonly allowUnsyncedWrites: boolean
   /** True after a clean shutdown. */
   readonly cleanShutdown: boolean
-  /** Identifies the boot of the machine during which this was written. */
+  /** A number that changes with each reboot of the machine, so that a machine crash can be detected. */
   readonly bootNumber: number
 }
 
@@ -177,7 +182,7 @@ export const encodeMark = (m: Mark): Uint8Array => {
   return b
 }
 
-/** Decodes the newest valid slot. Returns null if neither is valid. */
+/** Decodes the newest valid checkpoint in the mark file's two slots. Returns null if neither is valid. */
 export const decodeMark = (bytes: Uint8Array): Mark | null => {
   let best: Mark | null = null
   for (let at = 0; at + MARK_BYTES <= bytes.byteLength; at += MARK_BYTES) {

@@ -48,7 +48,7 @@ type WriteJob = {
   readonly puts: readonly Pair[]
   readonly deletes: readonly Uint8Array[]
   readonly sync: boolean
-  /** Derives the meta record after this job from the previous one. */
+  /** Returns the log's metadata after this write, given the metadata before it. */
   readonly change: (meta: Meta) => Meta
   readonly onWritten: () => void
   readonly resolve: () => void
@@ -77,19 +77,19 @@ class Log implements LogStore {
   private readonly bootNumber: number
   private store: KeyValue
   private meta: Meta
-  /** The last entry once all queued jobs are written. */
+  /** Position of the log's last entry once all queued writes are done. */
   private queuedLastPosition: LogPosition
   private markSequence = 0
   private writeJobs: WriteJob[] = []
   private isDrainingJobs = false
-  /** Encoding buffer. It is reused only when no earlier append is pending. */
+  /** Buffer into which entries are encoded. It is reused only when no earlier append is pending. */
   private buffer = Buffer.allocUnsafe(64 * 1024)
-  /** Size of each stored entry, oldest first. Their sum is in the next field. */
+  /** Size of each stored entry, oldest first. `totalBytes` is their sum. */
   private entrySizes: number[]
   private totalBytes: number
   private closed = false
   private pendingReclaim: Promise<void> = Promise.resolve()
-  /** Index of the newest snapshot that is adopted or being adopted. */
+  /** Index of the log's newest snapshot, including one whose record is still being written. */
   private newestSnapshotIndex: number
   snapshot: SnapshotRecord | null
   identity: Uint8Array | null

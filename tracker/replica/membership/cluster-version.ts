@@ -8,17 +8,17 @@ import type { Hello, Rejection } from '../transport/frames/frame-body.ts'
 /** What the leader knows about another member's readiness for an upgrade. */
 export type UpgradeReadiness = {
   readonly id: number
-  /** The highest version that the member supports, or 0 if it has not been heard from. */
+  /** The highest cluster version that the member supports, or 0 if it has not been heard from. */
   readonly supportedVersion: number
-  /** The version that the member currently agrees to upgrade to. Never above `supportedVersion`. */
+  /** The cluster version that the member currently agrees to upgrade to. Never above `supportedVersion`. */
   readonly agreedVersion: number
-  /** Time since its last frame, or null if there was none. */
+  /** Time since the last frame from the member, or null if there was none. */
   readonly msSinceContact: number | null
 }
 
 /**
- * `to` is the version to upgrade to now, or 0 for none. `pendingReason` then gives the reason, or is '' if
- * there is no higher version.
+ * `to` is the cluster version to upgrade to now, or 0 for none. `pendingReason` then gives the reason, or is
+ * '' if there is no higher version.
  */
 export type VersionUpgrade = { readonly to: number; readonly pendingReason: string }
 

@@ -17,7 +17,7 @@ import { planMembershipChange } from './plan.ts'
 import { decideRequest, type MembershipRequest, notLeaderMessageOf } from './requests.ts'
 import type { ClusterView, MembershipStep } from './view.ts'
 
-/** Interval between checks for automatic changes. */
+/** Interval between the leader's checks for automatic membership changes. */
 const RECONCILE_INTERVAL_MS = 1000
 
 export type MembershipControllerOptions = {
@@ -46,7 +46,7 @@ export class MembershipController {
   private readonly options: MembershipControllerOptions
   private changeInProgress = false
   private nextReconcileMs = Number.NEGATIVE_INFINITY
-  /** What the next automatic change is waiting for, or '' if nothing. Shown in the status. */
+  /** What the next automatic membership change is waiting for, or '' if nothing. Shown in the status. */
   pendingReason = ''
 
   constructor(options: MembershipControllerOptions) {
@@ -62,7 +62,7 @@ export class MembershipController {
     return await this.executeStep(decideRequest(view, request), request.kind === 'transfer')
   }
 
-  /** True while a change is in progress. */
+  /** True while a membership change is in progress. */
   get isChanging(): boolean {
     return this.changeInProgress
   }
@@ -72,7 +72,7 @@ export class MembershipController {
     return this.changeInProgress ? Number.POSITIVE_INFINITY : this.nextReconcileMs
   }
 
-  /** Runs at most one automatic step, if one is due. Callers need not await it. */
+  /** Runs at most one automatic membership change, if one is due. Callers need not await it. */
   async runOnce(nowMs: number): Promise<void> {
     if (this.changeInProgress || nowMs < this.nextReconcileMs) return
     this.nextReconcileMs = nowMs + RECONCILE_INTERVAL_MS

@@ -47,8 +47,8 @@ export const planMembershipChange = (v: ClusterView): MembershipStep | null => {
 }
 
 /**
- * Leaves an explicit joint configuration; other kinds end automatically. An outgoing leader first transfers
- * leadership to a remaining voter.
+ * Returns the step that ends a joint configuration, or null if Raft ends it automatically. An outgoing leader
+ * first transfers leadership to a remaining voter.
  */
 const leaveJointConfiguration = (v: ClusterView): MembershipStep | null => {
   if (v.confState.autoLeave) return null

@@ -11,7 +11,9 @@ import {
 } from '../directory/numbers.ts'
 import { type ClusterView, isAlive, isVoter, type MembershipStep } from './view.ts'
 
-/** A member that has been unreachable for this long loses its number to one that requests it. */
+/**
+ * A member that has been unreachable for this long loses its member number (`--id`) to one that requests it.
+ */
 const NUMBER_EXPIRY_MS = 600_000
 
 export const numberTakenMessage = (number: number, holder: string, name: string): string =>
@@ -40,7 +42,8 @@ export const numberForNewMember = (
   const sameName = v.directory.members.find((m) => m.name === name)
   const taken = others.map((m) => now.get(m.id)!)
   const candidates = [desired, sameName === undefined ? 0 : now.get(sameName.id)!, ordinalNumber(name)]
-  // An abandoned number is reassigned later, when the new member requests it in its status report.
+  // If a long-unreachable member holds the requested number, the number is reassigned later, when the new
+  // member requests it in its status report.
   return { number: candidates.find((n) => n > 0 && !taken.includes(n)) ?? lowestFreeNumber(taken) }
 }
 

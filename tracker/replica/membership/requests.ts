@@ -48,10 +48,13 @@ export type MembershipRequest =
   | { readonly kind: 'promote'; readonly target: readonly string[] }
   | { readonly kind: 'demote'; readonly target: readonly string[] }
   | { readonly kind: 'remove'; readonly target: string }
-  /** If `to` is '', the best candidate is chosen. */
+  /** Transfers leadership to `to`, or to the best candidate if `to` is ''. */
   | { readonly kind: 'transfer'; readonly to: string }
 
-/** Returns the next step for a request. */
+/**
+ * Returns the next step for a membership request: a configuration change, a leadership transfer or a
+ * response.
+ */
 export const decideRequest = (v: ClusterView, request: MembershipRequest): MembershipStep => {
   if (!v.isLeader) return rejectStep(notLeaderMessageOf(v))
   if (isJoint(v.confState))
@@ -144,7 +147,8 @@ const addNewMember = (v: ClusterView, member: Member): MembershipStep => {
       `a member named ${member.name} is already running at ${liveMember.address || 'an unknown address'} (member ${liveMember.id}): ` +
         'choose another --name, or stop that member first if this replica should replace it',
     )
-  // Learners with the same name are removed immediately. A voter stays until the new member can replace it.
+  // Unreachable learners with the new member's name are removed immediately. A voter stays until the new
+  // member can replace it.
   const stale = same.filter((m) => isLearner(v, m.id)).map((m) => m.id)
   const lost = same.find((m) => isVoter(v, m.id))
   if (v.directory.members.length - stale.length >= MAX_MEMBERS)
@@ -250,7 +254,8 @@ const decideRemove = (v: ClusterView, id: number): MembershipStep => {
       [id],
       `${name} is removed, and ${nameOf(v.directory, successor)} replaces it as a voter`,
     )
-  // No learner can replace it, so demote another voter, preferably a dead one.
+  // No learner can replace the removed voter. To keep the number of voters odd, demote another, preferably a
+  // dead one.
   const candidates = sortByName(
     v,
     left.filter((o) => o !== v.self),

@@ -7,7 +7,10 @@ import { type Directory, parseMemberAddress, peersOf } from '../directory/direct
 import type { Hello } from '../transport/frames/frame-body.ts'
 import type { Peer } from '../transport/frames/types.ts'
 
-/** Maximum number of unknown members. The oldest is evicted first. */
+/**
+ * Maximum number of tracked members that have connected but are not in the directory yet. The oldest is
+ * evicted first.
+ */
 export const MAX_UNKNOWN_MEMBERS = 8
 
 export class UnknownMembers {

@@ -27,8 +27,8 @@ export type ClusterView = {
    */
   readonly deadAfterMs: number
   /**
-   * Learners are promoted automatically up to this many voters. Explicit promotions are subject only to the
-   * hard limit below.
+   * Learners are promoted automatically up to this many voters. Explicit promotions are subject only to
+   * MAX_VOTERS.
    */
   readonly maxVoters: number
   /** If false, members are promoted only on request, for example by the operator. */
@@ -41,7 +41,7 @@ export type ClusterView = {
   readonly controlAddressOf?: (id: number) => string
 }
 
-/** Returns the fields of a View that come from the member's own state. */
+/** Returns the fields of a ClusterView that come from the member's own state. */
 export const viewFromMember = (
   { replica, peers }: Pick<Served<unknown>, 'replica' | 'peers'>,
   directory: Directory,
@@ -78,7 +78,7 @@ export type MembershipStep =
     }
   /** Leadership must be transferred first. The request must then be repeated on the new leader. */
   | { readonly kind: 'transfer'; readonly to: number; readonly message: string }
-  /** The requested state already holds. */
+  /** Nothing needs to change, because the membership is already as requested. */
   | { readonly kind: 'done'; readonly message: string }
   /** The request cannot run now, but a retry may succeed soon. */
   | { readonly kind: 'wait'; readonly message: string }

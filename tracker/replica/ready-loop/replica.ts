@@ -45,7 +45,7 @@ export type ReplicaOptions = {
   readonly machine: StateMachine
   readonly source: EntrySource
   readonly transport: Transport
-  /** Duration of a tick. The election timeout and heartbeat interval below are in ticks. */
+  /** Duration of a Raft tick, the unit of `electionTicks` and `heartbeatTicks`. */
   readonly tickMs: number
   readonly electionTicks: number
   readonly heartbeatTicks: number
@@ -142,21 +142,24 @@ export class Replica {
   }
 
   /**
-   * Steps a message from another member. Ticks first, so that earlier elapsed time does not count against a
-   * timer that the message resets.
+   * Passes another member's message to the Raft core. Ticks first, so that earlier elapsed time does not
+   * count against a timer that the message resets.
    */
   step(message: Uint8Array, nowMs: number): Result {
     this.tick(nowMs)
     return this.options.core.step(this.coreHandle, message)
   }
 
-  /** Steps a MsgSnap whose snapshot is on disk as `record`. */
+  /** Passes to the Raft core a MsgSnap whose snapshot is on disk as `record`. */
   stepSnapshot(message: Uint8Array, record: SnapshotRecord, nowMs: number): Result {
     this.receivedSnapshot = record
     return this.step(message, nowMs)
   }
 
-  /** Proposes a standalone entry. Resolves when its outcome is known or `proposals.abandon` is called. */
+  /**
+   * Proposes a log entry that is not part of a batch. Resolves when its outcome is known or
+   * `proposals.abandon` is called.
+   */
   propose(data: Uint8Array): Promise<Outcome> {
     return this.proposeStandalone(false, () => this.options.core.propose(this.coreHandle, data))
   }
@@ -213,7 +216,10 @@ export class Replica {
     return DONE
   }
 
-  /** Completes the current Ready once its write is on disk. */
+  /**
+   * Sends the messages that waited for the log write and advances the Raft core. Call it once the write is on
+   * disk.
+   */
   finish(nowMs: number): void {
     this.writeInProgress = false
     this.installing = null
@@ -310,7 +316,10 @@ export class Replica {
     else snapshots.takeIfDue(nowMs, applied, confState)
   }
 
-  /** Reads the core's status. Called after each step and each Ready. */
+  /**
+   * Reads the Raft core's status and reports leadership changes. Called after each message and each loop
+   * iteration.
+   */
   refreshStatus(nowMs: number): void {
     const status = this.options.core.status(this.coreHandle)
     const leads = status.role === 'leader' && this.appliedTerm === status.term

@@ -9,11 +9,15 @@ import type { StateMachine } from './state-machine.ts'
  * Number of entries kept before the snapshot index, so that a slightly lagging follower needs no snapshot.
  */
 const KEEP_ENTRIES = 256
-/** Maximum size of those entries, as a fraction of the log's size limit. */
+/**
+ * Maximum size of the entries that are kept before the snapshot index, as a fraction of the log's size limit.
+ */
 const KEEP_FRACTION = 0.25
 /** Delay before retrying a failed snapshot. */
 const RETRY_MS = 10_000
-/** Maximum log size while a snapshot is pinned, as a multiple of the normal limit. */
+/**
+ * Maximum log size while a snapshot transfer or backup delays compaction, as a multiple of the normal limit.
+ */
 const PINNED_LOG_SIZE_FACTOR = 4
 
 export type SnapshotsOptions = {

@@ -8,14 +8,14 @@ export interface StateMachine {
    */
   apply(index: number, term: number, data: Uint8Array): void
   /**
-   * Called after the committed entries of a Ready are applied. Outcomes become visible to the front ends
-   * here.
+   * Called after a group of committed entries is applied. The front ends learn here that their changes were
+   * applied.
    */
   applied(index: number): void
   /** Starts a snapshot at the applied index. The machine keeps applying entries while `chunks` is read. */
   snapshot(): MachineSnapshot
   /**
-   * Index of the oldest entry that `apply` may read back from the log, which must not be compacted. Infinity
+   * Index of the oldest entry that `apply` may still read from the log. Compaction must keep it. Infinity
    * if there is none.
    */
   readonly oldestNeededIndex?: number

@@ -22,7 +22,7 @@ const MAX_HEADER_BYTES = 1024 * 1024
 const SYNC_EVERY_BYTES = 4 * 1024 * 1024
 
 export type BackupHeader = {
-  /** The source cluster. `index` and `term` identify the snapshot's last entry. */
+  /** ID of the cluster that was backed up. `index` and `term` identify the snapshot's last entry. */
   readonly clusterId: string
   readonly index: number
   readonly term: number
@@ -95,7 +95,7 @@ const encodeUint32 = (n: number): Buffer => {
   return bytes
 }
 
-/** Writes the pieces to `path` atomically and durably. Returns the file's size. */
+/** Writes a backup to `path` atomically and durably. Returns the file's size. */
 export const writeBackup = async (path: string, pieces: AsyncIterable<Uint8Array>): Promise<number> => {
   const part = `${path}.part`
   const file = await open(part, 'w', 0o600)
@@ -192,7 +192,7 @@ const parseHeader = (bytes: Buffer): BackupHeader => {
     if (typeof clusterId === 'string' && numbers && index > 0)
       return { clusterId, index, term, bytes: size, birth: bootstrapRecord }
   } catch {
-    // Reported by the throw below.
+    // Invalid JSON is reported as a malformed header below.
   }
   throw new BackupDamaged('the header is malformed')
 }
@@ -200,7 +200,7 @@ const parseHeader = (bytes: Buffer): BackupHeader => {
 export type RestoreOptions = {
   /** The target log. It must be empty or left by an interrupted restore. */
   readonly log: LogStore
-  /** Opens the file. Called once per pass. */
+  /** Opens the backup file. It is read twice: to verify it and to restore it. */
   readonly pieces: () => AsyncIterable<Uint8Array>
   readonly name: string
   /** The advertised `host:port`, or '' for a standalone replica. */

@@ -1,6 +1,7 @@
-// The receiving side of a snapshot transfer. Parts are written to a snapshot file, and the MsgSnap is stepped
-// only when the file is complete, durable and matches its record. A broken stream can be resumed. Rejects
-// parts that are out of order or corrupt, and streams from an old term. A crash leaves the log unchanged.
+// The receiving side of a snapshot transfer. Parts are written to a snapshot file, and the MsgSnap is passed
+// to Raft only when the file is complete, durable and matches its record. A broken stream can be resumed.
+// Rejects parts that are out of order or corrupt, and streams from an old term. A crash leaves the log
+// unchanged.
 
 import type { LogStore, SnapshotRecord, SnapshotWriter } from '../log/log.ts'
 import type { Rejection } from '../transport/frames/frame-body.ts'
@@ -15,7 +16,10 @@ import {
   transferProgress,
 } from './transfer.ts'
 
-/** Maximum number of received parts that are not written yet, so that network and disk I/O overlap. */
+/**
+ * Maximum number of received snapshot parts that wait to be written. This buffer lets network and disk I/O
+ * overlap.
+ */
 const WRITE_BEHIND_PARTS = 8
 /** An unfinished snapshot is deleted if no stream resumes it for this long. */
 const PARTIAL_SNAPSHOT_TTL_MS = 10 * 60_000
@@ -30,8 +34,8 @@ export type TransferReceiverOptions = {
   readonly term: () => number
   readonly commit: () => number
   /**
-   * Steps the MsgSnap (`Member.stepSnapshot`) once the snapshot is on disk as `record`. `record` is null if
-   * the log already covers it; stepping the message then tells the leader so.
+   * Passes the MsgSnap to Raft (`Member.stepSnapshot`) once the snapshot is on disk as `record`. `record` is
+   * null if the log already covers it; Raft's response then tells the leader so.
    */
   readonly install: (message: Uint8Array, record: SnapshotRecord | null) => void
 }
@@ -283,7 +287,8 @@ export class TransferReceiver {
       await writer.abort().catch(() => {})
       throw error
     })
-    // No record refers to the file. The next attempt overwrites it, or the next start deletes it.
+    // A mismatched file can stay on disk, because the log does not refer to it. The next attempt overwrites
+    // it, or the next start deletes it.
     if (!isSameSnapshot(written, record)) throw new Error('the received snapshot does not match its record')
     this.received++
     this.lastError = ''

@@ -18,8 +18,8 @@ import {
 } from './transfer.ts'
 
 /**
- * How long a delivered snapshot stays pinned, so that the receiver can restore it and fetch the following
- * entries.
+ * How long the log entries after a delivered snapshot are kept, so that the receiver can restore it and then
+ * fetch them.
  */
 const PIN_AFTER_DELIVERY_MS = 30_000
 
@@ -30,13 +30,16 @@ export type TransferSenderOptions = {
   readonly now: () => number
   /** Yields to other work: `setImmediate` in production, the next event in the simulator. */
   readonly yieldToEventLoop: () => Promise<void>
-  /** Reports the outcome of an offer (`Member.reportSnapshot`), once per finished offer. */
+  /** Tells Raft whether a snapshot reached `to` (`Member.reportSnapshot`), once per finished transfer. */
   readonly report: (to: number, ok: boolean) => void
   /** Keeps the entries after a snapshot until the returned function is called (`Snapshots.pin`). */
   readonly pin: (index: number) => () => void
   /** Takes a new snapshot because the current file is corrupt. */
   readonly retakeSnapshot: (error: LogDamaged) => void
-  /** Size of a part, which must be equal on all replicas. Defaults to PART_BYTES; tests use less. */
+  /**
+   * Size of the parts in which a snapshot is sent, which must be equal on all replicas. Defaults to
+   * PART_BYTES; tests use less.
+   */
   readonly partBytes?: number
 }
 
@@ -46,7 +49,9 @@ export class TransferSender {
   private readonly options: TransferSenderOptions
   private readonly schedule = new SendSchedule()
   private readonly pins = new Map<number, SnapshotPin>()
-  /** Counts of malformed MsgSnaps, completed transfers and failed attempts. */
+  /**
+   * Number of malformed MsgSnap messages. The next two fields count completed transfers and failed attempts.
+   */
   malformed = 0
   sent = 0
   failures = 0
@@ -89,8 +94,8 @@ export class TransferSender {
   }
 
   /**
-   * Cancels, without a report, the transfers to all but `members`. Null cancels all, for when leadership is
-   * lost.
+   * Cancels the transfers to all but `members`, without reporting them to Raft. Null cancels all, for when
+   * leadership is lost.
    */
   retainOnly(members: ReadonlySet<number> | null): void {
     this.schedule.retainOnly(members)

@@ -1,8 +1,8 @@
 // Snapshot transfer protocol and scheduling, without I/O or a clock (see send.ts and receive.ts). A MsgSnap
 // only describes a snapshot. The data travels in a separate stream.
 //
-// A stream starts with a JSON head that holds the snapshot's record and the MsgSnap, which is stepped once
-// all data is on disk. Parts follow:
+// A stream starts with a JSON head that holds the snapshot's record and the MsgSnap, which is passed to Raft
+// once all data is on disk. Parts follow:
 //
 //   0  u32  part number
 //   4  u32  CRC-32 of the rest
@@ -14,12 +14,15 @@ import { crc32 } from 'node:zlib'
 import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import type { SnapshotRecord } from '../log/log.ts'
 
-/** Maximum size of a part, unless a single chunk is larger. One part is processed per loop iteration. */
+/**
+ * Maximum size of the parts in which a snapshot is sent, unless a single chunk is larger. One part is
+ * processed per loop iteration.
+ */
 export const PART_BYTES = 256 * 1024
 const PART_HEADER_BYTES = 8
 /** Maximum number of concurrent outgoing transfers. */
 const MAX_CONCURRENT_SENDS = 2
-/** Initial backoff after a failure. It doubles up to the maximum below. */
+/** Initial delay before a failed snapshot transfer is retried. It doubles up to MAX_RETRY_MS. */
 const RETRY_MS = 500
 const MAX_RETRY_MS = 15_000
 /** Number of consecutive attempts without progress after which a failure is reported to Raft. */
@@ -40,7 +43,7 @@ export const encodeHead = (record: SnapshotRecord, message: Uint8Array): Uint8Ar
     JSON.stringify({ version: 1, record, message: Buffer.from(message).toString('base64') }),
   )
 
-/** Decodes a stream's head. Returns an error message if it is invalid. */
+/** Decodes the JSON header of a snapshot stream. Returns an error message if it is invalid. */
 export const decodeHead = (bytes: Uint8Array): StreamHead | string => {
   let value: { version?: unknown; record?: SnapshotRecord; message?: unknown }
   try {
@@ -112,7 +115,10 @@ const sealPart = (number: number, part: Buffer): Uint8Array => {
   return part
 }
 
-/** Verifies a part and returns views of its chunks. Returns `duplicate` for a duplicate, or an error. */
+/**
+ * Verifies a part and returns views of its chunks. Returns 'duplicate' if its number is below `next`, and an
+ * error if it is corrupt or out of order.
+ */
 export const openPart = (
   part: Uint8Array,
   next: number,
@@ -145,7 +151,7 @@ export type TransferStatus = {
   readonly state: 'waiting' | 'moving' | 'finishing'
   readonly bytes: number
   readonly totalBytes: number
-  /** 0 to 100. */
+  /** Share of the snapshot that has been transferred, from 0 to 100. */
   readonly percent: number
   /** Rate of the current attempt, or 0 if it is not known yet. */
   readonly bytesPerSecond: number
@@ -200,7 +206,10 @@ export type OutgoingSnapshot = {
  */
 export class SendSchedule {
   private readonly activeTransfers = new Map<number, OutgoingSnapshot>()
-  /** Backoff state by member. It outlives an offer, because Raft offers again at the next heartbeat. */
+  /**
+   * Backoff state by member. It outlives a failed transfer, because Raft requests another at the next
+   * heartbeat.
+   */
   private readonly backoffs = new Map<number, { failures: number; untilMs: number; lastError: string }>()
 
   /** Schedules a transfer, superseding any earlier one to that member. */

@@ -13,7 +13,7 @@ import type { ReplicaComponents } from './components.ts'
 const MAX_CONCURRENT_BACKUPS = 2
 /** A backup is abandoned if no chunk is read for this long. */
 const IDLE_TIMEOUT_MS = 60_000
-/** Small pieces are concatenated into chunks of at least this size. */
+/** Small pieces of a backup file are concatenated into chunks of at least this size. */
 const CHUNK_BYTES = 256 * 1024
 
 type OpenBackup = { readonly pieces: AsyncGenerator<Uint8Array>; readonly unpin: () => void; atMs: number }
@@ -61,7 +61,7 @@ export class BackupStreams {
     return null
   }
 
-  /** Ends a backup and unpins its snapshot. */
+  /** Ends a backup, so that it no longer delays log compaction. */
   end(id: string): void {
     const backup = this.backups.get(id)
     this.backups.delete(id)

@@ -22,7 +22,8 @@ export type CommandHandlerOptions = {
 export function createCommandHandler(options: CommandHandlerOptions): (command: ReplicaCommand) => void {
   const { emit } = options.parts
   return (command) => {
-    // thread.ts handles these, because they can arrive before there is a member.
+    // thread.ts handles updates of keys, addresses and certificates, because they can arrive before there is
+    // a member.
     if (command.kind === 'keys' || command.kind === 'seedAddresses' || command.kind === 'certificates') return
     if (command.kind === 'stop') return options.shutdown.begin(command)
     const { number } = command

@@ -31,7 +31,7 @@ import { Roster } from './common/roster.ts'
 import { MAX_OBSERVED_ADDRESSES, MemberReports } from './common/status-report.ts'
 import { viewOf } from './view.ts'
 
-/** Defaults for options that are not set. */
+/** Default keepalive interval, which a standalone replica uses. */
 const DEFAULT_KEEPALIVE_MS = 1000
 const DEFAULT_MISSED_KEEPALIVES = 2
 export const DEFAULT_COMMIT_TIMEOUT_MS = 3500
@@ -61,7 +61,10 @@ export type LoopCallbacks = {
   received(): void
   /** Called when this replica has been removed from the cluster. */
   removed(message: string): void
-  /** Called with the reason when another member rejects this incarnation, and with '' when one accepts it. */
+  /**
+   * Called with the reason when another member rejects this process as a stale or duplicate copy, and with ''
+   * when one accepts it.
+   */
   incarnationRejected(message: string): void
 }
 
@@ -216,7 +219,10 @@ const newFeed = (
       isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
   })
 
-/** Creates the incarnation registry from this incarnation and the other members' persisted ones. */
+/**
+ * Creates the registry that detects copied data directories, from this start's details and the stored starts
+ * of the other members.
+ */
 const newIncarnations = ({ identity, log }: OpenedReplica, incarnation: number): IncarnationRegistry => {
   const nonce = randomBytes(8).toString('hex')
   const incarnationInfo = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
@@ -347,7 +353,10 @@ function attachNetwork(parts: ReplicaComponents, network: Network): void {
   network.setDirectory(members.directory, identity.memberId)
 }
 
-/** Processes the incarnations in another member's status report. The leader's report is authoritative. */
+/**
+ * Records the member starts (incarnations) in a status report, and disconnects processes that they supersede.
+ * The leader's report is authoritative.
+ */
 function applyReportedIncarnations(
   parts: ReplicaComponents,
   network: Network,

@@ -48,11 +48,14 @@ export interface ReplicaHandle {
   readonly store: StoreBuffers
   status(): Promise<ReplicaStatus>
   /**
-   * Proposes a standalone entry, such as settings or access lists. 'unknown' means that it timed out and may
-   * still commit.
+   * Proposes a log entry outside the batches, such as settings or access lists. 'unknown' means that it timed
+   * out and may still commit.
    */
   propose(entry: Uint8Array): Promise<Outcome>
-  /** Submits a publication record (see swarm/table/publications.ts), batched with the front ends' changes. */
+  /**
+   * Publishes a torrent (see swarm/table/publications.ts). The record is batched with the front ends'
+   * changes.
+   */
   publish(record: Int32Array): Promise<ReplicaResponses['publish']>
   /** Takes a snapshot. Resolves with its index once it is on disk and the log is compacted. */
   snapshot(): Promise<number>
@@ -81,9 +84,15 @@ export interface ReplicaHandle {
   backup(): Promise<{ readonly totalBytes: number; readonly chunks: AsyncGenerator<Uint8Array> }>
   /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
   removed(): string
-  /** Returns the reason why another member rejects this incarnation, or '' if none does. */
+  /**
+   * Returns the reason why another member rejects this process as a stale or duplicate copy, or '' if none
+   * does.
+   */
   incarnationRejected(): string
-  /** Stops the replica after committing the changes left in the rings. With `purge`, also deletes the log. */
+  /**
+   * Stops the replica after committing the changes that the front ends have queued. With `purge`, also
+   * deletes the log.
+   */
   stop(options: { readonly purge: boolean }): Promise<void>
   /** Resolves when the replica first becomes able to serve announces. */
   readonly serving: Promise<void>

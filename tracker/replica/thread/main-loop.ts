@@ -15,13 +15,18 @@ import { ReplicaShutdown } from './shutdown.ts'
 import { Sleeper } from './sleeper.ts'
 import type { LoopState } from './status.ts'
 
-/** Interval between syncs of the log's mark and, with `--fsync interval`, of the log itself. */
+/**
+ * Interval between syncs of the log's checkpoint (mark) file and, with `--fsync interval`, of the log itself.
+ */
 const FLUSH_INTERVAL_MS = 1000
 /** Interval between checks for timed-out changes. */
 const HOUSEKEEPING_INTERVAL_MS = 100
 /** Interval between rounds of membership and network maintenance. */
 const MAINTENANCE_INTERVAL_MS = 200
-/** Minimum size of outgrown index memory that is worth returning to the OS. */
+/**
+ * Minimum amount of memory worth returning to the OS after the swarm table's index has grown and no longer
+ * uses it.
+ */
 const MIN_RELEASE_BYTES = 512 * 1024
 
 /**
@@ -50,7 +55,7 @@ class MainLoop {
   private diskError = ''
   /** The reason why this replica was removed from the cluster, or '' while it is a member. */
   private removalReason = ''
-  /** The reason why another member rejects this incarnation, or ''. */
+  /** The reason why another member rejects this process as a stale or duplicate copy, or ''. */
   private rejectionReason = ''
   private hasServed = false
   /** The cluster version stored in the data directory's identity record. */
@@ -106,15 +111,16 @@ class MainLoop {
     ).catch((error: unknown) => this.onLoopError(error))
     clearInterval(flushing)
     clearInterval(housekeeping)
-    // Persist recently accepted incarnations, so that they survive a full cluster restart.
+    // Persist the other members' latest starts, so that stale copies are still detected after a full cluster
+    // restart.
     await incarnations.save(log)
     await shutdown.end()
     port.close()
   }
 
   /**
-   * Rethrows a loop error. If this incarnation was rejected, persists that first, so that later starts from
-   * this data directory fail too.
+   * Rethrows a loop error. If the cluster rejected this process as a stale or duplicate copy, persists that
+   * first, so that later starts from this data directory fail too.
    */
   private async onLoopError(error: unknown): Promise<never> {
     const { control, incarnations, log } = this.components
@@ -156,7 +162,7 @@ class MainLoop {
     this.components.network?.checkForChanges()
     void this.components.network?.searchForMembers(nowMs)
     this.components.relay.checkForChanges()
-    // Report a newly accepted incarnation immediately, so that every member can detect a stale copy.
+    // Report a member's newly accepted start immediately, so that every member can detect a stale copy.
     reports.send(nowMs, incarnations.saveUrgency === 'now')
     void incarnations.save(log)
     if (!member.replica.isLeader) return
@@ -192,7 +198,8 @@ class MainLoop {
   }
 
   /**
-   * Returns outgrown index memory to the OS. This must run on this thread, which is the table's only writer.
+   * Returns to the OS the memory that the swarm table's index no longer uses after growing. This must run on
+   * this thread, which is the table's only writer.
    */
   private async releaseMemory(): Promise<void> {
     const { store } = this.components

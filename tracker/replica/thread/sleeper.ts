@@ -16,9 +16,9 @@ export class Sleeper {
   }
 
   /**
-   * Sleeps until work arrives or is due. The rings are not watched while changes are already waiting
-   * (lingering, or for a leader) or new ones would have to wait (`isWaitingForRound`), because every front
-   * end would wake the thread needlessly.
+   * Sleeps until work arrives or is due. New changes do not end the sleep if others are already waiting, or
+   * if no batch can be sent yet (`isWaitingForRound`). The front ends would otherwise wake the thread
+   * needlessly.
    */
   async sleep(
     feed: Pick<RingFeed, 'hasWaitingChanges'>,
@@ -26,8 +26,8 @@ export class Sleeper {
     due: (nowMs: number) => number,
     isWaitingForRound: (nowMs: number) => boolean = () => false,
   ): Promise<void> {
-    // Check this before calling `nextDueMs`: the deadline then covers what is waiting now, and later changes
-    // end the sleep. In the opposite order, a change that arrives in between would wait for the next
+    // Check for waiting changes before calling `due`: the deadline then covers what is waiting now, and later
+    // changes end the sleep. In the opposite order, a change that arrives in between would wait for the next
     // heartbeat.
     const hasWaiting = feed.hasWaitingChanges()
     const nowMs = monotonicMs()

@@ -193,7 +193,7 @@ const reportFailure = (error: unknown): void => {
     failure === 'full' || failure === 'forbidden' ? dataDirError(error).message : originalMessage
   emit({ kind: 'failed', failure, message, ...(stack === undefined ? {} : { stack }) })
   port.close()
-  // Let the message go out, then exit so that nothing else runs on inconsistent state.
+  // Let the failure message reach the main thread, then exit so that nothing else runs on inconsistent state.
   setImmediate(() => process.exit(1))
 }
 

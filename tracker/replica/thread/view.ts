@@ -16,7 +16,7 @@ export function viewOf(parts: ReplicaComponents): ClusterView {
     deadAfterMs: keepaliveMs * maxMissedKeepalives,
     maxVoters: options.cluster?.maxVoters ?? 1,
     autoPromote: options.cluster?.autoPromote ?? false,
-    // Without a lease the directory may be stale, and the move may already be in the log.
+    // Without a lease the directory may be stale, and an address change may already be in the log.
     changedMemberAddresses: parts.member.canServeReads(nowMs)
       ? (parts.network?.changedMemberAddresses() ?? [])
       : [],

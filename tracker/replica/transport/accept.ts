@@ -54,11 +54,13 @@ export type AcceptOptions = {
   readonly admit: (hello: Hello, rival: CompetingIncarnation | null) => Rejection | null
   /** Returns a known member's name and host, or null for an unknown one. */
   readonly memberNameOf: (member: number) => MemberName | null
-  /** An incarnation that has been silent for longer does not conflict with a new one. */
+  /**
+   * A process that has been silent for longer counts as dead, so another may connect with the same member ID.
+   */
   readonly deadAfterMs: number
   /**
-   * Called when a new incarnation of a member connects. `from` is its IP address, or '' if the socket is
-   * already closed.
+   * Called when a member connects for the first time since it started. `from` is its IP address, or '' if the
+   * socket is already closed.
    */
   readonly started: (member: number, incarnation: number, from: string) => void
   /**
@@ -79,8 +81,8 @@ type AcceptedConnection = {
   hello: Hello | null
   streams: IncomingStreams | null
   /**
-   * Nonce of the competing incarnation for which this connection was pinged. `aliveForNonce` is set to it
-   * when the pong arrives.
+   * When another process connects with the same member ID, this connection is pinged and that process's nonce
+   * is stored here. The pong copies it to `aliveForNonce`.
    */
   pingedForNonce: string
   aliveForNonce: string
@@ -96,7 +98,7 @@ export class Acceptor {
 
   private closing = false
   /**
-   * Networks of the members' configured addresses. The next field holds those in which a replica has
+   * Networks of the members' configured addresses. `authenticatedNetworks` holds those in which a replica has
    * authenticated.
    */
   private memberNetworks: ReadonlySet<string> = new Set()
@@ -115,8 +117,8 @@ export class Acceptor {
   }
 
   /**
-   * Sets the members' hosts, which unauthenticated connections from elsewhere cannot crowd out. A host name
-   * counts only after it has been reached.
+   * Sets the members' hosts. Their handshakes get a separate limit, so that a flood from elsewhere cannot
+   * evict them. A host given by name benefits only after a successful connection.
    */
   setMemberHosts(hosts: readonly string[]): void {
     this.memberNetworks = new Set(hosts.map(networkOf))
@@ -327,7 +329,7 @@ export class Acceptor {
     return rejection
   }
 
-  /** Returns the connections of other incarnations of the same member. */
+  /** Returns the connections of other processes that use the same member ID as `hello`. */
   private competingConnections(hello: Hello): AcceptedConnection[] {
     if (hello.life === undefined) return []
     return [...this.acceptedConnections].filter(
@@ -342,7 +344,8 @@ export class Acceptor {
 }
 
 /**
- * Returns true if two hellos may come from the same incarnation. One without incarnation details matches any.
+ * Returns true if two HELLO frames may come from the same process. One without a nonce (version 0.1.0)
+ * matches any.
  */
 const isSameIncarnation = (a: Hello, b: Hello): boolean =>
   a.life === undefined || b.life === undefined || a.life.nonce === b.life.nonce

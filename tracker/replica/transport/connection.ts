@@ -50,7 +50,7 @@ export class FramedConnection {
   /** Time of the last received data. `lastWriteMs` is that of the last completed write. */
   lastContactMs: number
   lastWriteMs: number
-  /** Injected delay for all writes. */
+  /** Delay of all writes, set by fault injection. */
   delayMs = 0
   private readonly outbox: Outbox
   private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)

@@ -101,8 +101,8 @@ const failureOf = (error: Error, { address, auth }: DialRoute): DialFailure => {
 }
 
 /**
- * OpenSSL's certificate verification errors. When dialing with the key, they mean that the peer requires
- * certificates.
+ * OpenSSL's certificate verification errors. When dialing with the network key, they mean that the peer
+ * requires certificates.
  */
 const UNTRUSTED_CODES = /^(SELF_SIGNED|DEPTH_ZERO|UNABLE_TO|CERT_|INVALID_|HOSTNAME_)/
 

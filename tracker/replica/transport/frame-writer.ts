@@ -10,7 +10,7 @@ import type { LocalIdentity, Receiver } from './frames/types.ts'
 export type FrameSink = Pick<FramedConnection, 'push' | 'flush'>
 
 const EMPTY: Uint8Array = new Uint8Array(0)
-/** The stamp of frames that do not belong to a Raft group. */
+/** The empty Raft state in the header of frames that do not belong to a Raft group. */
 const BLANK_STAMP = newStamp()
 
 export class FrameWriter {
@@ -32,7 +32,9 @@ export class FrameWriter {
   private readonly unflushedSinks = new Set<FrameSink>()
   private flushing = false
   self: LocalIdentity
-  /** Number of dials so far, to all members. It orders this incarnation's connections. */
+  /**
+   * Number of dials so far, to all members. Receivers use it to recognize this process's newest connection.
+   */
   dialCount = 0
   /** This replica's certificate-only port, advertised in each hello, or 0 for none. */
   tlsPort = 0

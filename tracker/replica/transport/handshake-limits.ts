@@ -24,7 +24,7 @@ export class HandshakeLimiter<T> {
   private readonly limits: HandshakeLimits
   private readonly onEvict: EvictConnection<T>
   private readonly isKnown: (network: string) => boolean
-  /** In insertion order, oldest first. */
+  /** The connections that have not authenticated yet, oldest first. */
   private readonly pendingHandshakes = new Map<T, PendingHandshake>()
 
   /** `isKnown` receives a network in the format of `networkOf`. */

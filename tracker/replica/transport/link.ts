@@ -40,8 +40,8 @@ const CONNECT_TIMEOUT_MS = 3000
 /** Multiplier of the bulk channel's liveness timeout, because its responses queue behind chunks. */
 const BULK_TIMEOUT_FACTOR = 10
 /**
- * Delays before trying certificates again while the key still works: after no response, and after a
- * certificate was rejected.
+ * Delay before trying certificate authentication again after it got no response. The network key is used
+ * meanwhile. The next constant is the delay after a certificate was rejected.
  */
 const RETRY_AFTER_SILENCE_MS = 5000
 const RETRY_AFTER_REJECTION_MS = 60_000
@@ -82,7 +82,7 @@ export type LinkState = 'stopped' | 'dialing' | 'up' | 'refused'
 export class Link {
   readonly options: LinkOptions
   state: LinkState = 'stopped'
-  /** The connection once it has been welcomed, otherwise null. */
+  /** The connection once the peer has accepted it with a WELCOME frame, otherwise null. */
   connection: FramedConnection | null = null
   /** The reason for the last failure or disconnect. */
   lastError = ''
@@ -92,7 +92,10 @@ export class Link {
   /** Number of the current dial attempt. Callbacks of older attempts are ignored. */
   private attemptNumber = 0
   private failureCount = 0
-  /** The routes of this round of dials. `routeIndex` is the index of the current one. */
+  /**
+   * The combinations of address and authentication method to try, in order. `routeIndex` is the index of the
+   * current one.
+   */
   private routes: readonly DialRoute[] = []
   private routeIndex = 0
   private bestDialFailure: DialFailure | null = null
@@ -166,7 +169,7 @@ export class Link {
     this.failureCount = 0
   }
 
-  /** Sets the injected delay. */
+  /** Sets the delay of all writes, for fault injection. */
   set delayMs(ms: number) {
     this.faultDelayMs = ms
     if (this.connection !== null) this.connection.delayMs = ms
@@ -210,8 +213,8 @@ export class Link {
   }
 
   /**
-   * Dials a replacement with certificates if the connection uses the key or a removed CA, and switches over
-   * on success.
+   * Dials a replacement with certificates if the connection uses the network key or a removed CA, and
+   * switches over on success.
    */
   private upgradeToCertificate(connection: FramedConnection, nowMs: number): void {
     const { security, lookup, peer, writer, tlsPort } = this.options
@@ -364,7 +367,8 @@ export class Link {
 
   private receive(connection: FramedConnection, frame: Frame): void {
     const { writer, peer } = this.options
-    // The peer pings to check whether this incarnation is alive when another one connects with the same ID.
+    // The peer pings to check whether this process is alive when another one connects with the same member
+    // ID.
     if (this.connection !== null && frame.kind === PING)
       writer.writeEcho(connection, PONG, peer.id, frame.sentUs)
     else if (this.connection !== null) this.options.reply(frame)

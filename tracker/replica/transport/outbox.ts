@@ -7,7 +7,7 @@ const INITIAL_BUFFER_BYTES = 16 * 1024
 /** Maximum size of a buffer that is reused. A bulk connection regularly fills buffers of this size. */
 const MAX_RETAINED_BUFFER_BYTES = 2 * 1024 * 1024
 const MAX_SPARE_BUFFERS = 4
-/** No further write starts while this much is in flight. Frames are coalesced meanwhile. */
+/** No further write starts while the socket has this many unflushed bytes. Frames are coalesced meanwhile. */
 const IN_FLIGHT_BYTES = 256 * 1024
 const NO_PREFIX = new Uint8Array(0)
 

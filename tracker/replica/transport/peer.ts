@@ -44,7 +44,8 @@ const QUEUE_BYTES: Record<Channel, number> = {
   [BULK]: 36 * 1024 * 1024,
 }
 /**
- * Batches are rejected while this much is queued, because a leader so far behind would reject them anyway.
+ * `sendBatch` fails while this many bytes are queued, because a leader so far behind would reject them
+ * anyway.
  */
 export const BATCH_QUEUE_BYTES = 8 * 1024 * 1024
 /** Relay frames are dropped while this much is queued, because they are useless when late. */
@@ -60,7 +61,7 @@ export type PeerOptions = {
   readonly now: () => number
   readonly random: () => number
   readonly deadAfterMs: number
-  /** How long an empty append is delayed in case a real append replaces it. 0 disables the delay. */
+  /** How long an empty append is delayed in case an append with entries replaces it. 0 disables the delay. */
   readonly emptyAppendDelayMs: number
   readonly up: (channel: Channel) => void
   readonly down: (channel: Channel, reason: string) => void
@@ -98,7 +99,7 @@ export class PeerConnections {
     for (const link of this.links) link.start()
   }
 
-  /** Called when a new incarnation of the member connects from `host`. */
+  /** Redials the member at `host`, from which it has just connected after a restart. */
   redialHost(host: string): void {
     for (const link of this.links) link.retryCertificates()
     for (const link of this.links) link.redialHost(host)
@@ -115,7 +116,7 @@ export class PeerConnections {
     for (const link of this.links) link.setAlternativeAddress(alternativeAddress)
   }
 
-  /** Returns the route by which a channel was opened. */
+  /** Returns the address and authentication method with which a channel was dialed. */
   routeOf(channel: Channel): DialRoute | undefined {
     return this.links[channel]!.route
   }

@@ -3,7 +3,7 @@
 
 import type { RejectedConnectionRecord } from './frames/types.ts'
 
-/** Maximum number of records, in total and per address. */
+/** Maximum number of rejected connections that are remembered. */
 const MAX_RECORDS = 16
 const MAX_PER_ADDRESS = 4
 
@@ -18,7 +18,7 @@ type RejectedConnection = Pick<RejectedConnectionRecord, 'from' | 'message'> &
   }
 
 export class RejectionLog {
-  /** Ordered from oldest to newest. */
+  /** The recently rejected connections, oldest first. */
   readonly list: RejectedConnectionRecord[] = []
 
   add(

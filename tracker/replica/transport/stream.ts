@@ -34,7 +34,7 @@ export type StreamConnection = FrameSink & Pick<FramedConnection, 'waitUntilBelo
 
 /** Maximum size of a chunk. */
 const MAX_CHUNK_BYTES = MAX_FRAME_BYTES - HEADER_BYTES - 8
-/** A sender waits while more than this is queued. */
+/** A stream's sender waits while at least this many bytes are queued on the connection. */
 const HIGH_WATER_BYTES = 1024 * 1024
 /** Maximum number of concurrent streams from one member. */
 const MAX_STREAMS = 4

@@ -38,7 +38,7 @@ export type TcpOptions = {
   readonly keepaliveMs: number
   /** Number of unanswered pings after which a connection is closed. */
   readonly maxMissedKeepalives: number
-  /** How long an empty append is delayed in case a real append replaces it. 0 disables the delay. */
+  /** How long an empty append is delayed in case an append with entries replaces it. 0 disables the delay. */
   readonly emptyAppendDelayMs?: number
   /** DNS resolver, called for each dial. Defaults to the system's. */
   readonly lookup?: LookupFunction
@@ -205,14 +205,14 @@ export class TcpTransport implements ClusterTransport {
   }
 
   /**
-   * Closes a member's incoming connections because their incarnation was superseded. It is checked again if
-   * it redials.
+   * Closes a member's incoming connections because the leader has accepted another process with the same
+   * member ID. The old process is checked again if it redials.
    */
   disconnectIncoming(member: number): void {
     this.acceptor.drop(member, 'superseded by another incarnation of this member')
   }
 
-  /** Returns true if this incarnation of the member is connected. */
+  /** Returns true if the member's process with this nonce is connected. */
   isConnected(member: number, incarnationNonce: string): boolean {
     return this.acceptor.isConnected(member, incarnationNonce)
   }

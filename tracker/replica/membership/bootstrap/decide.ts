@@ -25,7 +25,7 @@ export type Identity = {
    * directory.
    */
   readonly version: number
-  /** 32 hexadecimal digits. */
+  /** The cluster's random ID, as 32 hexadecimal digits. */
   readonly clusterId: string
   /** A random 52-bit ID that is never reused. */
   readonly memberId: number
@@ -33,8 +33,8 @@ export type Identity = {
   /** The members at bootstrap. Empty for a replica that joined later. */
   readonly initialMembers: readonly InitialMember[]
   /**
-   * The state machine's bootstrap record (capacity, keys, settings), which is opaque to this module. Stored
-   * as `birth`.
+   * The state machine's bootstrap record (capacity, keys, settings), which is opaque to this module. The key
+   * `birth` is part of the stored format.
    */
   readonly birth: unknown
   /**
@@ -94,12 +94,15 @@ export type BootstrapStep =
   | { readonly kind: 'resume'; readonly identity: Identity }
   /** `level` is the highest cluster version that all initial members support. */
   | { readonly kind: 'create'; readonly members: readonly string[]; readonly level: number }
-  /** Send the record to the members in `to`. `reason` says what else bootstrap is waiting for. */
+  /**
+   * Send the new cluster's bootstrap record to the members in `to`. `reason` says what else bootstrap is
+   * waiting for.
+   */
   | { readonly kind: 'propose'; readonly to: readonly string[]; readonly reason: string }
-  /** All members have the record, so the `forming` phase ends. */
+  /** All initial members have stored the bootstrap record, so the `forming` phase ends. */
   | { readonly kind: 'start'; readonly identity: Identity }
   | { readonly kind: 'join'; readonly clusterId: string; readonly contact: string }
-  /** The identity is persisted. Request to join. */
+  /** This replica has persisted its identity and must now ask the cluster to add it. */
   | { readonly kind: 'request-join'; readonly identity: Identity }
   | { readonly kind: 'wait'; readonly reason: string }
   | { readonly kind: 'fail'; readonly reason: string }
@@ -152,8 +155,8 @@ const decideClusterCreation = ({
     .find((f) => f !== null)
   if (mismatch !== undefined) return waitStep(mismatch)
   const lowest = [...initialMembers, name].sort()[0]!
-  // The lowest name creates even if others hold a record that it wrote and lost, because no member has
-  // started with that record.
+  // The replica with the lowest name creates the cluster, even if others hold a bootstrap record that it
+  // wrote before losing its disk. No member has started with that record.
   if (lowest !== name) return waitStep(`"${lowest}" will create the cluster`)
   const members = initialMembers.length === 0 ? [name] : [...initialMembers].sort()
   const clusterVersion = Math.min(own, ...others.map((n) => maxClusterVersionOf(probeResults.get(n))))
@@ -229,7 +232,7 @@ const stepWithIdentity = (input: BootstrapInput, identity: Identity): BootstrapS
 
 const startStep = ({ phase, ...identity }: Identity): BootstrapStep => ({ kind: 'start', identity })
 
-/** Returns the name of the member that distributes the record, which is the lowest. */
+/** Returns the lowest name among the initial members. That member creates the cluster. */
 const creatorOf = (identity: Pick<Identity, 'initialMembers'>): string =>
   identity.initialMembers.map((m) => m.name).sort()[0] ?? ''
 

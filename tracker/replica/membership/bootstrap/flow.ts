@@ -26,7 +26,7 @@ import {
   type MembershipResponse,
 } from './messages.ts'
 
-/** Interval between rounds of queries. */
+/** Interval at which a starting replica queries the others for their bootstrap state. */
 const ROUND_INTERVAL_MS = 500
 /** Maximum number of redirects to the leader. */
 const MAX_REDIRECTS = 4
@@ -50,7 +50,7 @@ export type BootstrapOptions = {
   /** The requested member number (`--id`). If absent, it is derived from the name. */
   readonly number?: number
   /**
-   * Sends one request and returns the response (see probe.ts). Rejects if there is none. The error has
+   * Sends one request and returns the response (see probe.ts). Rejects if there is none. The error then has
    * `wrongKey` set if the network keys differ.
    */
   readonly query: (address: string, query: Uint8Array) => Promise<Uint8Array>
@@ -189,7 +189,7 @@ export class Bootstrap {
       if (incompatibility !== null)
         return { is: 'refused', sentence: `"${this.options.name}": ${incompatibility}`, final: true }
       let rejection = ''
-      // Acknowledge the record only after it is on disk.
+      // Acknowledge the bootstrap record only after it is on disk.
       await this.updateIdentity((now) => {
         const taken = acceptClusterProposal(this.localInput(now), query.pledge)
         if (typeof taken === 'string') rejection = taken
@@ -305,7 +305,7 @@ export class Bootstrap {
       birth: options.createBootstrapRecord(clusterId, clusterVersion),
       ...(initialMembers.length > 1 ? { phase: 'forming' } : {}),
     }
-    // A record received from another replica in the meantime takes precedence.
+    // A bootstrap record received from another replica in the meantime takes precedence.
     await this.updateIdentity((now) => now ?? identity)
   }
 

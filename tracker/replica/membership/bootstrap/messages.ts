@@ -5,11 +5,14 @@
 import type { Member } from '../../directory/directory.ts'
 import type { ClusterProposal } from './decide.ts'
 
-/** A request. `ask` is its type. The keys and types are part of the protocol between releases. */
+/**
+ * A membership request to another replica. `ask` is its type. The keys and types are part of the protocol
+ * between releases.
+ */
 export type MembershipQuery =
   /** Asks for the replica's identity and bootstrap state. */
   | { readonly ask: 'who' }
-  /** Delivers the record of the cluster that is being formed. */
+  /** Delivers the bootstrap record of the cluster that is being formed. */
   | { readonly ask: 'pledge'; readonly pledge: ClusterProposal }
   /** Asks for the cluster's bootstrap record. A joining replica sends this before it chooses an ID. */
   | { readonly ask: 'record'; readonly clusterId: string }
@@ -31,7 +34,7 @@ export type MembershipQuery =
   /** Asks to remove the sender permanently. Idempotent. */
   | { readonly ask: 'leave'; readonly clusterId: string; readonly id: number }
 
-/** A response. `is` is its type, and `sentence` is a human-readable message. */
+/** The response to a membership request. `is` is its type, and `sentence` is a human-readable message. */
 export type MembershipResponse =
   | {
       readonly is: 'empty'

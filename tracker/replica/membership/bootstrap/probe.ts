@@ -35,7 +35,7 @@ export type ReplicaQueryOptions = {
   readonly onUntrusted?: (failure: DialFailure, route: DialRoute) => void
 }
 
-/** The query got no response. The message gives the reason. */
+/** A query to another replica got no response. The message gives the reason. */
 export class ReplicaQueryFailed extends Error {
   override readonly name = 'ReplicaQueryFailed'
   readonly failure: DialFailure

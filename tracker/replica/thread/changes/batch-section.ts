@@ -1,6 +1,6 @@
-// Validates the structure of a batch section. The leader runs this before appending another member's bytes to
-// the log, because every member will have to apply them. The contents of changes are validated later,
-// deterministically, when they are applied.
+// Validates the structure of a section: one member's encoded batch of changes. The leader runs this before
+// appending another member's bytes to the log, because every member will have to apply them. The contents of
+// changes are validated later, deterministically, when they are applied.
 
 import {
   PART_CHANGES,

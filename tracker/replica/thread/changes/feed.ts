@@ -1,5 +1,5 @@
-// Connects the front ends' ring buffers to the member. Drains each producer's changes and refreshes
-// into a batch section when the member asks for one, and reports the outcome of the changes back
+// Connects the front ends' ring buffers to the member. Drains each producer's (front end's) changes and peer
+// refreshes into an encoded batch when the member asks for one, and reports the outcome of the changes back
 // to each producer.
 //
 // Every commit has a fixed cost, so a batch is delayed until `lingerMs` after the previous one, unless many
@@ -16,14 +16,14 @@ import { validateSection } from './batch-section.ts'
 
 /** Maximum size of a batch. */
 const MAX_BATCH_BYTES = 1024 * 1024
-/** Number of waiting changes at which a batch is sent without lingering. */
+/** Number of waiting changes at which a batch is sent without waiting for more. */
 const FLUSH_THRESHOLD_CHANGES = 1024
 /**
- * Maximum number of refreshes per producer and batch. With nine producers, half of the batch remains for
- * changes.
+ * Maximum number of peer refreshes per front end and batch. With nine front ends, half of the batch remains
+ * for changes.
  */
 const MAX_REFRESHES_PER_PRODUCER = 14_336
-/** Number of waiting refreshes at which a batch is sent immediately. */
+/** Number of waiting peer refreshes at which a batch is sent immediately. */
 const FLUSH_THRESHOLD_REFRESHES = 16_384
 const MAX_REFRESH_DELAY_MS = 1000
 /** Resolution of the recorded arrival times of changes. */
@@ -31,12 +31,12 @@ const MARK_RESOLUTION_MS = 50
 
 type BatchPart = { readonly producer: number; readonly first: number; readonly count: number }
 /**
- * A batch that was handed to the member and awaits commit. `reported` is true once its producers have
- * received their final outcome.
+ * A batch that was handed to the member and awaits commit. `reported` is true once the front ends have been
+ * told the outcome of its changes.
  */
 export type PendingRingBatch = {
   readonly parts: readonly BatchPart[]
-  /** Arrival time of the oldest change. */
+  /** Arrival time of the oldest change in the batch. */
   readonly sinceMs: number
   reported: boolean
 }
@@ -46,7 +46,7 @@ type Producer = {
   readonly refreshes: WordRing
   readonly outcomes: OutcomeRing
   readonly eventFd: number
-  /** Ring positions with the times at which they were first seen. */
+  /** Arrival times of the waiting changes, each with the ring position up to which it applies. */
   readonly marks: ArrivalMark[]
   reported: boolean
 }
@@ -59,7 +59,7 @@ export type RingFeedOptions = {
    * True for `--consistency relaxed`: a change is reported as applied as soon as it is taken from its ring.
    */
   readonly relaxed: boolean
-  /** The clock whose time is also passed to `next`. */
+  /** Returns the monotonic time in milliseconds, on the same clock as the `nowMs` arguments. */
   readonly now: () => number
   /** Returns the applied cluster time in milliseconds. */
   readonly timeMs: () => number
@@ -102,7 +102,9 @@ export class RingFeed implements Feed<PendingRingBatch> {
     }))
   }
 
-  /** Returns true if changes are waiting. Refreshes do not count, because no client is waiting for them. */
+  /**
+   * Returns true if changes are waiting. Peer refreshes do not count, because no client is waiting for them.
+   */
   hasWaitingChanges(): boolean {
     return this.publications.count > 0 || this.producers.some((p) => p.changes.available() > 0)
   }
@@ -152,7 +154,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
       const taken = refreshes.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_PRODUCER)
       if (taken > 0) this.refreshes += writer.addRefreshes(producer, this.refreshBuffer, taken)
     })
-    // Rotate the starting producer, so that none starves when batches are full.
+    // Start with a different front end each time, so that none starves when batches are full.
     let sinceMs = Math.min(nowMs, this.publications.sinceMs)
     for (let i = 0; i < producers.length; i++) {
       const producer = (this.firstProducer + i) % producers.length
@@ -189,8 +191,8 @@ export class RingFeed implements Feed<PendingRingBatch> {
   }
 
   /**
-   * Called when the state machine has applied one producer's part of a batch. The next `publishOutcomes`
-   * publishes the outcome.
+   * Called when the state machine has applied one front end's changes in a batch. The next `publishOutcomes`
+   * tells that front end.
    */
   onPartApplied(member: number, incarnation: number, producer: number, first: number, count: number): void {
     if (member !== this.options.member || incarnation !== this.options.incarnation) return
@@ -214,8 +216,8 @@ export class RingFeed implements Feed<PendingRingBatch> {
       if (outcome === 'unknown') this.unknown += changes
     }
     content.reported = true
-    // A batch with an unknown outcome may still commit. Keep it, so that its parts are not reported a second
-    // time.
+    // A batch with an unknown outcome may still commit. Keep it, so that the outcome of its changes is not
+    // reported a second time.
     if (outcome !== 'unknown') this.pendingBatches.splice(this.pendingBatches.indexOf(content), 1)
   }
 
@@ -248,7 +250,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
     return changes
   }
 
-  /** Publishes the queued outcomes and wakes sleeping front ends. */
+  /** Tells the front ends the queued outcomes of their changes, and wakes those that sleep. */
   publishOutcomes(): void {
     for (const p of this.producers) {
       if (!p.reported) continue

@@ -15,8 +15,8 @@ import { readFilePieces, restoreBackup, verifyBackupFile } from '../../snapshot/
 import type { ReplicaOptions } from '../common/messages.ts'
 
 /**
- * Creates the restore step for `file`. The callback returns the reason why a table with the given limits does
- * not fit, or null if it fits.
+ * Creates the restore step for `file`. `capacityError` returns the reason why a table with the given limits
+ * does not fit, or null if it fits.
  */
 export function createRestoreStep(
   file: string,

@@ -23,7 +23,8 @@ export type ReplicaOptions = {
   readonly id?: number | null
   readonly fsync: 'always' | 'interval'
   /**
-   * Table capacity of a new cluster. An existing cluster fails to start with less than it had at bootstrap.
+   * Memory for the swarm table (`--memory`). It sets a new cluster's capacity. A replica fails to start with
+   * less than its cluster had at bootstrap.
    */
   readonly memoryBytes: number
   readonly peerDetails: boolean
@@ -32,7 +33,7 @@ export type ReplicaOptions = {
   /** Bootstrap settings for a new cluster. An existing cluster uses those in its log. */
   readonly bootstrapSettings: Settings
   readonly control: SharedArrayBuffer
-  /** The front ends' ring buffers. A producer's array index identifies it in the log's batches. */
+  /** The front ends' ring buffers. A front end's array index identifies it in the log's batches. */
   readonly producers: readonly ProducerBuffers[]
   /** Port to the WebSocket front end (see threads/relay.ts). */
   readonly relays?: MessagePort
@@ -42,7 +43,7 @@ export type ReplicaOptions = {
   readonly snapshotLogBytes: number
   /** Uptime after which this replica agrees to raise the cluster version. All replicas must agree. */
   readonly raiseClusterVersionAfterMs?: number
-  /** Maximum time that a change waits for its outcome. */
+  /** Maximum time that a change waits to be committed. Its outcome is then reported as unknown. */
   readonly requestTimeoutMs?: number
   /** With `relaxed`, a change is acknowledged before it is committed. */
   readonly consistency?: 'committed' | 'relaxed'
@@ -96,7 +97,7 @@ export type ClusterOptions = {
   readonly autoPromote: boolean
   /** If true, leadership moves to the caught-up member with the highest number (`--id`). */
   readonly preferHighest: boolean
-  /** `--allow-faults`. */
+  /** If true (`--allow-faults`), faults may be injected into this replica for testing. */
   readonly allowFaults: boolean
 }
 
@@ -122,11 +123,13 @@ export type MemberStatus = {
   readonly diskFailing: boolean
   /** The highest cluster version that the member supports, or 0 if it is unknown. */
   readonly clusterVersion: number
-  /** The member's incarnation that this replica accepts as current, or 0 if none is recorded. */
+  /**
+   * The member's start count (incarnation) that this replica accepts as current, or 0 if none is recorded.
+   */
   readonly incarnation: number
   /**
-   * This and the next four fields come from the member's status report, about a second old. They are null or
-   * '' before the first report.
+   * The member's applied index. This and the next four fields come from its status report, which is about a
+   * second old. They are null, '' or false before the first report.
    */
   readonly applied: number | null
   readonly version: string
@@ -189,7 +192,7 @@ export type ReplicaStatus = {
    * member.
    */
   readonly rejectedIncarnations: number
-  /** The reason for the last such rejection, or '' if there was none. */
+  /** The reason why the last stale or duplicate copy of a member was rejected, or '' if there was none. */
   readonly lastIncarnationRejection: string
   /** What the next membership change is waiting for, or '' if nothing. */
   readonly pendingReason: string
@@ -231,12 +234,16 @@ export type ReplicaStatus = {
   readonly unknown: number
   readonly appliedEntries: number
   readonly droppedProposals: number
-  /** Counts of this replica's batches that were forwarded to a leader, resent, and rejected by a leader. */
+  /**
+   * Number of batches that this replica forwarded to a leader. The next two fields count resent and rejected
+   * ones.
+   */
   readonly forwardedBatches: number
   readonly resentBatches: number
   readonly rejectedBatches: number
   /**
-   * As leader: counts of followers' sections that were proposed, rejected, received too early, and malformed.
+   * Number of followers' batches that this replica proposed as leader. The next three fields count rejected,
+   * out-of-order and malformed batches.
    */
   readonly proposedSections: number
   readonly rejectedSections: number
@@ -253,7 +260,7 @@ export type ReplicaStatus = {
   readonly incarnation: number
   /** Cluster time in milliseconds. */
   readonly timeMs: number
-  /** Size of the Raft core's linear memory. */
+  /** Size of the Raft core's WebAssembly memory. */
   readonly coreBytes: number
   readonly fsync: string
   readonly consistency: 'committed' | 'relaxed'
@@ -288,7 +295,7 @@ export type ReplicaCommandBody =
   | { readonly kind: 'status' }
   | { readonly kind: 'snapshot' }
   | { readonly kind: 'propose'; readonly entry: Uint8Array }
-  /** A publication record (see swarm/table/publications.ts). */
+  /** Publishes a torrent, given as an encoded record (see swarm/table/publications.ts). */
   | { readonly kind: 'publish'; readonly record: Int32Array }
   | { readonly kind: 'members'; readonly request: MembershipRequest }
   | { readonly kind: 'events'; readonly since: number }
@@ -310,7 +317,7 @@ export type ReplicaResponses = {
   readonly status: ReplicaStatus
   readonly snapshot: number
   readonly propose: Outcome
-  /** 'early' means that the cluster version does not support publications yet. */
+  /** 'early' means that the cluster version does not support publishing torrents yet. */
   readonly publish: PublishOutcome | 'early'
   readonly members: MembershipReply
   readonly events: readonly DisplayEvent[]
@@ -335,7 +342,10 @@ export type ReplicaThreadEvent =
   | { readonly kind: 'serving' }
   | { readonly kind: 'note'; readonly message: string }
   | { readonly kind: 'removed'; readonly message: string }
-  /** The reason why another member rejects this incarnation, or '' once one accepts it. */
+  /**
+   * The reason why another member rejects this process as a stale or duplicate copy, or '' once one accepts
+   * it.
+   */
   | { readonly kind: 'incarnationRejected'; readonly message: string }
   | {
       readonly kind: 'failed'

@@ -42,7 +42,10 @@ export type NetworkHandler = {
   onQuery(query: Uint8Array): Promise<Uint8Array>
   /** Reports that a member, possibly this one, has an address other than the one in the directory. */
   moved?(message: string): void
-  /** Returns whether the incarnation that advertised an address can be trusted. */
+  /**
+   * Returns whether the process that advertised an address is the member's current one, unconfirmed or
+   * superseded.
+   */
   incarnationState?(advertised: AdvertisedAddress): IncarnationState
   /** Returns the leader's ID, or 0 if it is unknown. */
   leader?(): number
@@ -50,7 +53,7 @@ export type NetworkHandler = {
   isReplayDone?(): boolean
 }
 
-/** Interval between searches for disconnected members. */
+/** Interval at which the addresses in the peers file are queried to find disconnected members. */
 const SEARCH_INTERVAL_MS = 5000
 
 const NOT_A_MEMBER_YET: Rejection = {
@@ -73,7 +76,7 @@ export class Network {
   private readonly advertisedAddresses = new AdvertisedAddresses(
     (advertised) => this.handler.incarnationState?.(advertised) ?? 'unconfirmed',
   )
-  /** The moved members at the last check, serialized to detect changes. */
+  /** The members' changed addresses at the last check, serialized to detect changes. */
   private lastMovedMembersKey = ''
   private nonce = ''
   /** Addresses from the peers file at which members were found, by member ID. */
@@ -222,8 +225,8 @@ export class Network {
   }
 
   /**
-   * Checks for moved members and redials them. Also called periodically, because an incarnation may have been
-   * confirmed or the leader lost.
+   * Checks for members with a changed address and dials them there. Also called periodically, because an
+   * address becomes usable when the leader confirms its sender or when the leader is lost.
    */
   checkForChanges(): void {
     const now = [this.changedMemberAddresses(), this.addressesToDial()]
@@ -277,7 +280,10 @@ export class Network {
     return null
   }
 
-  /** Reports moved members, once the log has been replayed and the directory is current. */
+  /**
+   * Reports the members whose address has changed, once the log has been replayed and the directory is
+   * current.
+   */
   reportMoves(): void {
     const { membership } = this
     if (!this.hasUnreportedMoves || membership === null || this.handler.isReplayDone?.() !== true) return

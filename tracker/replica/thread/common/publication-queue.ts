@@ -4,9 +4,12 @@
 import type { BatchWriter } from '../../../swarm/entries/entry.ts'
 import { APPLIED, type Outcome, REFUSED, UNKNOWN } from '../../../threads/outcome.ts'
 
-/** Producer number of publications in a batch. It is higher than that of any ring. */
+/**
+ * The number that marks torrent publications in a batch, in place of a front end's index. It is higher than
+ * any such index.
+ */
 export const PUBLICATION_PRODUCER_NUMBER = 0xffff
-/** Maximum number of publications that are queued or in flight. */
+/** Maximum number of torrent publications that are queued or in flight. */
 const MAX_PENDING_PUBLICATIONS = 1024
 
 export type PublishOutcome = 'applied' | 'refused' | 'unknown'
@@ -57,7 +60,9 @@ export class PublicationQueue {
     return { producer: PUBLICATION_PRODUCER_NUMBER, first: oldestSequence, count }
   }
 
-  /** Resolves in-flight publications with their outcome. */
+  /**
+   * Resolves the promises of `count` in-flight publications, from sequence number `first`, with `outcome`.
+   */
   resolve(first: number, count: number, outcome: Outcome): void {
     for (let n = 0; n < count; n++) {
       this.sentPublications.get((first + n) | 0)?.done(OUTCOME_NAMES[outcome])

@@ -30,7 +30,7 @@ export class Roster {
     this.refresh()
   }
 
-  /** Recomputes the order and numbers. Call it after the directory changes. */
+  /** Recomputes the members' name order and member numbers. Call it after the directory changes. */
   refresh(): void {
     const { members } = this.options.members.directory
     this.rankByName = new Map([...members].sort(compareNamesNaturally).map((m, i) => [m.name, i]))

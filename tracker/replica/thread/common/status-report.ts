@@ -11,7 +11,7 @@ import { KEEPALIVE } from '../../transport/frames/frame.ts'
 const REPORT_INTERVAL_MS = 1000
 /** Maximum size of a report. Larger ones are ignored. */
 const MAX_REPORT_BYTES = 8192
-/** Maximum number of observed addresses in one report. */
+/** Maximum number of changed member addresses in one status report. */
 export const MAX_OBSERVED_ADDRESSES = 4
 const MAX_ADDRESS_LENGTH = 260
 
@@ -34,7 +34,7 @@ export type MemberReport = {
    */
   readonly movedTerm: number
   readonly movedTo: number
-  /** The incarnations of all members as known to the sender, its own first. */
+  /** The current incarnation (process start) of each member as known to the sender, its own first. */
   readonly lives: readonly KnownIncarnation[]
 }
 

@@ -61,7 +61,10 @@ export const pskServerOptions = (keys: () => readonly Psk[]): TlsOptions => ({
   },
 })
 
-/** Returns true if the client presented one of `keys`. False if its key has been removed since. */
+/**
+ * Returns true if the client presented one of `keys`, and false if its key has been removed since the
+ * handshake began.
+ */
 export const presentedValidKey = (socket: object, keys: readonly Psk[]): boolean => {
   const identity = presentedIdentities.get(socket)
   return identity !== undefined && keys.some((k) => k.identity === identity)

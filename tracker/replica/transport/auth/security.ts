@@ -15,8 +15,8 @@ export type Certificates = {
   /** The certificate-only port. 0 picks a free port. */
   readonly port: number
   /**
-   * Offset of that port from the replica port. Other replicas are assumed to use the same offset until they
-   * advertise their port.
+   * Offset of the certificate-only port from the replica port. Other replicas are assumed to use the same
+   * offset until they advertise their port.
    */
   readonly portOffset: number
   /** If true, the network key is no longer accepted. */
@@ -36,7 +36,7 @@ export type Security = Credentials | 'plain'
 export type DialRoute = { readonly address: Address; readonly auth: Psk | 'certificate' | 'plain' }
 
 /**
- * Returns the routes to the replica at `address`, best first. The last argument is its advertised certificate
+ * Returns the routes to the replica at `address`, best first. `advertisedPort` is its advertised certificate
  * port, or 0 if there is none.
  */
 export const routesTo = (

@@ -14,7 +14,7 @@ export const raftType = (message: Uint8Array): number =>
 
 export class Echoes {
   private currentTerm = 0
-  /** Each member's newest `sentUs` that may be echoed. */
+  /** The newest timestamp received from each member that this member may send back to it. */
   private readonly timestampsToEcho = new Map<number, number>()
   /** The newest local time, in milliseconds, that each member has echoed in this term. */
   readonly echoed = new Map<number, number>()
@@ -32,9 +32,9 @@ export class Echoes {
   }
 
   /**
-   * Records a frame's timestamps. For a Raft message, first step it and call `setTerm`. `isLeader` is true if
-   * this member is the leader, which echoes any frame of its term. A follower echoes only appends and
-   * heartbeats.
+   * Records a frame's timestamps. For a Raft message, first pass it to the core and call `setTerm`.
+   * `isLeader` is true if this member is the leader, which echoes any frame of its term. A follower echoes
+   * only appends and heartbeats.
    */
   recordFrame(frame: Frame, isLeader: boolean): void {
     if (frame.term !== this.currentTerm) return

@@ -14,9 +14,9 @@ import { HEADER_BYTES, newFrame, REJECTED, readUint48, writeHeader, writeUint48 
 const BATCH_HEAD_BYTES = 12
 const NOTICE_BYTES = 12
 
-/** The leader appended neither this batch nor any later one. */
+/** Verdict in a NOTICE frame: the leader appended neither the named batch nor any later one. */
 export const NOTICE_REJECTED = 1
-/** The leader appended the batch. The log decides its outcome. */
+/** Verdict in a NOTICE frame: the leader appended the batch, which may or may not commit. */
 export const NOTICE_ACCEPTED = 2
 
 export type BatchId = { readonly incarnation: number; readonly number: number }
@@ -38,7 +38,7 @@ const decodeBatchId = (body: Uint8Array): { name: BatchId; last: number } | null
   return { name, last: view.getUint16(10, true) }
 }
 
-/** Decodes a BATCH body. `section` is a view of it. */
+/** Decodes a BATCH body. `section` is the encoded batch of changes, as a view of `body`. */
 export const decodeBatch = (body: Uint8Array): (BatchId & { readonly section: Uint8Array }) | null => {
   const head = decodeBatchId(body)
   if (head === null || head.last !== 0) return null
@@ -57,7 +57,7 @@ export const STREAM_CONTINUE = 0
 export const STREAM_COMPLETE = 1
 export const STREAM_REJECTED = 2
 
-/** Maximum size of a stream's head. */
+/** Maximum size of the description that a STREAM_BEGIN frame carries. */
 export const MAX_STREAM_HEAD_BYTES = 60 * 1024
 
 export const encodeStreamBegin = (stream: number, totalBytes: number): Uint8Array => {
@@ -119,19 +119,19 @@ export const decodeStreamAck = (body: Uint8Array): StreamAck | null => {
   return { stream: view.getUint32(0, true), status, chunk: view.getUint32(8, true), message }
 }
 
-/** Describes one incarnation of a replica (see directory/incarnations.ts). */
+/** Describes one incarnation (process start) of a replica (see directory/incarnations.ts). */
 export type IncarnationInfo = {
   /** A random value that is unique to this start, even among copies of a data directory. */
   readonly nonce: string
   /** Number of starts from this data directory. */
   readonly incarnation: number
-  /** The log's batch counter at startup. It decreases only if the directory is rolled back. */
+  /** Number of write batches in the log at startup. It decreases only if the directory is rolled back. */
   readonly began: number
   /** The log's last index at startup. */
   readonly lastIndex: number
 }
 
-/** Parses the incarnation in a hello. Returns null if it is absent or malformed. */
+/** Parses the details of the sender's start in a HELLO frame. Returns null if it is absent or malformed. */
 const parseIncarnationInfo = (value: unknown): IncarnationInfo | null => {
   const { nonce, incarnation, began, lastIndex } = (value ?? {}) as Record<string, unknown>
   if (!isCount(incarnation) || !isCount(began) || !isCount(lastIndex)) return null
@@ -156,12 +156,15 @@ export type Hello = {
   /** The highest cluster version that the sender supports. */
   readonly level: number
   /**
-   * The sender's incarnation. With `dial`, its count of dials on this channel, it identifies the newest
-   * connection.
+   * Number of times that the sender has started. Together with `dial`, its number of dials since then, it
+   * identifies the newest connection.
    */
   readonly incarnation: number
   readonly dial: number
-  /** The sender's incarnation details. Absent from version 0.1.0. */
+  /**
+   * Details of the sender's current start, used to detect copied data directories. Version 0.1.0 does not
+   * send them.
+   */
   readonly life?: IncarnationInfo
 }
 
@@ -183,7 +186,7 @@ export const decodeHello = (body: Uint8Array): Hello | null => {
 export type Rejection = {
   readonly code: RejectionCode
   readonly message: string
-  /** True if the incarnation is rejected permanently and must not retry. */
+  /** True if the dialing replica is rejected permanently and must stop. */
   readonly final?: boolean
 }
 /**

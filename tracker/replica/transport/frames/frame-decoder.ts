@@ -20,7 +20,7 @@ export class FrameDecoder {
   private piece: Uint8Array = EMPTY
   private view = new DataView(this.piece.buffer)
   private readOffset = 0
-  /** True if a frame was read in place, so that a view of the current piece may exist. */
+  /** True if a frame was read in place, so that a view of the current input buffer may exist. */
   private pieceInUse = false
   /** Reassembly buffer. It holds `heldBytes` of the `neededBytes` bytes that are required. */
   private reassemblyBuffer = new Uint8Array(INITIAL_BUFFER_BYTES)
@@ -31,7 +31,7 @@ export class FrameDecoder {
     this.maxBodyBytes = maxBodyBytes
   }
 
-  /** Supplies the next piece. `next` must have returned null for the previous one. */
+  /** Supplies the next input buffer. `next` must have returned null for the previous one. */
   push(piece: Uint8Array): void {
     if (this.error !== null) return
     if (this.readOffset < this.piece.length)
@@ -43,9 +43,9 @@ export class FrameDecoder {
   }
 
   /**
-   * Frees the last piece immediately if it is large, owns its buffer and was fully copied. Only the owner of
-   * the pieces may call this. Garbage-collecting the pieces of a snapshot transfer costs more than decrypting
-   * them.
+   * Frees the last input buffer immediately if it is large, is not shared and was fully copied. Only the
+   * owner of the buffers may call this. Garbage-collecting the buffers of a snapshot transfer costs more than
+   * decrypting them.
    */
   free(): void {
     const { buffer, length } = this.piece

@@ -7,7 +7,7 @@
 //   4   u8   kind
 //   5   u8   highest cluster version that the sender supports
 //   6   u8   flags: 1 sender is the leader (lease age and commit index are valid),
-//            2 not ready (its disk writes fail), 4 echo is present
+//            2 its disk writes fail, 4 echo is present
 //   7   u8   format version, 1
 //   8   u64  first 64 bits of the cluster ID, big-endian; 0 if there is no cluster yet
 //   16  u64  sender's member ID (52 bits)
@@ -24,34 +24,35 @@ export const HEADER_BYTES = 64
 export const MAX_FRAME_BYTES = 16 * 1024 * 1024
 const FRAME_FORMAT_VERSION = 1
 
-/** An encoded raftpb.Message. */
+/** Frame kind whose body is an encoded raftpb.Message. */
 export const RAFT = 1
-/** A numbered batch for the leader of the header's term. */
+/** Frame kind that forwards a numbered batch of changes to the leader of the header's term. */
 export const BATCH = 2
-/** The leader's verdict on a batch. */
+/** Frame kind with which the leader accepts or rejects a forwarded batch. */
 export const NOTICE = 3
 /**
- * Carries timestamps, lease and commit index between heartbeats. The optional body is a member status report.
+ * Frame kind that carries timestamps, lease and commit index between heartbeats. The optional body is a
+ * member status report.
  */
 export const KEEPALIVE = 4
 export const STREAM_BEGIN = 5
 export const STREAM_CHUNK = 6
 export const STREAM_END = 7
-/** The stream receiver's response: resume position, rejection or completion. */
+/** Frame kind for a stream receiver's response: resume position, rejection or completion. */
 export const STREAM_ACK = 8
-/** The first frame of a connection. The response is WELCOME or REJECTED. */
+/** Frame kind that opens a connection. The response is WELCOME or REJECTED. */
 export const HELLO = 9
 export const WELCOME = 10
 export const REJECTED = 11
-/** Liveness check. The PONG is sent on the same connection. */
+/** Frame kind for a liveness check. The PONG is sent on the same connection. */
 export const PING = 12
 export const PONG = 13
-/** A one-shot query from a non-member. The response is RESPONSE. */
+/** Frame kind for a single query from a replica that need not be a member. The response is RESPONSE. */
 export const QUERY = 14
 export const RESPONSE = 15
 /**
- * A message from one member's front end to another's. Cluster versions below RELAY_MIN_VERSION do not support
- * it.
+ * Frame kind for a message from one member's WebSocket front end to another's. Cluster versions below
+ * RELAY_MIN_VERSION do not support it.
  */
 export const RELAY = 16
 const LAST_KIND = RELAY
@@ -94,7 +95,10 @@ export type Frame = Stamp & {
   group: number
   /** The sender's opaque timestamp. */
   sentUs: number
-  /** The echo in local milliseconds, or -Infinity if there is none. Set by the transport. */
+  /**
+   * The receiver's own timestamp that the frame echoes, in local milliseconds, or -Infinity if there is none.
+   * Set by the transport.
+   */
   echoMs: number
   body: Uint8Array
 }
@@ -122,7 +126,7 @@ export const newFrame = (): Frame => ({
   body: new Uint8Array(0),
 })
 
-/** The header fields that are not part of the Stamp. */
+/** The frame header's fields other than the Raft and lease state. */
 export type Head = Pick<
   Frame,
   'kind' | 'maxClusterVersion' | 'clusterHigh' | 'clusterLow' | 'from' | 'to' | 'group' | 'sentUs'

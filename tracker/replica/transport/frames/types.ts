@@ -44,13 +44,16 @@ export type LocalIdentity = {
   readonly maxClusterVersion: number
   /** Number of starts of this replica, persisted before use. */
   readonly incarnation: number
-  /** Details of this incarnation. Absent until the replica is a member. */
+  /**
+   * Details of this start of the replica, used to detect copied data directories. Absent until the replica is
+   * a member.
+   */
   readonly incarnationInfo?: IncarnationInfo
 }
 
 /**
- * Another connected incarnation of a connecting member. `alive` is true if it has responded since the new one
- * connected.
+ * Another process that is already connected with the ID of a connecting member. `alive` is true if it has
+ * responded since the new one connected.
  */
 export type CompetingIncarnation = { readonly alive: boolean }
 
@@ -72,10 +75,11 @@ export interface Receiver {
   stamp(group: number, to: number, stamp: Stamp): void
   /**
    * Decides whether to admit a connecting member. Returns the rejection, or null to accept. Cluster ID and
-   * recipient are already verified. `rival` is the incarnation that it would displace, if any.
+   * recipient are already verified. `rival` is the process with the same member ID that it would displace, if
+   * any.
    */
   admit(hello: Hello, rival: CompetingIncarnation | null): Rejection | null
-  /** Called when a channel is connected. For APPENDS, unresolved batches must be resent. */
+  /** Called when a channel is connected. For APPENDS, the batches that are not applied yet must be resent. */
   up(member: number, channel: Channel): void
   /** Called when a channel is disconnected. Frames sent on it may have been lost. */
   down(member: number, channel: Channel, reason: string): void
@@ -100,7 +104,7 @@ export type StreamBegin = {
   readonly from: number
   /** A copy of the stream's description, which is opaque to the transport. */
   readonly head: Uint8Array
-  /** Estimated total size. */
+  /** Estimated total size of the stream's data. */
   readonly totalBytes: number
 }
 
@@ -139,7 +143,7 @@ export interface StreamOut {
 }
 
 /**
- * A stream failed. If `refused` is true, the receiver rejected it. Otherwise the connection broke and the
+ * A stream failed. If `rejected` is true, the receiver rejected it. Otherwise the connection broke and the
  * stream can be reopened.
  */
 export class StreamFailed extends Error {
@@ -159,7 +163,7 @@ export type Fault = {
   readonly delayMs?: number
   /** Fraction of outgoing Raft messages and keepalives to drop, from 0 to 1. */
   readonly loss?: number
-  /** Expiry time on the transport's clock. */
+  /** Time at which the fault ends, on the transport's clock. */
   readonly untilMs: number
 }
 
@@ -178,7 +182,7 @@ export type PeerStatus = {
   readonly rttMs: number | null
   /** The highest cluster version that the peer supports, or 0 if it has not been heard from. */
   readonly maxClusterVersion: number
-  /** Time since its last frame, or null if there was none. */
+  /** Time since the last frame from the peer, or null if there was none. */
   readonly msSinceContact: number | null
   readonly queuedBytes: number
   readonly droppedFrames: number
