@@ -24,7 +24,7 @@ describe('file names', {
     'names of 255 bytes': torrentWithPaths('d'.repeat(255), [`${'f'.repeat(251)}.mkv`, '語'.repeat(85)]),
     'paths of 2000 bytes': torrentWithPaths('deep', [`${`${'d'.repeat(199)}/`.repeat(10)}file`]),
   })) {
-    test(`a library with ${title} is seeded as it is`, async (t) => {
+    test(`existing files with ${title} are seeded without being renamed`, async (t) => {
       const f = await Fixture.start(t, filesOf(torrent))
       assert.equal((await f.add(torrent)).state, 'seeding')
       f.assertFiles(filesOf(torrent))
@@ -66,7 +66,7 @@ describe('file names', {
     f.assertFiles({}, f.outside)
   })
 
-  test('a download of version 0.4.0 keeps its paths', async (t) => {
+  test('a download that version 0.4.0 started keeps its file paths after an upgrade', async (t) => {
     const torrent = torrentWithPaths('Live: 1999', ['Why?.flac', 'aux.c', 'Docs/a', 'docs/b', 'R.E.M./a'])
     const paths = ['Why_.flac', '_aux.c', 'Docs/a', 'Docs/b', 'R.E.M_/a'].map((path) => `Live_ 1999/${path}`)
     const files = Object.fromEntries(paths.map((path, i) => [path, torrent.files[i]!.data]))
@@ -93,7 +93,7 @@ describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
       assert.equal((await f.add(torrent)).state, 'seeding')
     }
 
-    test(`a peer downloads through links to ${title}`, async (t) => {
+    test(`the agent seeds data that it reaches through symlinks to ${title}`, async (t) => {
       const [f, peer, torrent] = [await Fixture.start(t), await Fixture.start(t), album()]
       await linked(f, torrent)
       await peer.add(torrent)
@@ -115,7 +115,7 @@ describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
     })
   }
 
-  test('remove does not delete adopted files behind a link that leads outside', async (t) => {
+  test('remove keeps preexisting files behind a symlink that leads out of the allowed directories', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     f.write(filesOf(torrent, f.outside))
     f.symlink(join(f.outside, 'album'), 'album')
@@ -130,7 +130,7 @@ describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
     ['a missing directory', 'album', 'missing'],
     ['a missing file', 'album/one.flac', 'missing'],
   ] as const)
-    test(`nothing is written through a link to ${title} outside`, async (t) => {
+    test(`nothing is written through a symlink to ${title} outside the allowed directories`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), album()]
       f.symlink(join(f.outside, target), link)
       await f.download(torrent)
@@ -140,7 +140,7 @@ describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
       assert.ok(fs.lstatSync(f.path(link)).isSymbolicLink())
     })
 
-  test('nothing is written through a link that appears after add', async (t) => {
+  test('nothing is written through a symlink that appears after the torrent was added', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)
     fs.rmSync(f.path('album'), { recursive: true, force: true })
@@ -150,7 +150,7 @@ describe('symlinks', CONCURRENT_TEST_OPTIONS, () => {
     await f.assertComplete(torrent)
   })
 
-  test('a partial download behind a link that leads outside is completed on a copy', async (t) => {
+  test('a partial download behind a symlink out of the allowed directories is completed on a copy', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     const partial = Buffer.from(torrent.data).fill(0, PIECE_BYTES)
     f.write({ [join(f.outside, 'partial')]: partial })
@@ -185,7 +185,7 @@ describe('reusing data', CONCURRENT_TEST_OPTIONS, () => {
     ['another length', 900],
   ] as const)
     for (const position of ['before', 'after'])
-      test(`the same film with another .nfo of ${title} ${position} it is reused`, async (t) => {
+      test(`a second torrent reuses a downloaded film if only the .nfo file ${position} it differs (${title})`, async (t) => {
         const data = randomBytes(10 * PIECE_BYTES + 5000)
         const release = (nfo: Buffer): TestTorrent =>
           testTorrent(
@@ -208,7 +208,7 @@ describe('reusing data', CONCURRENT_TEST_OPTIONS, () => {
         f.assertFiles({})
       })
 
-  test('a film that differs only in the piece that it shares with the .nfo is not written', async (t) => {
+  test('an existing file is not overwritten if it differs only in a piece that spans the next file', async (t) => {
     const data = randomBytes(2 * PIECE_BYTES + 5000)
     const torrent = testTorrent('Film', { 'film.mkv': data, 'z.nfo': randomBytes(700) })
     const tagged = edited(data, data.length - 20)
@@ -232,7 +232,7 @@ describe('reusing data', CONCURRENT_TEST_OPTIONS, () => {
       assert.deepEqual(fs.readdirSync(f.downloads), [])
     })
 
-  test('move does not take unrelated files at the new place for the missing data', async (t) => {
+  test('move does not mistake unrelated files in the target directory for missing torrent data', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.download(torrent, { folder: f.path('old') })
     fs.rmSync(f.path('old'), { recursive: true })

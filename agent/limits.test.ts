@@ -49,13 +49,13 @@ test('metadata at the limits survives a restart, although its .torrent file exce
     source: { kind: 'magnet', magnet: `magnet:?xt=urn:btih:${infoHash}` },
   })
   await first.stop()
-  // As the agent stores metadata from peers.
+  // Write the .torrent file the way the agent stores metadata that it received from peers.
   const stored = Buffer.concat([Buffer.from('d4:info'), info, Buffer.from('e')])
   await writeFile(join(baseDir, `data/torrents/${infoHash}.torrent`), stored)
   assert.ok((await exportTorrentBytes((await startTestAgent(baseDir)).client, infoHash)).equals(stored))
 })
 
-test('lists and texts in commands are accepted at their limits, and rejected by name one past them', async (t) => {
+test('command fields are accepted at their limits, and one past the limit gives an error that names the field', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
   const { infoHash: torrent } = await addTorrentFile(client, encode({ info: INFO }))
   await waitForTorrent(client, ({ state }) => state === 'downloading')
@@ -88,7 +88,7 @@ test('lists and texts in commands are accepted at their limits, and rejected by 
   }
 })
 
-test('a very long name is shortened in the list and in the magnet link', async (t) => {
+test('a very long torrent name is shortened in the torrent list and in the magnet link', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
   const { infoHash: torrent } = await addTorrentFile(
     client,
@@ -108,7 +108,7 @@ test('an invalid tracker URL after a valid one is shown as failing', async (t) =
   assert.match(trackers![1]!.problem!, /does not start with udp/)
 })
 
-test('publish rejects names that the parser tolerates in the torrents of others', async (t) => {
+test('publish rejects a torrent name that is . or .., or contains a slash or NUL', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/a')
@@ -126,7 +126,7 @@ test('a URL with port 0 is rejected with the reason', async (t) => {
   await assert.rejects(client.request({ command: 'add', source }), /no valid host and port/)
 })
 
-test('an irregular torrent is downloaded inside its folder, and keeps its info-hash over a restart', async (t) => {
+test('a torrent with .. in its paths downloads inside its directory and keeps its info-hash across a restart', async (t) => {
   const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
   const files = [{ length: DATA.length, path: ['', '..', 'a'] }]
   const info = encode({ ...INFO, name: '../AC/DC', length: undefined, files })

@@ -19,7 +19,7 @@ import {
 import { PIECE_BYTES, testTorrent } from './seeder.case.ts'
 
 describe('links', CONCURRENT_TEST_OPTIONS, () => {
-  test('overwrite leaves a file that has a second hard link', async (t) => {
+  test('add --overwrite does not change a file that has a second hard link', async (t) => {
     const [userData, torrent] = [randomBytes(100_000), film()]
     const f = await Fixture.start(t, { 'film.mkv': userData })
     fs.linkSync(f.path('film.mkv'), join(f.outside, 'library.mkv'))
@@ -28,7 +28,7 @@ describe('links', CONCURRENT_TEST_OPTIONS, () => {
   })
 
   for (const adopted of [false, true])
-    test(`remove leaves a library in a linked directory (adopted: ${adopted})`, async (t) => {
+    test(`remove --data keeps files in a symlinked directory (adopted: ${adopted})`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), album()]
       if (adopted) f.write(filesOf(torrent))
       else await f.download(torrent)
@@ -45,7 +45,7 @@ describe('links', CONCURRENT_TEST_OPTIONS, () => {
     })
 
   for (const start of ['now', 'paused'] as const)
-    test(`a torrent's folder that becomes a link to the outside is not written (start: ${start})`, async (t) => {
+    test(`nothing is written once a torrent's folder is a symlink to a forbidden directory (start: ${start})`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), album()]
       await f.add(torrent, { folder: f.path(start === 'now' ? 'sub' : 'sub/new'), start })
       await f.run('pause', torrent)
@@ -59,7 +59,7 @@ describe('links', CONCURRENT_TEST_OPTIONS, () => {
       assert.match(problem!, /allowed director/)
     })
 
-  test('a folder that becomes a link to the outside is seeded, and a move leaves its files', async (t) => {
+  test('files behind a new symlink to a forbidden directory are seeded, and a move keeps the originals', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent, { folder: f.path('sub') })
     await f.run('pause', torrent)
@@ -95,7 +95,7 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
   const filmWithNfo = () =>
     testTorrent('Film', { 'film.mkv': randomBytes(40_000), 'z.nfo': randomBytes(700) })
 
-  test('an edit after a crash is kept although a deleted neighbor hides it', async (t) => {
+  test('remove --data keeps a file edited after a crash, even if the edited piece spans a deleted file', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     await f.download(torrent)
     const ledger = join(f.baseDir, 'data/torrents', `${torrent.infoHash}.files`)
@@ -110,7 +110,7 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles(userData)
   })
 
-  test("after a crash, a user's file in a shared piece does not disown its neighbor", async (t) => {
+  test("after a crash, remove --data deletes a download that shares a piece with a user's file", async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     await f.add(torrent)
     const base = join(f.baseDir, 'data/torrents', torrent.infoHash)
@@ -129,7 +129,7 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
   })
 
   for (const path of ['Film/film.mkv', 'Film/z.nfo'])
-    test(`after a crash, an edit of ${path} in an unsaved shared piece keeps both files`, async (t) => {
+    test(`remove --data keeps both files of a piece that is not in the resume data if ${path} was edited in it`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
       await f.add(torrent)
       const base = join(f.baseDir, 'data/torrents', torrent.infoHash)
@@ -147,7 +147,7 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
       f.assertFiles({ ...files, ...userData })
     })
 
-  test('remove keeps an adopted file that differs only in a shared piece, also with adopted', async (t) => {
+  test('remove --data --adopted keeps a preexisting file that differs only in a piece spanning two files', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     const userData = { ...filesOf(torrent), 'Film/film.mkv': edited(torrent.files[0]!.data, 39_000) }
     f.write(userData)
@@ -156,7 +156,7 @@ describe('files that share a piece', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles(userData)
   })
 
-  test('an edited neighbor does not keep remove from deleting a file with new permissions', async (t) => {
+  test('remove --data deletes a download with changed permissions even if the adjacent file was edited', async (t) => {
     const [f, torrent] = [await Fixture.start(t), filmWithNfo()]
     await f.download(torrent)
     await f.run('pause', torrent)
@@ -183,7 +183,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
     [0, 1],
     [1, 0],
   ])
-    test(`moving both users of a download leaves no orphan (order ${order})`, async (t) => {
+    test(`moving two torrents that share a downloaded file leaves no copy behind (order ${order})`, async (t) => {
       const [f, first] = [await Fixture.start(t), film()]
       const torrents = [first, crossSeed(first)]
       await f.download(first)
@@ -194,7 +194,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
       f.assertFiles({})
     })
 
-  test("an inherited file is not written through the user's hard link", async (t) => {
+  test('a file taken over from a removed torrent is not overwritten if the user has hard-linked it', async (t) => {
     const data = randomBytes(40_000)
     const [first, second] = [data, edited(data, 39_000)].map((bytes, i) =>
       testTorrent('Film', { 'film.mkv': bytes, [`z${i}.nfo`]: randomBytes(700) }),
@@ -213,7 +213,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     const published = await f.publish('album/one.flac')
-    // While it is paused, the torrent is as far from its first start as it is in the startup queue.
+    // Pausing keeps the torrent from starting after the restart, as if it were still in the startup queue.
     await f.run('pause', published)
     await f.stop()
     fs.rmSync(join(f.baseDir, 'data/torrents', `${published.infoHash}.files`))
@@ -240,7 +240,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
   })
 
   for (const isTouched of [false, true])
-    test(`remove deletes a move's copy of a shared download with an unverified piece (touched: ${isTouched})`, async (t) => {
+    test(`remove --data deletes the copy that a move made of a shared, partly verified file (chmod: ${isTouched})`, async (t) => {
       const data = randomBytes(40_000)
       const [first, second] = [0, 1].map((i) =>
         testTorrent('Film', { 'film.mkv': data, [`z${i}.nfo`]: randomBytes(700) }),
@@ -281,7 +281,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
     assert.equal((await f.checked(torrent)).state, 'failed')
   })
 
-  test('remove deletes a second download of a file whose creation a crash left unrecorded', async (t) => {
+  test('remove --data deletes a redownloaded file even if a crash kept its creation from being recorded', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     await f.run('pause', torrent)
@@ -342,7 +342,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
     assert.deepEqual(fs.readdirSync(f.path('album')), [])
   })
 
-  test('the next start finishes a remove with data that a crash has interrupted', async (t) => {
+  test('the next start finishes a remove --data that a crash has interrupted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     await f.stop()
@@ -365,7 +365,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
     assert.equal((await f.checked(torrent)).state, 'downloading')
   })
 
-  test('correct files that appear while the torrent waits for peers are adopted', async (t) => {
+  test('correct files that the user copies in while the torrent waits for peers are used in place', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)
     f.write(filesOf(torrent))

@@ -44,14 +44,17 @@ export function crossSeed({ name, files, data }: TestTorrent): TestTorrent {
 export const filesOf = ({ files }: TestTorrent, directory = ''): Record<string, Buffer> =>
   Object.fromEntries(files.map(({ path, data }) => [join(directory, path), data]))
 
-/** Returns a copy of `data` with 12 other bytes at `offset`. */
+/** Simulates a user's edit: returns a copy of `data` in which 12 bytes at `offset` are overwritten. */
 export const edited = (data: Buffer, offset = 100): Buffer =>
   Buffer.from(data).fill('user edit 12', offset, offset + 12)
 
 type Ref = { readonly infoHash: string }
 type Options<C> = Partial<Omit<Extract<AgentRequest, { command: C }>, 'command'>>
 
-/** Relative paths are relative to the download directory. */
+/**
+ * An agent, a seeder and their temporary directories. Its methods resolve relative paths against the download
+ * directory.
+ */
 export class Fixture {
   readonly baseDir = fs.realpathSync(fs.mkdtempSync(join(tmpdir(), 'skep-ownership-')))
   /** A directory that the agent may not use. */
@@ -142,7 +145,9 @@ export class Fixture {
     return paths
   }
 
-  /** Waits for a state or a condition. The error shows the last state seen. */
+  /**
+   * Waits until the torrent reaches a state or meets a condition. A timeout error shows the last state seen.
+   */
   async until(
     { infoHash }: Ref,
     wanted: TorrentRow['state'] | ((row: TorrentRow) => boolean),
@@ -255,7 +260,10 @@ export class Fixture {
   }
 }
 
-/** Asserts that `remove --data` reported exactly these files as kept: reasons by the end of the path. */
+/**
+ * Asserts that `remove --data` reported exactly the `expected` files as kept. `expected` maps a path suffix
+ * to the reason for keeping that file.
+ */
 export function assertKept(removed: Removed, expected: Record<string, string>): void {
   assert.ok(removed, 'remove did not report which files it kept')
   const shorten = (path: string): string => Object.keys(expected).find((end) => path.endsWith(end)) ?? path

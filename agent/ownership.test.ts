@@ -59,7 +59,7 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
     assert.deepEqual(await f.assertComplete(second), ['film (2).mkv'])
   })
 
-  test('two such torrents get different names before either has data', async (t) => {
+  test('two torrents with the same name and size get different paths before either has data', async (t) => {
     const [f, first, second] = [await Fixture.start(t), film(), film()]
     f.symlink('.', 'alias')
     await f.add(first)
@@ -78,7 +78,7 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
   })
 
   for (const size of [100_000, 40_000, 10])
-    test(`an unrelated file of ${size} bytes with the name of a 40000-byte torrent stays`, async (t) => {
+    test(`an unrelated ${size}-byte file with the name of a 40000-byte torrent is left unchanged`, async (t) => {
       const user = { 'film.mkv': USER.subarray(0, size) }
       const [f, torrent] = [await Fixture.start(t, user), film()]
       await f.download(torrent)
@@ -87,7 +87,7 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
       f.assertFiles(user)
     })
 
-  test('a number suffix that is already in use is skipped', async (t) => {
+  test('a download is named "film (3).mkv" if "film.mkv" and "film (2).mkv" are taken', async (t) => {
     const user = { 'film.mkv': USER, 'film (2).mkv': USER }
     const [f, torrent] = [await Fixture.start(t, user), film()]
     await f.download(torrent)
@@ -102,7 +102,7 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles({ ...user, 'film (2).mkv': torrent.data })
   })
 
-  test("a user's file with the name of an empty file is not truncated or deleted", async (t) => {
+  test("a user's file with the name of an empty file in the torrent is not truncated or deleted", async (t) => {
     const torrent = testTorrent('album', { a: randomBytes(100), notes: Buffer.alloc(0) })
     const f = await Fixture.start(t, { 'album/notes': USER })
     await f.download(torrent)
@@ -116,7 +116,7 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
     ['a file where a subdirectory belongs', 'album/cd2'],
     ['a directory where a file belongs', 'album/one.flac/notes'],
   ] as const)
-    test(`${title} stays, and the download finishes`, async (t) => {
+    test(`${title} is left unchanged, and the download finishes`, async (t) => {
       const [f, torrent] = [await Fixture.start(t, { [path]: USER }), album()]
       await f.download(torrent)
       await f.assertComplete(torrent)
@@ -125,7 +125,7 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
     })
 
   for (const start of ['paused', 'now'] as const)
-    test(`a file that appears after add (start: ${start}) and before the first piece stays`, async (t) => {
+    test(`a user's file created between add and the first piece is not overwritten (start: ${start})`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.add(torrent, { start })
       f.write({ 'film.mkv.new': USER })
@@ -135,7 +135,7 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
       f.assertFiles({ 'film.mkv': USER, 'film (2).mkv': torrent.data })
     })
 
-  test('a file with the name of a skipped file stays when that file is selected later', async (t) => {
+  test('selecting a skipped file does not overwrite an unrelated file at its path', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     const select = (priority: 'skip' | 'normal') =>
       f.client.request({ command: 'prioritize', torrent: torrent.infoHash, files: [{ file: 1, priority }] })
@@ -162,13 +162,13 @@ describe('add', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles({ 'film.mkv': USER, 'film (2).mkv': fs.readFileSync(other.path('film.mkv')) })
   })
 
-  test('overwrite replaces and truncates an unrelated file', async (t) => {
+  test('add --overwrite replaces and truncates an unrelated file', async (t) => {
     const [f, torrent] = [await Fixture.start(t, { 'film.mkv': USER }), film()]
     await f.download(torrent, { overwrite: true })
     f.assertFiles(filesOf(torrent))
   })
 
-  test("overwrite spares another torrent's file and the target of a symlink", async (t) => {
+  test("add --overwrite does not change another torrent's file or the target of a symlink", async (t) => {
     const [f, first, second, third] = [await Fixture.start(t, { user: USER }), film(), film(), film('link')]
     f.symlink('user', 'link')
     await f.download(first)
@@ -184,7 +184,7 @@ describe("another client's partial download", CONCURRENT_TEST_OPTIONS, () => {
     'that is too short': (data) => data.subarray(0, 2 * PIECE_BYTES),
   }
   for (const [title, partial] of Object.entries(PARTIAL))
-    test(`a file ${title} is completed in place and stays on remove`, async (t) => {
+    test(`a partial file ${title} is completed in place, and remove --data keeps it`, async (t) => {
       const torrent = film()
       const f = await Fixture.start(t, { 'film.mkv': partial(torrent.data) })
       await f.download(torrent)
@@ -204,7 +204,7 @@ describe("another client's partial download", CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles({ 'album/one.flac': torrent.files[0]!.data })
   })
 
-  test('a file with other bytes in one piece stays, and its good pieces are copied', async (t) => {
+  test('an existing file with one wrong piece is left unchanged, and its good pieces are copied', async (t) => {
     const torrent = film()
     const f = await Fixture.start(t, { 'film.mkv': edited(torrent.data) })
     await f.download(torrent)
@@ -214,7 +214,7 @@ describe("another client's partial download", CONCURRENT_TEST_OPTIONS, () => {
     assert.ok(log!.some(({ kind: title, detail }) => title === 'conflict' && detail.includes('film')))
   })
 
-  test('a file with a second hard link is not written', async (t) => {
+  test('a partial file with a second hard link is not written', async (t) => {
     const torrent = film()
     const partial = PARTIAL['with zeros']!(torrent.data)
     const f = await Fixture.start(t, { 'film.mkv': partial })
@@ -225,8 +225,8 @@ describe("another client's partial download", CONCURRENT_TEST_OPTIONS, () => {
   })
 })
 
-describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
-  test('deletes the download and its directories, also after a restart', async (t) => {
+describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
+  test('remove --data deletes the download and its directories, also after a restart', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     await f.restart()
@@ -235,7 +235,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
     assert.deepEqual(removed, { deleted: 2, keptCount: 0, kept: [] })
   })
 
-  test('deletes an empty file whose creation a crash left unrecorded', async (t) => {
+  test('remove --data deletes an empty file even if a crash kept its creation from being recorded', async (t) => {
     const [f, torrent] = [await Fixture.start(t), testTorrent('album', { a: USER, empty: Buffer.alloc(0) })]
     await f.add(torrent)
     await f.stop()
@@ -256,7 +256,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
     assert.deepEqual(fs.readdirSync(f.downloads), [])
   })
 
-  test("keeps the user's empty directory, and files that the user put beside the download", async (t) => {
+  test("remove --data keeps the user's empty directory and the user's files beside the download", async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     fs.mkdirSync(f.path('album/cd2'), { recursive: true })
     await f.download(torrent)
@@ -266,7 +266,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
     assert.ok(fs.existsSync(f.path('album/cd2')), "the user's directory was deleted")
   })
 
-  test("of a torrent that waits for file selection keeps another torrent's file", async (t) => {
+  test("remove --data on a torrent that never started keeps another torrent's file of the same name", async (t) => {
     const [f, first, second] = [await Fixture.start(t), film(), film()]
     await f.download(first)
     await f.add(second, { start: 'metadata' })
@@ -276,7 +276,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
   })
 
   for (const adopted of [false, true])
-    test(`of a paused torrent keeps and reports an unrelated file (adopted: ${adopted})`, async (t) => {
+    test(`remove --data on a paused torrent keeps and reports an unrelated file (adopted: ${adopted})`, async (t) => {
       const [f, torrent] = [await Fixture.start(t, { 'film.mkv': USER }), film()]
       await f.add(torrent, { start: 'paused' })
       const removed = await f.removeData(torrent, adopted ? { adopted } : {})
@@ -285,7 +285,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
     })
 
   for (const origin of ['added', 'published'])
-    test(`keeps files that were ${origin}, unless adopted files are included`, async (t) => {
+    test(`remove --data deletes the preexisting files of a torrent that was ${origin} only with --adopted`, async (t) => {
       const torrent = album()
       const f = await Fixture.start(t, filesOf(torrent))
       const seed = () => (origin === 'added' ? f.add(torrent) : f.publish('album'))
@@ -296,7 +296,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
       f.assertFiles({})
     })
 
-  test('keeps a download that was removed without data and added again', async (t) => {
+  test('remove --data keeps a download that was removed without data and added again', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.download(torrent)
     await f.client.request({ command: 'remove', torrents: [torrent.infoHash] })
@@ -305,7 +305,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles(filesOf(torrent))
   })
 
-  test("keeps the user's identical copy that replaced the download", async (t) => {
+  test("remove --data keeps the user's identical copy that replaced the download", async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.download(torrent)
     await f.stop()
@@ -317,7 +317,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles(filesOf(torrent))
   })
 
-  test('does not follow a symlink that replaced the directory', async (t) => {
+  test('remove --data does not follow a symlink that replaced the download', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     fs.renameSync(f.path('album'), join(f.outside, 'album'))
@@ -327,14 +327,14 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
     assertKept(removed, { 'one.flac': 'outside', 'two.flac': 'outside' })
   })
 
-  test('is rejected for a torrent from the publish directory, as are move and rename', async (t) => {
+  test('remove --data, move and rename are rejected for a torrent from the publish directory', async (t) => {
     const f = await Fixture.create(t)
     const publishDir = join(f.baseDir, 'public')
     const torrent = film()
     f.write(filesOf(torrent, publishDir))
     const origin = { path: join(publishDir, 'film.mkv'), look: '' }
     const fields = { folder: publishDir, whole: true, downloadedBytes: 0, origin }
-    // A saved torrent spares the test the seconds for which the directory must be unchanged.
+    // Writing the torrent's state directly avoids waiting for the scans of the publish directory.
     f.writeOldState(torrent, { paths: [origin.path], fields })
     await f.restart()
     await assert.rejects(f.removeData(torrent), /publish-dir/)
@@ -348,7 +348,7 @@ describe('remove with data', CONCURRENT_TEST_OPTIONS, () => {
 
 describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
   for (const [origin, change] of Object.entries(CHANGES)) {
-    test(`${origin} is kept by remove`, async (t) => {
+    test(`remove --data keeps a downloaded file that was ${origin}`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.download(torrent)
       const data = change(f.path('film.mkv'), torrent.data)
@@ -357,7 +357,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
       assert.equal(removed.keptCount, 1)
     })
 
-    test(`${origin} while the agent is stopped continues on a copy`, async (t) => {
+    test(`a download continues on a copy if its file was ${origin} while the agent was stopped`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.download(torrent)
       await f.stop()
@@ -370,7 +370,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
       f.assertFiles({ 'film.mkv': data })
     })
 
-    test(`${origin} while it is incomplete and paused is not written again`, async (t) => {
+    test(`an incomplete file that was ${origin} during a pause is not written again`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.add(torrent)
       await f.fetch(torrent, 1)
@@ -382,7 +382,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
     })
   }
 
-  test('is kept by remove even if adopted files are included', async (t) => {
+  test('remove --data keeps an edited download even with --adopted', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.download(torrent)
     f.write({ 'film.mkv': edited(torrent.data) })
@@ -390,7 +390,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles({ 'film.mkv': edited(torrent.data) })
   })
 
-  test('replaced while it is downloading is not written, and the torrent completes', async (t) => {
+  test('a file that the user replaces during its download is not written, and the torrent completes', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.add(torrent)
     await f.fetch(torrent, 1)
@@ -399,7 +399,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles({ 'film.mkv': data, 'film (2).mkv': torrent.data })
   })
 
-  test('is noticed by the running torrent', async (t) => {
+  test('a running torrent notices an edit of its file and continues on a copy', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.download(torrent)
     f.write({ 'film.mkv': edited(torrent.data) })
@@ -409,7 +409,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
   })
 
   for (const overwrite of [false, true])
-    test(`is repaired in place by verify only on request (overwrite: ${overwrite})`, async (t) => {
+    test(`verify repairs an edited file in place only with --overwrite (overwrite: ${overwrite})`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), film()]
       await f.download(torrent)
       await f.run('pause', torrent)
@@ -426,7 +426,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
       )
     })
 
-  test('fails while a file is missing, and recovers when it is back', async (t) => {
+  test('a torrent fails while one of its files is missing, and recovers when the file is back', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     fs.renameSync(f.path('album/one.flac'), f.path('away'))
@@ -436,7 +436,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles(filesOf(torrent))
   })
 
-  test('downloads a missing file again after verify', async (t) => {
+  test('verify makes a torrent download a missing file again', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     fs.rmSync(f.path('album/one.flac'))
@@ -450,7 +450,7 @@ describe('a download that the user changes', CONCURRENT_TEST_OPTIONS, () => {
 
 describe('a published file', CONCURRENT_TEST_OPTIONS, () => {
   for (const [origin, change] of Object.entries(CHANGES))
-    test(`${origin} is not restored by a peer, and the torrent reports the change`, async (t) => {
+    test(`a published file that was ${origin} is reported as changed and not restored from peers`, async (t) => {
       const original = film()
       const f = await Fixture.start(t, filesOf(original))
       const torrent = { ...original, infoHash: (await f.publish('film.mkv')).infoHash }
@@ -472,7 +472,7 @@ describe('a published file', CONCURRENT_TEST_OPTIONS, () => {
       f.assertFiles({ 'film.mkv': data })
     })
 
-  test('is not filled by a torrent for which it looks like a partial download', async (t) => {
+  test('a published file is not written by another torrent that sees it as a partial download', async (t) => {
     const torrent = film()
     const partial = Buffer.from(torrent.data).fill(0, PIECE_BYTES)
     const f = await Fixture.start(t, { 'film.mkv': partial })
@@ -484,7 +484,7 @@ describe('a published file', CONCURRENT_TEST_OPTIONS, () => {
 
 describe('two torrents with the same files', CONCURRENT_TEST_OPTIONS, () => {
   for (const order of ['downloader', 'cross-seed'])
-    test(`keep them until both are removed (${order} first)`, async (t) => {
+    test(`files that two torrents share are kept until both torrents are removed (${order} first)`, async (t) => {
       const [f, first] = [await Fixture.start(t), album()]
       const both = [first, crossSeed(first)]
       await f.download(first)
@@ -499,7 +499,7 @@ describe('two torrents with the same files', CONCURRENT_TEST_OPTIONS, () => {
       assert.deepEqual(fs.readdirSync(f.downloads), [])
     })
 
-  test('share them while both download', async (t) => {
+  test('two torrents with the same content download into the same files', async (t) => {
     const [f, first] = [await Fixture.start(t), album()]
     const second = crossSeed(first)
     await f.add(first)
@@ -509,7 +509,7 @@ describe('two torrents with the same files', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles(filesOf(first))
   })
 
-  test('keep a download that was also published', async (t) => {
+  test('remove --data keeps a download that is also published as another torrent', async (t) => {
     const [f, torrent] = [await Fixture.start(t), film()]
     await f.download(torrent)
     await f.publish('film.mkv')
@@ -517,7 +517,7 @@ describe('two torrents with the same files', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles(filesOf(torrent))
   })
 
-  test('keep a download that the other reaches through a symlink', async (t) => {
+  test('remove --data keeps a download that another torrent reaches through a symlink', async (t) => {
     const [f, first] = [await Fixture.start(t), film()]
     await f.download(first)
     f.symlink('film.mkv', 'links/film.mkv')
@@ -528,7 +528,7 @@ describe('two torrents with the same files', CONCURRENT_TEST_OPTIONS, () => {
   })
 
   for (const command of ['move', 'move to another file system', 'rename'])
-    test(`both stay complete after a ${command} of one`, async (t) => {
+    test(`two torrents that share files both stay complete after one gets a ${command}`, async (t) => {
       const [f, first] = [await Fixture.start(t), album()]
       const second = crossSeed(first)
       await f.download(first)
@@ -567,7 +567,7 @@ describe('move and rename', CONCURRENT_TEST_OPTIONS, () => {
     ['directory', 'album'],
     ['file', 'album/one.flac'],
   ] as const)
-    test(`a move to where a symlink points back at the ${title} keeps the only copy`, async (t) => {
+    test(`a move loses no data if its target is a symlink back to the source ${title}`, async (t) => {
       const [f, torrent] = [await Fixture.start(t), album()]
       await f.download(torrent)
       f.symlink(target, `done/${target}`)
@@ -579,18 +579,22 @@ describe('move and rename', CONCURRENT_TEST_OPTIONS, () => {
     const options = fileSystem === 'another' ? TWO_FILE_SYSTEMS : {}
     const target = (f: Fixture): string => (fileSystem === 'another' ? f.shared : f.path('done'))
 
-    test(`a move on ${fileSystem} file system keeps who owns each file`, options, async (t) => {
-      const torrent = album()
-      const adopted = { 'album/one.flac': torrent.files[0]!.data }
-      const f = await Fixture.start(t, { ...adopted, 'album/cover.jpg': USER })
-      await f.download(torrent)
-      await f.move(torrent, target(f))
-      f.assertFiles(filesOf(torrent), target(f))
-      f.assertFiles({ 'cover.jpg': USER }, 'album')
-      await f.restart()
-      await f.removeData(torrent)
-      f.assertFiles(adopted, target(f))
-    })
+    test(
+      `a move on ${fileSystem} file system preserves which files remove --data deletes`,
+      options,
+      async (t) => {
+        const torrent = album()
+        const adopted = { 'album/one.flac': torrent.files[0]!.data }
+        const f = await Fixture.start(t, { ...adopted, 'album/cover.jpg': USER })
+        await f.download(torrent)
+        await f.move(torrent, target(f))
+        f.assertFiles(filesOf(torrent), target(f))
+        f.assertFiles({ 'cover.jpg': USER }, 'album')
+        await f.restart()
+        await f.removeData(torrent)
+        f.assertFiles(adopted, target(f))
+      },
+    )
 
     test(
       `a move on ${fileSystem} file system does not overwrite a file of equal size`,
@@ -608,7 +612,7 @@ describe('move and rename', CONCURRENT_TEST_OPTIONS, () => {
     )
   }
 
-  test('an interrupted move whose target was taken meanwhile fails visibly and can go elsewhere', async (t) => {
+  test('an interrupted move reports an error if its target is now taken, and a move elsewhere succeeds', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     await f.stop()
@@ -631,7 +635,7 @@ describe('move and rename', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFile('done/film.mkv', torrent.data)
   })
 
-  test('a torrent that never started does not move or rename a file with its name', async (t) => {
+  test('a torrent that never started does not move or rename an unrelated file of the same name', async (t) => {
     const [f, torrent] = [await Fixture.start(t, { 'film.mkv': USER }), film()]
     await f.add(torrent, { start: 'paused' })
     await f.rename(torrent, 0, 'other.mkv')
@@ -672,7 +676,7 @@ describe('move and rename', CONCURRENT_TEST_OPTIONS, () => {
 
 describe("the agent's data directory inside the download directory", CONCURRENT_TEST_OPTIONS, () => {
   for (const name of ['skep-data', 'alias'])
-    test(`is not written by a torrent named ${name}`, async (t) => {
+    test(`a torrent named ${name} cannot write into the data directory`, async (t) => {
       const f = await Fixture.create(t)
       f.symlink('skep-data', 'alias')
       await f.restart({ dataDir: f.path('skep-data/agent') })
@@ -684,14 +688,14 @@ describe("the agent's data directory inside the download directory", CONCURRENT_
       await f.assertComplete(torrent)
     })
 
-  test('is not written by a torrent that has only new names in it', async (t) => {
+  test('a torrent cannot create new files in the data directory', async (t) => {
     const f = await Fixture.create(t)
     await f.restart({ dataDir: f.path('skep-data/agent') })
     await f.download(testTorrent('skep-data', { 'agent/settings.json': USER }))
     assert.ok(!fs.existsSync(f.path('skep-data/agent/settings.json')))
   })
 
-  test('cannot be named by add, move or publish', async (t) => {
+  test('add, move and publish reject paths in the data directory', async (t) => {
     const [f, torrent] = [await Fixture.create(t), testTorrent('agent', { 'settings.json': USER })]
     const dataDir = f.path('skep-data/agent')
     await f.restart({ dataDir })
@@ -706,7 +710,7 @@ describe("the agent's data directory inside the download directory", CONCURRENT_
 })
 
 describe('state written by version 0.4.0', CONCURRENT_TEST_OPTIONS, () => {
-  test('a partial download continues in place and is deleted by remove', async (t) => {
+  test('a partial download from 0.4.0 continues in place and is deleted by remove', async (t) => {
     const [f, torrent] = [await Fixture.create(t), film()]
     // The second piece was being written when the agent stopped.
     f.write({ 'film.mkv': torrent.data.subarray(0, PIECE_BYTES + 1000) })
@@ -719,7 +723,7 @@ describe('state written by version 0.4.0', CONCURRENT_TEST_OPTIONS, () => {
   })
 
   for (const paused of [false, true])
-    test(`a complete download is deleted by remove (paused: ${paused})`, async (t) => {
+    test(`remove --data deletes a complete download from 0.4.0 (paused: ${paused})`, async (t) => {
       const [f, torrent] = [await Fixture.create(t), album()]
       f.write(filesOf(torrent))
       f.writeOldState(torrent, { fields: { paused } })
@@ -734,7 +738,7 @@ describe('state written by version 0.4.0', CONCURRENT_TEST_OPTIONS, () => {
     'found on disk': { downloadedBytes: 0 },
     'found on disk but for one piece': { downloadedBytes: PIECE_BYTES },
   }))
-    test(`files that were ${title} are kept by remove`, async (t) => {
+    test(`remove --data keeps files that version 0.4.0 had ${title}`, async (t) => {
       const [f, torrent] = [await Fixture.create(t), album()]
       f.write(filesOf(torrent))
       f.writeOldState(torrent, { fields })

@@ -17,7 +17,7 @@ export type TestTorrent = {
   readonly name: string
   /** The .torrent file. */
   readonly bytes: Buffer
-  /** In the torrent's order. `path` is relative to the download directory. */
+  /** The files in the torrent's order. `path` is relative to the download directory. */
   readonly files: readonly { readonly path: string; readonly data: Buffer }[]
   /** All files, concatenated. */
   readonly data: Buffer
@@ -69,7 +69,7 @@ export class Seeder {
     return seeder
   }
 
-  /** `HOST:PORT`. */
+  /** The seeder's listen address as `HOST:PORT`. */
   get address(): string {
     return `127.0.0.1:${(this.server.address() as AddressInfo).port}`
   }

@@ -38,7 +38,7 @@ const ROW: TorrentRow = {
   folder: '/d',
 }
 
-test('keeps labels across a restart, and slows and marks a torrent that has reached the ratio', async (t) => {
+test('keeps labels across a restart, and limits the upload rate of a torrent that has reached the share ratio', async (t) => {
   const [dirA, dirB] = [await makeTempDir(t), await makeTempDir(t)]
   const seeder = await startTestAgent(dirA)
   await writeFile(join(dirA, 'files/song'), Buffer.alloc(100_000, 7))
@@ -69,7 +69,7 @@ test('keeps labels across a restart, and slows and marks a torrent that has reac
   ])
 })
 
-test('never slows the only seed of a swarm', () => {
+test('never limits the upload rate of the only seed in a swarm', () => {
   const rule = { ratio: 2, up: 5000 }
   assert.equal(slowSeedingLimit(rule, ROW), 5000)
   assert.equal(slowSeedingLimit(null, ROW), null)

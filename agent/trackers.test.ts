@@ -46,7 +46,7 @@ test('announces `completed` once after a download, and never for data that alrea
   assert.deepEqual(eventsFrom(publisher.listenPort), ['started', 'stopped'])
 })
 
-test('a missing last piece counts with its own length in `left` and in the progress', async (t) => {
+test('a missing short last piece counts with its actual length in the announced `left` and in the progress', async (t) => {
   const tracker = await startFakeTracker()
   t.after(() => tracker.close())
   const baseDir = await makeTempDir(t)

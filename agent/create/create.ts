@@ -33,12 +33,12 @@ export type CreateTorrentOptions = {
   /** The file or directory, with symbolic links resolved. */
   readonly path: string
   readonly version: TorrentVersion
-  /** By default, it is chosen from the total size. */
+  /** If omitted, the piece length is chosen from the total size of the files. */
   readonly pieceLengthBytes?: number | undefined
   /** Include hidden and system files. */
   readonly includeHidden?: boolean | undefined
   readonly hashPool: HashPool
-  /** Called with a fraction from 0 to 1, at most 100 times. */
+  /** Reports the hashing progress as a fraction from 0 to 1, at most 100 times. */
   readonly progress?: (share: number) => void
   /** Cancels creation, which then rejects with the signal's reason. */
   readonly signal?: AbortSignal | undefined
@@ -116,7 +116,10 @@ async function buildTorrent(options: CreateTorrentOptions): Promise<CreatedTorre
   return { ok: true, bytes, metainfo, folder: dirname(path), names, skippedCount: sources.skippedCount }
 }
 
-/** aria2 1.36 rejects a torrent with a tab or line break in a name; Transmission 3.00 rejects the others. */
+/**
+ * Matches file names for which common clients reject a torrent: aria2 1.36 rejects tabs and line breaks, and
+ * Transmission 3.00 rejects names of only dots and spaces.
+ */
 const UNPORTABLE_NAME = /[\t-\r]|^[. ]+$/
 
 /** Throws if a path in the torrent would make a common client reject the whole torrent. */

@@ -95,7 +95,8 @@ export function layOutFiles(
     pieceLengthBytes,
     private: false,
     piecesCount: Math.ceil(lengthBytes / pieceLengthBytes),
-    // Placeholders. These values are not known yet, and hashing does not use them.
+    // The hashes and the info dictionary are placeholders: they are not known yet, and hashing does not use
+    // them.
 
     infoHashV1: new Uint8Array(SHA1_BYTES),
     infoHashV2: null,

@@ -15,9 +15,9 @@ const BLOCK_HASH_BYTES = 20
 /** Maximum number of outstanding requests, in total and per peer. */
 const MAX_PENDING_REQUESTS = 64
 const MAX_REQUESTS_PER_PEER = 8
-/** After this time, the request is sent again, possibly to another peer. */
+/** A hash request that has no response after this time is sent again, possibly to another peer. */
 const REQUEST_TIMEOUT_MS = 10_000
-/** Interval at which rejections are forgotten, since a peer may have obtained the hashes by then. */
+/** Interval at which `hash reject` responses are forgotten, since the peer may have the hashes by then. */
 const REJECTION_RESET_MS = 30_000
 /** Requests from a peer are ignored while its send buffer exceeds this size. */
 const MAX_UNSENT_BYTES = 1024 * 1024
@@ -55,7 +55,7 @@ export class HashExchange {
   private readonly failedPieces = new Map<string, { readonly piece: number; readonly request: HashRequest }>()
   private readQueue: Promise<void> = Promise.resolve()
   private queuedReadCount = 0
-  private readonly readsByPeer = new WeakMap<PeerConnection, number>()
+  private readonly leafReadCountByPeer = new WeakMap<PeerConnection, number>()
   private rejectionsResetAtMs = 0
 
   constructor(
@@ -106,7 +106,7 @@ export class HashExchange {
     this.sendRequests(nowMs)
   }
 
-  /** Stops requesting leaf hashes for a piece that has now passed. */
+  /** Stops requesting leaf hashes for a piece that has now passed its hash check. */
   onPieceVerified(piece: number): void {
     for (const [key, failed] of this.failedPieces) if (failed.piece === piece) this.failedPieces.delete(key)
   }
@@ -160,14 +160,14 @@ export class HashExchange {
   private respond(peer: PeerConnection, request: HashRequest): void {
     if (peer.transport.bufferedBytes > MAX_UNSENT_BYTES) return
     const piece = this.roots.requestedPiece(request)
-    const before = this.readsByPeer.get(peer) ?? 0
+    const before = this.leafReadCountByPeer.get(peer) ?? 0
     if (piece === null || this.queuedReadCount >= MAX_QUEUED_READS || before >= MAX_READS_PER_PEER)
       sendHashes(peer, request, this.roots.hashesFor(request))
     else {
       // Copy the root, because the request points into a reused receive buffer.
       const copy = { ...request, piecesRoot: Uint8Array.from(request.piecesRoot) }
       this.queuedReadCount++
-      this.readsByPeer.set(peer, before + 1)
+      this.leafReadCountByPeer.set(peer, before + 1)
       this.readQueue = this.readQueue.then(async () => {
         const leaves = await this.events.read(piece)
         this.queuedReadCount--

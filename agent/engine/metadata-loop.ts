@@ -20,7 +20,10 @@ export type MagnetOptions = {
   /** The 32-byte v2 info-hash, or null if it is not known. */
   readonly infoHashV2: Uint8Array | null
   readonly events: {
-    /** Delivers the metadata. The caller should open the torrent with this run as `magnet`. */
+    /**
+     * Delivers the metadata. The caller should open the torrent and pass this download as
+     * `RunOptions.magnet`.
+     */
     onMetadata(contents: Contents): void
     /** The info dictionary matches the info-hash but is invalid, so the download cannot continue. */
     onInvalid(reason: string): void
@@ -31,12 +34,12 @@ export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner 
   readonly metadata: Metadata
   protected readonly blockHost = this
   protected readonly piecesCount = null
-  // No piece data is received here.
+  // The block buffer is empty, because a metadata download receives no piece data.
   readonly memory = Buffer.alloc(0)
   private readonly options: MagnetOptions
   private readonly effects: MetadataEffects
   private readonly endController = new AbortController()
-  /** Aborts when this run ends. */
+  /** Aborts when the metadata download ends. */
   readonly signal = this.endController.signal
 
   constructor(options: MagnetOptions, resources: SwarmResources) {
@@ -63,7 +66,10 @@ export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner 
     return { down: new RateLimiter(this.resources.down), up: new RateLimiter(this.resources.up) }
   }
 
-  /** Ends the run and returns its open connections. The caller must adopt or close them. */
+  /**
+   * Ends the metadata download and returns its open connections. The caller must take them over or close
+   * them.
+   */
   override detach(): PeerConnection[] {
     super.detach()
     this.endController.abort()

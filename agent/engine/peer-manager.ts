@@ -17,9 +17,9 @@ import { openTorrentRun, type RateLimits, type RunOptions, type TorrentRun } fro
 
 export type PeerManagerOptions = {
   readonly disk: Disk
-  /** Use `::` for both IPv4 and IPv6. */
+  /** The address on which to listen for peers. `::` means all IPv4 and IPv6 addresses. */
   readonly listenHost?: string
-  /** Use 0 for any free port. */
+  /** The TCP port on which to listen for peers. 0 means any free port. */
   readonly listenPort: number
   readonly limits?: Partial<ConnectionLimits>
   readonly torrentLimits?: TorrentLimits
@@ -140,8 +140,8 @@ export class PeerManager {
   }
 
   /**
-   * Enables DHT `port` messages for torrents opened from now on. Peers learn this node's port, and their
-   * nodes are added to it.
+   * Enables DHT `port` messages (BEP 5) for torrents opened from now on. Peers learn the port of the agent's
+   * DHT node, and their own DHT nodes are added to its routing table.
    */
   useDht(node: DhtNode): void {
     this.resources.dht = node

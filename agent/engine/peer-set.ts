@@ -79,7 +79,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     this.endStep(nowMs)
   }
 
-  /** Starts a step and returns the current time. Events are queued until `endStep`. */
+  /** Starts a state machine step and returns the current time. Events are queued until `endStep`. */
   protected beginStep(): number {
     this.isStepping = true
     return performance.now()
@@ -95,7 +95,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
     this.handleEvent({ kind: 'found', source, peers })
   }
 
-  /** Called once per second. */
+  /** Runs the periodic work of each connection and of the state machine. Call it once per second. */
   tick(): void {
     for (const connection of this.connections.values()) connection.tick()
     this.handleEvent({ kind: 'tick' })

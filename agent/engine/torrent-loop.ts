@@ -37,7 +37,7 @@ export type RunOptions = StoreOptions & {
   readonly folder: string
   /** Priority per file: 0 skip, 1 low, 2 normal, 3 high. Null means that all files are normal. */
   readonly filePriorities?: readonly number[] | null
-  /** The metadata download whose connections this run takes over. */
+  /** The finished metadata download, whose peer connections the torrent takes over. */
   readonly magnet?: MetadataDownload | null
   /** Piece layers from a v2 .torrent file (see `Metainfo`). Missing layers are requested from peers. */
   readonly pieceLayers?: ReadonlyMap<string, Uint8Array> | undefined
@@ -49,7 +49,10 @@ export type RunOptions = StoreOptions & {
 export type RunEvents = {
   /** All wanted pieces are downloaded and written. */
   onComplete(): void
-  /** The last missing piece of the whole torrent was written. `onComplete` follows after the read-back. */
+  /**
+   * The last missing piece of the whole torrent was written. `onComplete` follows once the completed files
+   * have been verified on disk.
+   */
   onAllDownloaded?(): void
   /** Another program has changed or removed a file. The torrent must be closed and opened again. */
   onFileChanged?(): void
@@ -152,8 +155,8 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 
   /**
-   * Sets file priorities as in `RunOptions.filePriorities`. Rejects if data cannot be restored from the parts
-   * file.
+   * Sets file priorities as in `RunOptions.filePriorities`. Rejects if the already downloaded bytes of a
+   * previously skipped file cannot be copied into that file.
    */
   async setFilePriorities(files: readonly number[] | null): Promise<void> {
     const skipped = new Set(files?.flatMap((priority, file) => (priority === 0 ? [file] : [])))
@@ -161,7 +164,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.handleEvent({ kind: 'wanted', files })
   }
 
-  /** See `Store.scan`. */
+  /** Checks up to `limit` files for changes by other programs, and returns how many it checked. */
   scan(limit: number): Promise<number> {
     return this.store.scan(limit)
   }
@@ -184,12 +187,12 @@ export class TorrentRun extends Swarm implements PeerOwner {
     await closed
   }
 
-  /** True if all wanted pieces are downloaded and their files have passed the read-back check. */
+  /** True if all wanted pieces are downloaded and their files have been verified on disk. */
   get isComplete(): boolean {
     return this.torrent.complete && this.store.checkProgress === null
   }
 
-  /** Progress of the read-back check at the end of a download, from 0 to 1. Null at any other time. */
+  /** Progress of verifying the files on disk after a download, from 0 to 1. Null at any other time. */
   get checkProgress(): number | null {
     return this.torrent.complete ? this.store.checkProgress : null
   }
@@ -395,7 +398,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   }
 }
 
-/** Checks the torrent's files, then starts the run and accepts peers. */
+/** Checks the torrent's files, then starts its event loop and accepts peers. */
 export async function openTorrentRun(options: RunOptions, resources: SwarmResources): Promise<TorrentRun> {
   const earlyEvents: TorrentEvent[] = []
   let run: TorrentRun | null = null

@@ -30,7 +30,8 @@ export type SharedTorrent = Pick<ExportResult, 'magnet' | 'omittedTrackersCount'
 }
 
 /**
- * Returns the torrent as others may have it; the info-hash never changes. Unless `withPasskeys` is set:
+ * Returns a version of the torrent that is safe to share, with the same info-hash.
+ * Unless `withPasskeys` is set:
  *
  * - A private torrent (BEP 27) loses all tracker URLs, unless `isOwn` is set: it has no other way to find
  *   peers. All other torrents keep the URLs that `shareableUrl` accepts.
@@ -48,7 +49,8 @@ export function exportForSharing(
     .map((urls) => urls.flatMap((url) => shared(url) ?? []))
     .filter((urls) => urls.length)
   const urls = sharedTiers.flat()
-  // The file can have URLs that the agent ignores, such as `announce` beside `announce-list`.
+  // The .torrent file can have tracker URLs that the agent ignores, such as `announce` beside
+  // `announce-list`.
   const inFile = TRACKER_FIELDS.flatMap((field) => collectStrings(decoded.value.get(field)?.value))
   const omittedTrackersCount = [...new Set([...tiers.flat(), ...inFile])].filter(
     (url) => shared(url) !== url,

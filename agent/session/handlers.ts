@@ -54,7 +54,7 @@ export type CommandHandlerOptions = {
 
 export class CommandHandler implements ControlledAgent {
   private readonly options: CommandHandlerOptions
-  /** Masked tracker URLs. The array is never replaced, so state patches do not resend it. */
+  /** Tracker URLs with passkeys hidden. The array is never replaced, so state patches do not resend it. */
   private readonly maskedTrackerUrls: readonly string[]
 
   constructor(options: CommandHandlerOptions) {
@@ -182,8 +182,9 @@ export class CommandHandler implements ControlledAgent {
   }
 
   /**
-   * Publishes an entry of --publish-dir as v1; resolves to its magnet link. If its files still have
-   * `hybridHash`, the info-hash that an earlier version gave them, it stays a hybrid and links keep working.
+   * Publishes an entry of --publish-dir as a v1 torrent and resolves to its magnet link. If an earlier
+   * version published the same content as a hybrid torrent with the info-hash `hybridHash`, it stays hybrid
+   * so that existing links keep working.
    */
   async publishFromDir(origin: PublishOrigin, hybridHash: string | undefined): Promise<string> {
     const { path } = origin
@@ -203,7 +204,7 @@ export class CommandHandler implements ControlledAgent {
   ): Promise<Results['publish']> {
     const { session, allowedPaths, context, version, signal } = this.options
     const { name, comment, pieceLengthBytes } = command
-    // The web UI sends the agent's own trackers back as `AgentRow` shows them.
+    // The web UI sends the agent's own trackers back with their passkeys hidden, so restore the full URLs.
     const trackers = (command.trackers ?? []).map((url) =>
       url.endsWith(MASKED_PATH) ? (context.extraTrackers[this.maskedTrackerUrls.indexOf(url)] ?? url) : url,
     )
@@ -255,7 +256,7 @@ export class CommandHandler implements ControlledAgent {
       hashedSinceMs,
       origin,
     })
-    // The result names the stored file, and an earlier one may contain passkeys.
+    // The response points to the stored .torrent file. Replace an older one, which may contain passkeys.
     if (known) await context.recordStore.saveTorrent(infoHash, bytes)
     // Wait until the torrent is seeding before its link is handed out.
     const entry = session.find([infoHash])[0]!

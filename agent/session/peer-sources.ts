@@ -14,7 +14,7 @@ import type { SessionContext } from './context.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 import { leftBytes } from './status.ts'
 
-/** Target number of connected peers. Announces request the difference. */
+/** Target number of connected peers. An announce requests as many peers as are missing to reach it. */
 const TARGET_PEER_COUNT = 50
 const MAX_DHT_NODES = 20
 
@@ -184,8 +184,8 @@ export function startPeerDiscovery(shared: SessionContext, options: PeerDiscover
     trackers: () => announced.view(),
     completed: () => announced.completed(),
     updateTrackers(now) {
-      // Retry the trackers that the user has just added. Such a URL may have been blocked until the user
-      // named it.
+      // Retry the trackers that the user has just added. The address policy may have blocked their URLs while
+      // only the torrent listed them.
       const retryUrls = now.trackers.filter((url) => !record.trackers.includes(url))
       record = now
       setLists(retryUrls)

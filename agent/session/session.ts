@@ -61,9 +61,9 @@ export type AddOptions = {
   readonly labels: readonly string[]
   /** True if the torrent was just created from local files (`publish`). */
   readonly whole: boolean
-  /** With `whole`: when the hashing of the files began, in milliseconds since the Unix epoch. */
+  /** For a torrent from `publish`: when the hashing of its files began, as Unix time in milliseconds. */
   readonly hashedSinceMs?: number
-  /** The first start may overwrite existing files. */
+  /** If true, the torrent may overwrite existing files when it first starts. */
   readonly overwrite?: boolean
   readonly names?: TorrentRecord['names'] & {}
   readonly origin?: TorrentRecord['origin']
@@ -95,7 +95,9 @@ export class Session {
   /** Torrents that are being removed, by info-hash: until that is done, they cannot be added again. */
   private readonly pendingRemovals = new Map<string, Promise<unknown>>()
   private readonly timers: NodeJS.Timeout[] = []
-  /** Removals run one at a time, so that torrents with shared files see each other's outcome. */
+  /**
+   * Removals run one at a time, so that each sees which shared files the previous one has deleted or kept.
+   */
   private removalQueue: Promise<unknown> = Promise.resolve()
   /** The torrents that the current round of `scanForChangedFiles` has not finished, last one first. */
   private torrentsToScan: TorrentHandle[] = []
@@ -131,7 +133,8 @@ export class Session {
     }
     this.timers.push(setInterval(() => this.applyLimits(), LIMITS_CHECK_INTERVAL_MS))
     this.timers.push(setInterval(() => void this.saveCounters(), SAVE_COUNTERS_MS))
-    // `--adopted` is not repeated: the user may have put files there since.
+    // Finish removals that a crash interrupted. They delete only files that the agent created, even if
+    // `--adopted` was given, because the user may have added files since.
     const interrupted = [...this.entries.values()].filter(({ record }) => record.removing)
     this.remove(interrupted, true).catch(({ message }: Error) => log.warn(message))
     this.scanTimer = setTimeout(() => void this.scanForChangedFiles(), FILE_SCAN_INTERVAL_MS)
@@ -291,8 +294,9 @@ export class Session {
   }
 
   /**
-   * Removes torrents. With `data`, it deletes the files that the agent created, and with `adopted` their
-   * other files too. Rejects if a file cannot be deleted; the torrents are removed even then.
+   * Removes torrents. With `data`, it deletes the files that the agent created. With `adopted`, it also
+   * deletes preexisting files that hold the torrent's data. Rejects if a file cannot be deleted; the torrents
+   * are removed even then.
    */
   async remove(entries: readonly TorrentHandle[], data: boolean, adopted = false): Promise<Removed> {
     if (data) for (const entry of entries) entry.requireOutsidePublishDir('delete the data of')
@@ -374,7 +378,7 @@ async function combineDeletions(deletions: readonly Deletion[]): Promise<Removed
       `the torrent was removed, but not all of its files: ${error.message}`,
     )
   const record = new Map<string, KeptFile>()
-  // A later torrent of the same command may have deleted a file that an earlier one kept.
+  // A file that was kept because two torrents shared it may have been deleted with the second torrent.
   for (const file of deletions.flatMap((deletion) => deletion.kept))
     if (file.reason !== 'shared' || (await exists(file.path))) record.set(file.path, file)
   return {

@@ -40,7 +40,7 @@ async function startHttpServer(t: TestContext, listener: RequestListener): Promi
   return `http://127.0.0.1:${(server.address() as AddressInfo).port}`
 }
 
-test('a .torrent file completes a waiting magnet link, with its private flag, trackers and web seeds', async (t) => {
+test('adding the .torrent file of a magnet link supplies its metadata, private flag, trackers and web seeds', async (t) => {
   const origin = await startHttpServer(t, (_, response) => response.end(DATA))
   const baseDir = await makeTempDir(t)
   const first = await startTestAgent(baseDir, { trackers: [`${origin}/all`] })
@@ -61,7 +61,7 @@ test('a .torrent file completes a waiting magnet link, with its private flag, tr
   )
 })
 
-test('the magnet link stays paused, and a file that is added paused does not start it', async (t) => {
+test('a torrent added by both magnet link and .torrent file is paused if either was added paused', async (t) => {
   const { client } = await startTestAgent(await makeTempDir(t))
   for (const [first, second] of [
     ['paused', 'now'],
@@ -94,7 +94,7 @@ test('a hybrid torrent is one torrent, whichever hash its magnet links name', as
   }
 })
 
-test('publishing the files of a waiting magnet link seeds them', async (t) => {
+test('publishing the files of a magnet link that still lacks its metadata starts seeding them', async (t) => {
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   const path = join(baseDir, 'files/film')
@@ -110,7 +110,7 @@ test('publishing the files of a waiting magnet link seeds them', async (t) => {
   assert.equal((await listTorrentRows(client))[0]!.state, 'seeding')
 })
 
-test('a web seed of a torrent that is added again is used', async (t) => {
+test('adding a torrent again with a new web seed downloads from that web seed', async (t) => {
   const origin = await startHttpServer(t, (_, response) => response.end(DATA))
   const { client } = await startTestAgent(await makeTempDir(t), { trackers: [origin] })
   const { bytes, magnet } = makeTorrentFile('film')
@@ -120,7 +120,7 @@ test('a web seed of a torrent that is added again is used', async (t) => {
   await waitForTorrent(client, isSeeding)
 })
 
-test('xs supplies the metadata; a forbidden address and a wrong file are reported and skipped', async (t) => {
+test('a magnet xs URL supplies the metadata; forbidden addresses and wrong files are reported and skipped', async (t) => {
   const { bytes, infoHash, magnet } = makeTorrentFile('film')
   const forbidden = await startHttpServer(t, () => assert.fail('a loopback address was requested'))
   const origin = await startHttpServer(t, ({ url }, response) =>
@@ -154,7 +154,7 @@ test('at most 8 .torrent files from magnet xs parameters download at once, and t
   await waitForTorrent(client, ({ name }) => name === 'film11')
 })
 
-test('a torrent without any bytes gives its metadata to a magnet link', async (t) => {
+test('the metadata of a zero-length torrent can be fetched from a peer by magnet link', async (t) => {
   const [seed, other] = [
     await startTestAgent(await makeTempDir(t)),
     await startTestAgent(await makeTempDir(t)),
@@ -183,7 +183,7 @@ test('a URL can redirect to a magnet link', async (t) => {
   assert.deepEqual(peersOf(found.link), [{ address: '127.0.0.1', port: 1 }])
 })
 
-test('a server that switches protocols fails the request', async (t) => {
+test('downloading a .torrent file fails if the server responds with 101 Switching Protocols', async (t) => {
   const url = await startHttpServer(t, ({ socket }) =>
     socket.end('HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: h2c\r\n\r\n'),
   )

@@ -17,8 +17,8 @@ import type { Candidate } from '../torrent/state/events.ts'
 import type { TorrentRecord } from './state/state-store.ts'
 
 /**
- * For the agent's own copies of .torrent files. Metadata from peers can reach `METAINFO_LIMITS` by itself,
- * and is stored with the trackers and piece layers around it.
+ * Parser limits for the .torrent files that the agent stores. They are looser than `METAINFO_LIMITS`, because
+ * metadata from peers can reach those limits before trackers and piece layers are added.
  */
 export const STORED_TORRENT_LIMITS = {
   depth: METAINFO_LIMITS.depth + 1,
@@ -28,7 +28,10 @@ export const STORED_TORRENT_LIMITS = {
 }
 const FETCH_TIMEOUT_MS = 30_000
 const MAX_EXACT_SOURCES = 8
-/** For the whole agent. Each download can buffer `METAINFO_LIMITS.bytes`. */
+/**
+ * Maximum number of concurrent .torrent downloads from the `xs` URLs of all magnet links. Each download can
+ * buffer `METAINFO_LIMITS.bytes`.
+ */
 export const MAX_CONCURRENT_EXACT_SOURCES = 8
 const MIN_RETRY_MS = 30_000
 const MAX_RETRY_MS = 3_600_000
@@ -94,7 +97,10 @@ async function fetchSource(url: string, { userAgent, ...options }: FetchOptions)
   return readTorrent(response.bytes)
 }
 
-/** Removes the `x.pe` peers that `server` may not name: the user has not seen a link from a redirect. */
+/**
+ * Removes from a magnet link the `x.pe` peers that `server` may not refer the agent to. The link came from an
+ * HTTP redirect, so the user has not approved its peers.
+ */
 function withAllowedPeers(link: string, server: string): string {
   const read = readMagnet(link)
   if (!read.ok) return link

@@ -48,7 +48,10 @@ export function leftBytes({ torrent }: TorrentRun): number {
   return seeding ? 0 : bytesOfPieces(contents, piecesCount - havePieces, !hasPiece(have, piecesCount - 1))
 }
 
-/** The bytes in `count` pieces. `withLast`: the torrent's last piece, which can be shorter, is among them. */
+/**
+ * Returns the total size of `count` pieces. `withLast` is true if they include the torrent's last piece,
+ * which can be shorter.
+ */
 const bytesOfPieces = (contents: Contents, count: number, withLast: boolean): number =>
   withLast
     ? contents.lengthBytes - (contents.piecesCount - count) * contents.pieceLengthBytes
@@ -126,7 +129,7 @@ export function torrentRow(input: TorrentRowInput): TorrentRow {
   }
 }
 
-/** The bytes of the pieces that are wanted and missing. */
+/** Returns the total size of the pieces that are wanted but not yet downloaded. */
 function missingBytes(contents: Contents, { run, stoppedHave, record }: TorrentRowInput): number {
   const last = contents.piecesCount - 1
   if (run !== null) {
@@ -271,7 +274,7 @@ const PROTOCOL_TRACKER_STATES = {
   unusable: 'failing',
 } as const
 
-/** `nowMs` is Unix time in milliseconds. */
+/** Converts tracker states to rows of the control protocol. `nowMs` is Unix time in milliseconds. */
 export const trackerRows = (views: readonly TrackerView[], nowMs: number): TrackerRow[] =>
   views.map(({ tracker, tier, state, message, lastEndpoint, seeders, leechers, nextMs }) => ({
     url: tracker,

@@ -1,5 +1,5 @@
-// Connects a torrent of the session to its files: it loads the ledger, and moves, renames and deletes files
-// while the torrent is closed. The rules are in disk/ownership/.
+// Connects a torrent of the session to its files. It loads the ownership ledger, and moves, renames and
+// deletes files while the torrent is closed. The ownership rules are in agent/storage/ownership/.
 
 import { sep } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
@@ -23,7 +23,7 @@ import type { TorrentRecord, TorrentRecordStore } from './state/state-store.ts'
 /** Metadata with the v2 piece layers, if they are known. */
 type Metadata = Contents & { readonly pieceLayers?: ReadonlyMap<string, Uint8Array> }
 
-/** The torrent as it is now. */
+/** The current record and metadata of the torrent that the files belong to. */
 export type Owner = { readonly record: TorrentRecord; readonly contents: Metadata | null }
 
 export type Operation = Pick<DataOptions, 'signal' | 'progress'>
@@ -34,7 +34,7 @@ export class TorrentFiles {
   private readonly disk: Disk
   private readonly stateFile: string
 
-  /** `owner.contents` must not be null. */
+  /** The torrent's metadata (`owner.contents`) must already be known. */
   constructor(owner: Owner, disk: Disk, recordStore: TorrentRecordStore) {
     const { infoHash } = owner.record
     this.owner = owner
@@ -55,7 +55,8 @@ export class TorrentFiles {
       const torrent = { root: folder, previousRoots: from, names: this.names, published: whole }
       await importLegacy(ledger, torrent, await loadResume(ledger.contents, this.stateFile))
     } else if (whole) {
-      // A crash has interrupted `publish`. Other torrents must see these files before this one has started.
+      // A crash has interrupted `publish`. Claim the published files now, so that other torrents do not
+      // change or delete them before this one starts.
       ledger.propose(folder, await defaultPaths(ledger.contents, folder, this.names), 'published')
       ledger.placed = true
     }
@@ -92,7 +93,7 @@ export class TorrentFiles {
     })
   }
 
-  /** Returns the pieces in the resume data, high bit first, or null if there is none. */
+  /** Returns the bitfield of verified pieces from the resume data, or null if there is no resume data. */
   async savedPieces(): Promise<Uint8Array | null> {
     return (await loadResume(this.ledger.contents, this.stateFile))?.have ?? null
   }
@@ -103,9 +104,9 @@ export class TorrentFiles {
     return path?.replaceAll(sep, '/')
   }
 
-  /** See `moveFiles`. */
+  /** Moves the files to the directory `root`, and returns those that also remain at the old location. */
   async move(root: string, operation: Operation, onPlanned: () => Promise<void>): Promise<KeptFile[]> {
-    return await moveFiles(await this.data(operation), root, onPlanned)
+    return await moveFiles(await this.loadTorrentData(operation), root, onPlanned)
   }
 
   /** Renames a file. For a torrent that has no files yet, it calls `onPlanned` with the path to use later. */
@@ -115,7 +116,7 @@ export class TorrentFiles {
     operation: Operation,
     onPlanned: (path: string) => Promise<void>,
   ): Promise<KeptFile[]> {
-    if (this.ledger.placed) return await renameTorrentFile(await this.data(operation), file, name)
+    if (this.ledger.placed) return await renameTorrentFile(await this.loadTorrentData(operation), file, name)
     const { folder } = this.owner.record
     await onPlanned(
       await renamedPath(folder, await defaultPaths(this.ledger.contents, folder, this.names), file, name),
@@ -123,15 +124,21 @@ export class TorrentFiles {
     return []
   }
 
-  /** Deletes the files that the agent created and, optionally, those it adopted. See `deleteFiles`. */
+  /**
+   * Deletes the files that the agent created. With `includeAdopted`, it also deletes preexisting files that
+   * hold the torrent's data.
+   */
   async delete(includeAdopted: boolean): Promise<Deletion> {
-    return await deleteFiles(await this.data({}), this.owner.record.folder, {
+    return await deleteFiles(await this.loadTorrentData({}), this.owner.record.folder, {
       includeAdopted,
       names: this.names,
     })
   }
 
-  /** Gives up all files for good. Only the parts file is deleted, since no other program can use it. */
+  /**
+   * Ends the torrent's claim on its files and deletes its ledger. Only the parts file, which holds fragments
+   * of skipped files, is deleted with it, since no other program can use that file.
+   */
   async release(): Promise<void> {
     this.disk.registry.ledgers.delete(this.ledger)
     this.disk.registry.endMove(this.ledger)
@@ -143,7 +150,7 @@ export class TorrentFiles {
     return new Map(Object.entries(this.owner.record.names).map(([file, path]) => [Number(file), path]))
   }
 
-  private data(operation: Operation): Promise<TorrentData> {
+  private loadTorrentData(operation: Operation): Promise<TorrentData> {
     const contents = this.owner.contents!
     const { infoHashV2, pieceLayers = new Map() } = contents
     const roots = infoHashV2 === null ? {} : { roots: new PieceRoots(contents, pieceLayers, hash) }

@@ -65,9 +65,12 @@ export class TorrentHandle {
   record: TorrentRecord
   /** The metadata, or null while only the info-hash is known. */
   contents: KnownMetadata | null
-  /** Null until the metadata is known. */
+  /** Manages the torrent's files on disk. Null until the metadata is known. */
   files: TorrentFiles | null
-  /** Set by `publish` for the first start, which then need not hash the files again. */
+  /**
+   * When `publish` began to hash the files, as Unix time in milliseconds. If no file has changed since, the
+   * torrent's first start does not hash them again.
+   */
   hashedSinceMs: number | null = null
   private readonly context: SessionContext
   private readonly eventLog: EventLog
@@ -77,7 +80,7 @@ export class TorrentHandle {
   private discovery: PeerDiscovery | null = null
   /** Set while the files are being checked or moved. Aborting it cancels the operation. */
   private operation: AbortController | null = null
-  /** Progress of that operation, from 0 to 1. */
+  /** Progress of the running file check or move, from 0 to 1. */
   private checkProgress = 0
   /** The missing or changed files that caused `failure`, with fingerprints to detect their restoration. */
   private unavailableFiles: {
@@ -104,7 +107,7 @@ export class TorrentHandle {
   /** True if the torrent must be reopened to check or move its files, whether it is running or paused. */
   private needsReopen: boolean
   /** Bytes transferred in this run as of the last `saveCounters` call. */
-  private countedBytes = 0
+  private lastSavedTransferBytes = 0
   /** Tail of the queue that serializes lifecycle operations. */
   private queue: Promise<void> = Promise.resolve()
 
@@ -113,7 +116,7 @@ export class TorrentHandle {
     this.contents = contents
     this.context = shared
     this.eventLog = new EventLog(shared.now)
-    // `--overwrite` is not repeated after a restart: the user may have edited the files since.
+    // Repeat an interrupted `verify`, but without `--overwrite`: the user may have edited the files since.
     this.recheck = record.verifying ? { overwrite: false } : null
     this.needsReopen = contents !== null && record.from.length > 0
     this.files = contents === null ? null : new TorrentFiles(this, shared.peers.disk, shared.recordStore)
@@ -163,7 +166,10 @@ export class TorrentHandle {
     return this.queue
   }
 
-  /** Resolves once the torrent has stopped and that is stored. It interrupts a check or a move. */
+  /**
+   * Pauses the torrent, and resolves once it has stopped and the change is saved. It interrupts a running
+   * file check or move.
+   */
   async pause(): Promise<void> {
     const saved = this.change({ paused: true })
     if (!this.needsReopen) this.operation?.abort()
@@ -202,7 +208,8 @@ export class TorrentHandle {
     }
     if (unavailableFiles === null) return 0
     const fingerprint = await fingerprintOf(unavailableFiles.paths)
-    // A file that is being restored must not be checked before it is whole.
+    // Wait until the files are the same in two scans, so that a file is not checked while it is being
+    // restored.
     const isStable = fingerprint === unavailableFiles.lastFingerprint
     unavailableFiles.lastFingerprint = fingerprint
     if (
@@ -221,8 +228,8 @@ export class TorrentHandle {
   }
 
   /**
-   * Moves the files to `folder`, and returns those that also stay behind. Rejects if the move is not allowed
-   * or fails.
+   * Moves the files to `folder`, and returns those that also remain at the old location, for example for
+   * another torrent. Rejects if the move is not allowed or fails.
    */
   async move(folder: string): Promise<KeptFile[]> {
     this.requireOutsidePublishDir('move')
@@ -231,12 +238,12 @@ export class TorrentHandle {
       return []
     }
     if (folder === this.record.folder && this.record.from.length === 0 && this.operation === null) return []
-    return await this.whileClosed((files, operation) => this.moveFiles(files, folder, operation))
+    return await this.runWhileClosed((files, operation) => this.moveFiles(files, folder, operation))
   }
 
   /**
-   * Renames one file, and returns it if it also stays under its old name. Rejects if the rename is not
-   * allowed or fails.
+   * Renames one file. The result lists the file if it also remains under its old name, for example for
+   * another torrent. Rejects if the rename is not allowed or fails.
    */
   async rename(file: number, name: string): Promise<KeptFile[]> {
     this.requireOutsidePublishDir('rename a file of')
@@ -245,7 +252,7 @@ export class TorrentHandle {
     if (at === undefined) throw new CommandError('unknown', `file ${file} not found in the torrent`)
     const onPlanned = (path: string): Promise<void> =>
       this.change({ names: { ...this.record.names, [at]: path } })
-    return await this.whileClosed((files, operation) => files.rename(at, name, operation, onPlanned))
+    return await this.runWhileClosed((files, operation) => files.rename(at, name, operation, onPlanned))
   }
 
   /** Throws a `forbidden` error for a torrent from --publish-dir, whose files the agent never changes. */
@@ -258,7 +265,9 @@ export class TorrentHandle {
     )
   }
 
-  /** The new folder is stored before the first file moves, so that the next start finishes the move. */
+  /**
+   * Saves the new directory before moving the first file, so that a restart can finish an interrupted move.
+   */
   private async moveFiles(files: TorrentFiles, folder: string, operation: Operation): Promise<KeptFile[]> {
     const from = [...new Set([...this.record.from, this.record.folder])]
     const record = await files.move(folder, operation, () => this.change({ folder, from }))
@@ -268,7 +277,9 @@ export class TorrentHandle {
   }
 
   /** Closes the torrent, runs `work` on its files, and starts the torrent again unless it is paused. */
-  private async whileClosed<T>(work: (files: TorrentFiles, operation: Operation) => Promise<T>): Promise<T> {
+  private async runWhileClosed<T>(
+    work: (files: TorrentFiles, operation: Operation) => Promise<T>,
+  ): Promise<T> {
     const done = this.queue.then(async () => {
       if (this.ended) throw agentStoppingError()
       const operation = this.beginOperation()
@@ -293,7 +304,10 @@ export class TorrentHandle {
     }
   }
 
-  /** Enters the state `checking`. The caller leaves it by clearing `operation`. */
+  /**
+   * Puts the torrent in the `checking` state for a file check or move. The caller ends that state by setting
+   * `this.operation` to null.
+   */
   private beginOperation(): Required<Operation> {
     this.operation = new AbortController()
     this.checkProgress = 0
@@ -335,7 +349,7 @@ export class TorrentHandle {
     )
   }
 
-  /** Peers have sent the metadata, or the link's `xs` URL has delivered the .torrent file. */
+  /** Handles metadata that peers have sent, or a .torrent file from the magnet link's `xs` URL. */
   private async onMetadata(source: Contents | TorrentSource): Promise<void> {
     try {
       if ('file' in source) await this.supplyMetadata(source, false)
@@ -369,8 +383,8 @@ export class TorrentHandle {
   }
 
   /**
-   * Shares a queue with `reconcile`, so the first of several sources wins. `accepted` is called only for that
-   * source.
+   * Stores the torrent's metadata, and resolves with false if another source has supplied it first. Only if
+   * it is stored, `accepted` is called and returns further changes to the torrent's record.
    */
   private setMetadata(
     contents: KnownMetadata,
@@ -395,7 +409,7 @@ export class TorrentHandle {
         infoHashV2: contents.infoHashV2?.toHex() ?? null,
         ...accepted(),
       })
-      // Not awaited, because it is queued behind this operation.
+      // Awaiting `reconcile` would deadlock, because it is queued behind this operation.
       void this.reconcile()
       await saved
       return true
@@ -407,10 +421,10 @@ export class TorrentHandle {
   /** Saves the piece layers of a v2 torrent. They complete the .torrent file for restarts and exports. */
   private async onPieceLayers(contents: KnownMetadata): Promise<void> {
     this.contents = contents
-    // The existing files can be checked now.
+    // With the piece hashes known, a restart can check the files that already exist on disk.
     if (!this.files!.ledger.placed) this.restart()
     const { infoHash, tiers } = this.record
-    // If this fails, the layers are requested from peers again after a restart.
+    // If saving fails, the piece layers are requested from peers again after a restart.
     await this.context.recordStore.saveTorrent(infoHash, torrentOf(contents, tiers)).catch(() => {})
   }
 
@@ -461,7 +475,7 @@ export class TorrentHandle {
 
   private runEvents(contents: KnownMetadata): RunEvents {
     return {
-      onComplete: () => void this.completed(),
+      onComplete: () => void this.onDownloadComplete(),
       onAllDownloaded: () => {
         if (this.record.completedEvent === 'waiting') void this.saveInBackground({ completedEvent: 'due' })
       },
@@ -510,7 +524,7 @@ export class TorrentHandle {
     // A `prioritize` command may have arrived while the files were being checked.
     if (this.record.files !== priorities)
       await this.run.setFilePriorities(wantedFiles(contents, this.record.files))
-    // The permission covers the files that were there at the first start, and no later ones.
+    // `--overwrite` applies only to the files that existed at the torrent's first start, so clear it now.
     if (this.record.overwrite && this.files!.ledger.placed) await this.saveInBackground({ overwrite: false })
     if (this.shouldRun) this.eventLog.add('started')
     this.applyLimits()
@@ -549,8 +563,8 @@ export class TorrentHandle {
   /** Saves the transfer counters, so that a crash loses little of them. */
   async saveCounters(): Promise<void> {
     const { run } = this
-    if (run === null || run.torrent.downBytes + run.torrent.upBytes === this.countedBytes) return
-    this.countedBytes = run.torrent.downBytes + run.torrent.upBytes
+    if (run === null || run.torrent.downBytes + run.torrent.upBytes === this.lastSavedTransferBytes) return
+    this.lastSavedTransferBytes = run.torrent.downBytes + run.torrent.upBytes
     const counted = { ...countsOf(this.record, run), met: peersToRemember(run) }
     await this.context.recordStore.save({ ...this.record, ...counted }).catch(() => {})
   }
@@ -562,8 +576,8 @@ export class TorrentHandle {
   }
 
   /**
-   * Forgets a torrent that has ended. With `deleteData`, it deletes the files first and returns the outcome;
-   * see `deleteFiles`.
+   * Deletes the saved state of a torrent after `end` has stopped it. With `deleteData`, it first deletes the
+   * torrent's files and returns which were deleted or kept.
    */
   async remove(deleteData: boolean, includeAdopted: boolean): Promise<Deletion | null> {
     // A full disk must not prevent the deletion that frees it, so a failed save is only logged.
@@ -613,7 +627,7 @@ export class TorrentHandle {
       if (contents === null) throw metadataUnknownError()
       const updated = withFiles(contents, this.record.files, files)
       await this.change({ files: updated })
-      // The missing files may be skipped now.
+      // If missing files stopped the torrent, retry it: the new priorities may skip those files.
       if (this.unavailableFiles !== null) this.restart()
       await run?.setFilePriorities(wantedFiles(contents, updated)).catch((error: Error) => {
         throw new CommandError('impossible', error.message)
@@ -691,7 +705,7 @@ export class TorrentHandle {
     return this.record.completedEvent === 'due' && this.run?.torrent.seeding === true
   }
 
-  private async completed(): Promise<void> {
+  private async onDownloadComplete(): Promise<void> {
     if (this.needsCompletedAnnounce) this.discovery?.completed()
     if (this.record.completedAt !== null) return
     this.context.log.info({ torrent: this.record.name }, 'complete')

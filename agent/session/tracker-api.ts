@@ -16,9 +16,11 @@ const TIMEOUT_MS = 10_000
  * milliseconds. The delay doubles each time.
  */
 const [FIRST_RETRY_MS, MAX_IDLE_RETRY_MS] = [500, 60_000]
-/** Not Found, Method Not Allowed, Not Implemented. */
+/** HTTP statuses of a server without the tracker API: Not Found, Method Not Allowed, Not Implemented. */
 const UNSUPPORTED_STATUSES: readonly unknown[] = [404, 405, 501]
-/** Interval at which the name is reported again. A replica forgets it after three intervals. */
+/**
+ * Interval at which the agent's name is reported again. A tracker replica forgets it after three intervals.
+ */
 const NAME_REFRESH_MS = 10 * 60_000
 
 type ApiCallContext = Pick<SessionContext, 'peers' | 'signer' | 'log'>

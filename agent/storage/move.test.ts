@@ -145,7 +145,7 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
   await closeTestStore(reopened)
 })
 
-test('deleting the data leaves other files, and files behind a link that leads outside', async () => {
+test('deleting the data leaves other files, and files behind a symlink out of the download directory', async () => {
   const paths = newStoragePaths()
   await downloadAll(paths)
   const remove = () => withData(paths, (data) => deleteFiles(data, paths.folder, { includeAdopted: true }))

@@ -19,8 +19,8 @@ import type { Resume } from './io/resume.ts'
 const DISK_RETRY_INTERVAL_MS = 1000
 /** Maximum delay between a change and saving the resume data. */
 const MAX_SAVE_DELAY_MS = 30_000
-/** Shorter save delay once the download or a read-back check completes. */
-const SAVE_COMPLETE_MS = 500
+/** Delay before the resume data is saved once the download, or the final check of a file, completes. */
+const SAVE_DELAY_AFTER_COMPLETION_MS = 500
 
 /**
  * Events that the store sends to its torrent. Most of them mirror events in `agent/torrent/state/events.ts`.
@@ -43,7 +43,7 @@ export type StoreEvents = {
   onDiskReady(): void
   /** Another program has changed or removed `path`. Access to it waits until the store is opened again. */
   onFileChanged(path: string): void
-  /** All complete files have been read back and checked. */
+  /** All completely downloaded files have been verified on disk. */
   onCompleteFilesChecked(): void
   /** Sets the maximum number of pieces that may be downloaded at once. */
   setMaxPartialPieces(pieces: number): void
@@ -81,7 +81,7 @@ export class Store implements MemoryConsumer {
   private readonly hashedPieces: Uint8Array
   private missingPieceCount: number
   private saveQueue: Promise<void> = Promise.resolve()
-  private saveAt: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
+  private scheduledSave: { readonly atMs: number; readonly timer: NodeJS.Timeout } | null = null
   /** Number of disk operations that have failed and are being retried. */
   private retryingOperationCount = 0
 
@@ -132,7 +132,7 @@ export class Store implements MemoryConsumer {
         this.markLost(piece, 'the data read back differs from the data written'),
       onFileChanged: events.onFileChanged,
       onDone: () => {
-        this.scheduleSave(SAVE_COMPLETE_MS)
+        this.scheduleSave(SAVE_DELAY_AFTER_COMPLETION_MS)
         events.onCompleteFilesChecked()
       },
     }
@@ -140,7 +140,7 @@ export class Store implements MemoryConsumer {
     disk.register(this, this.missingPieceCount > 0)
   }
 
-  /** Progress of the read-back check of completed files, from 0 to 1. Null if no check is pending. */
+  /** Progress of verifying completed files on disk, from 0 to 1. Null if no check is pending. */
   get checkProgress(): number | null {
     return this.readBackCheck.unverified.size === 0 ? null : this.readBackCheck.progress
   }
@@ -163,7 +163,7 @@ export class Store implements MemoryConsumer {
     this.pieceBuffers.onBlockAbandoned(piece, begin)
   }
 
-  /** Verifies a piece whose blocks have all been received. The result arrives as a `onVerified` event. */
+  /** Verifies a piece whose blocks have all been received. The result arrives as an `onVerified` event. */
   verify(piece: number, withHashes = false): void {
     this.pieceBuffers.verify(piece, withHashes).then(
       ({ ok, blockHashes: hashes }) => {
@@ -234,7 +234,7 @@ export class Store implements MemoryConsumer {
     this.readBackCheck.onFilesUnskipped(restored)
   }
 
-  /** Checks up to `limit` files for changes by other programs. See `FileGuard.scan` for the result. */
+  /** Checks up to `limit` files for changes by other programs, and returns how many it checked. */
   async scan(limit: number): Promise<number> {
     const { checked, changed } = await this.files.guard.scan(limit)
     if (changed !== null && !this.closeController.signal.aborted) this.events.onFileChanged(changed)
@@ -254,19 +254,19 @@ export class Store implements MemoryConsumer {
    */
   async close(): Promise<void> {
     this.closeController.abort()
-    if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
+    if (this.scheduledSave !== null) clearTimeout(this.scheduledSave.timer)
     this.files.guard.stop()
     this.disk.unregister(this)
     await this.pieceBuffers.whenIdle()
     await this.readBackCheck.whenIdle()
-    await this.saveAndRelease().catch(() => {})
+    await this.saveAndClearDirtyFlags().catch(() => {})
     this.readCache.clear(null)
     this.pieceBuffers.clear()
     await this.files.close()
   }
 
-  /** Saves for the last time. Afterward the stamps explain every file, so no file is dirty any more. */
-  private async saveAndRelease(): Promise<void> {
+  /** Saves the final resume data. It then covers all writes, so the ledger's `dirty` flags are cleared. */
+  private async saveAndClearDirtyFlags(): Promise<void> {
     await this.save()
     const { ledger } = this.files.guard
     if (this.resumeWriter === null || this.files.dirty.size > 0) return
@@ -285,7 +285,7 @@ export class Store implements MemoryConsumer {
     this.have[piece >> 3]! ^= 0x80 >> (piece & 7)
     this.missingPieceCount += present ? -1 : 1
     if (!this.closeController.signal.aborted) this.disk.register(this, this.missingPieceCount > 0)
-    this.scheduleSave(this.missingPieceCount === 0 ? SAVE_COMPLETE_MS : MAX_SAVE_DELAY_MS)
+    this.scheduleSave(this.missingPieceCount === 0 ? SAVE_DELAY_AFTER_COMPLETION_MS : MAX_SAVE_DELAY_MS)
   }
 
   private markLost(piece: number, reason: string): void {
@@ -303,7 +303,10 @@ export class Store implements MemoryConsumer {
     )
   }
 
-  /** Waits if the file or its directory has changed. Other errors, such as a bad sector, are thrown. */
+  /**
+   * Reads a range of the torrent. It waits and retries if another program has changed the file or its
+   * directory. Other errors, such as a bad sector, are thrown.
+   */
   private read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     return this.retryOnDiskError(
       () => this.files.read(offsetBytes, views),
@@ -340,15 +343,15 @@ export class Store implements MemoryConsumer {
   private scheduleSave(withinMs: number): void {
     if (this.resumeWriter === null || this.closeController.signal.aborted) return
     const atMs = performance.now() + withinMs
-    if (this.saveAt !== null && this.saveAt.atMs <= atMs) return
-    if (this.saveAt !== null) clearTimeout(this.saveAt.timer)
+    if (this.scheduledSave !== null && this.scheduledSave.atMs <= atMs) return
+    if (this.scheduledSave !== null) clearTimeout(this.scheduledSave.timer)
     const timer = setTimeout(() => {
-      this.saveAt = null
+      this.scheduledSave = null
       // Writes already report disk errors. The previous resume data is outdated but still valid, so just
       // retry later.
       this.save().catch(() => this.scheduleSave(MAX_SAVE_DELAY_MS))
     }, withinMs)
-    this.saveAt = { atMs, timer: timer.unref() }
+    this.scheduledSave = { atMs, timer: timer.unref() }
   }
 
   /** Syncs the data, then the ledger, then writes the resume data. */
@@ -360,9 +363,9 @@ export class Store implements MemoryConsumer {
       .flushPartialPieces(this.retryingOperationCount === 0)
       .catch(() => arrivals.flushPartialPieces(false))
     await guard.settle()
-    // A file that is written from here on no longer matches its saved stamp, so the next start hashes it.
-    // The same goes for all files if a co-writer may have added pieces that this torrent lacks. Their
-    // stamps keep the size and mtime, which still reveal an edit.
+    // A file that is written after this point no longer matches its saved metadata, so the next start hashes
+    // it. If another torrent writes to the same files, it may have added pieces that this one lacks; saving
+    // inode 0 then forces a rehash of all files. The saved size and mtime still reveal an edit.
     const mayLag = guard.ledger.coWriters.size > 0 && this.missingPieceCount > 0
     const stamps = guard.stamps.map((stamp) => (mayLag && stamp !== null ? { ...stamp, inode: 0n } : stamp))
     const have = Uint8Array.from(this.have)

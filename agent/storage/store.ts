@@ -1,4 +1,4 @@
-// Opens a torrent's storage: loads its resume data, places and checks its files, and returns the `Store`.
+// Opens a torrent's storage: loads its resume data, locates and checks its files, and returns the `Store`.
 
 import { mkdir, readFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -41,8 +41,11 @@ export type StoreOptions = DataOptions &
     readonly extra?: () => unknown
   }
 
-/** A library on a read-only disk can be seeded without its empty files. */
-function unlessReadOnly(error: NodeJS.ErrnoException): void {
+/**
+ * Rethrows an error unless it is due to a read-only location, where a torrent can be seeded without creating
+ * its empty files.
+ */
+function throwUnlessReadOnlyError(error: NodeJS.ErrnoException): void {
   if (error.code !== 'EROFS' && error.code !== 'EACCES') throw error
 }
 
@@ -110,7 +113,8 @@ export async function openStore(
   if (await awaitsHashes(data, root, options)) return await openEmptyStore(data, events)
   const { states, have, hashed, partial } = await placeFiles(data, root, options)
   const rootId = (await directoryId(root)) ?? ''
-  // An unchanged file keeps its saved stamp, so that a new hard link does not become the baseline.
+  // An unchanged file keeps its saved metadata. Otherwise a new hard link would alter the ctime and link
+  // count that later checks compare with.
   const stamps = states.map((now, file) =>
     isUnchanged(saved?.stamps[file] ?? null, now) ? saved!.stamps[file]! : now,
   )
@@ -122,7 +126,7 @@ export async function openStore(
   try {
     for (const [file, { lengthBytes, padding }] of contents.files.entries())
       if (lengthBytes === 0 && !padding && stamps[file] === null)
-        await files.writeFile(file, 0, []).catch(unlessReadOnly)
+        await files.writeFile(file, 0, []).catch(throwUnlessReadOnlyError)
   } catch (error) {
     await files.close()
     throw error

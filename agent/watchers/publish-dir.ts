@@ -52,7 +52,7 @@ type ScannedEntry = {
   readonly look: string | Error
   scans: number
   isHandled: boolean
-  /** The info-hash of the hybrid torrent that it had until its files were touched. */
+  /** The info-hash of the hybrid torrent under which this entry was published before its metadata changed. */
   hybridHash?: string | undefined
 }
 

@@ -8,7 +8,7 @@ import { makeTempDir, startTestAgent, waitForTorrent } from '../running-agent.ca
 
 const makeMagnetLink = (name: string): string => `magnet:?xt=urn:btih:${name.repeat(40)}&dn=${name}`
 
-test('every valid file and link is added, and existing files keep their content', async (t) => {
+test('adds every valid file and magnet link, and never overwrites a file when renaming to .added', async (t) => {
   const baseDir = await makeTempDir(t)
   const watchDir = join(baseDir, 'watched')
   const torrent = await readFile(new URL('../../wire/testdata/metainfo/v1.torrent', import.meta.url))

@@ -12,7 +12,7 @@ import { makeFolder } from '../storage/fs/state-files.ts'
 
 /** Polling interval in milliseconds. Polling also works on file systems without change notifications. */
 const POLL_INTERVAL_MS = 1000
-const MAX_ADDED_NAMES = 10_000
+const MAX_RENAME_ATTEMPTS = 10_000
 
 export type WatchOptions = {
   readonly folder: string
@@ -24,7 +24,9 @@ export type WatchOptions = {
 /** Starts watching and returns a function that stops it. Rejects if the directory cannot be created. */
 export async function watchFolder({ folder, add, log }: WatchOptions): Promise<() => Promise<void>> {
   await makeFolder(folder)
-  /** Files that are still there: their version at the last scan, and whether that version is dealt with. */
+  /**
+   * For each file in the directory: its size and mtime at the last scan, and whether it was processed since.
+   */
   const seen = new Map<string, { readonly version: string; readonly isHandled: boolean }>()
 
   const processFile = async (name: string): Promise<void> => {
@@ -36,7 +38,7 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
     if (!stats.isFile() || (stable && before.isHandled)) return
     seen.set(name, { version, isHandled: stable })
     const isMagnet = /\.magnet$/i.test(name)
-    // A half-written link can be valid, unlike a half-written .torrent file.
+    // Wait until a .magnet file stops changing, because a half-written link can still be valid.
     if (isMagnet && !stable) return
     try {
       if (stats.size > METAINFO_LIMITS.bytes)
@@ -44,7 +46,7 @@ export async function watchFolder({ folder, add, log }: WatchOptions): Promise<(
       const bytes = await readFile(path)
       await (isMagnet ? addLinks(String(bytes), add) : add(readTorrent(bytes)))
     } catch (error) {
-      // Reported only once the file has stopped changing: it may still be written.
+      // Report the error only once the file has stopped changing, because it may still be being written.
       if (stable)
         log.warn({ path, reason: (error as Error).message }, 'cannot add a file from the watch directory')
       return
@@ -110,7 +112,7 @@ async function renameToAdded(path: string): Promise<void> {
       // `rename` replaces its target, so the name is first reserved with an empty file.
       await writeFile(target, '', { flag: 'wx' })
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code === 'EEXIST' && number < MAX_ADDED_NAMES) continue
+      if ((error as NodeJS.ErrnoException).code === 'EEXIST' && number < MAX_RENAME_ATTEMPTS) continue
       throw error
     }
     return await rename(path, target).catch(async (error: Error) => {

@@ -18,7 +18,7 @@ const skip =
 const hugePageUsageMib = (): number =>
   Number(/AnonHugePages: +(\d+)/.exec(readFileSync('/proc/self/smaps_rollup', 'utf8'))![1]) / 1024
 
-test('collapses only the filled range into huge pages', { skip }, async (t) => {
+test('moves only the written part of a buffer into transparent huge pages', { skip }, async (t) => {
   const bytes = new Uint8Array(new SharedArrayBuffer(64 * MIB))
   const before = hugePageUsageMib()
   const seen: number[] = []

@@ -31,7 +31,7 @@ test('names the top senders during packet loss and keeps the same names for one 
   assert.deepEqual(lossWarning.warnings(), [])
 })
 
-test('after a pause of the replica, names the first senders that it samples', () => {
+test('if packets were lost while the replica was paused, the warning names the senders sampled next', () => {
   const lossWarning = new PacketLossWarning()
   lossWarning.update(5, () => [], 1000)
   lossWarning.update(5, () => floodTalkers, 2000)

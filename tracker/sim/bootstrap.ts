@@ -9,7 +9,10 @@ import type { Limits } from '../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
 import type { NodeEnvironment } from './host.ts'
 
-/** Small enough for quick digests, and large enough for a flood. */
+/**
+ * Capacities of a simulated swarm table: small enough to hash quickly, and large enough for the flood
+ * scenarios.
+ */
 export const LIMITS: Limits = {
   torrents: 1024,
   extensions: 64,

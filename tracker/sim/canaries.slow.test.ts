@@ -45,7 +45,7 @@ const EXPECTED_VIOLATIONS: Record<
 }
 
 for (const canary of Object.keys(CANARIES) as Canary[])
-  test(`detects canary: ${CANARIES[canary]}`, async () => {
+  test(`the simulator detects an injected bug: ${CANARIES[canary]}`, async () => {
     const [check, faults = null, { from = 1, ...run } = {}] = EXPECTED_VIOLATIONS[canary]
     for (let seed = from; seed < from + MAX_SEEDS; seed++) {
       const { violation } = await runSeed({

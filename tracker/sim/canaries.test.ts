@@ -13,7 +13,7 @@ const EXPECTED_VIOLATIONS: Partial<Record<Canary, RegExp>> = {
 }
 
 for (const [canary, check] of Object.entries(EXPECTED_VIOLATIONS) as [Canary, RegExp][])
-  test(`detects canary: ${CANARIES[canary]}`, async () => {
+  test(`the simulator detects an injected bug: ${CANARIES[canary]}`, async () => {
     for (let seed = 1; seed <= MAX_SEEDS; seed++) {
       const { violation } = await runSeed({ seed, members: 3, ticks: 80, canary, faults: null, print: null })
       if (violation === null) continue

@@ -11,7 +11,7 @@ import { COMPLETED, KIND_MASK, LEAVE, PUT, SEEDER, STARTED, WORD_HASH } from '..
 import type { Store } from '../swarm/table/store.ts'
 import type { Canary } from './host.ts'
 
-/** skip-fsync: the store acknowledges writes without syncing them. */
+/** Injects the `skip-fsync` bug: the log store acknowledges writes without syncing them. */
 export const canaryDisk = (canary: Canary | null, disk: LogDisk): LogDisk => {
   if (canary !== 'skip-fsync') return disk
   return {
@@ -30,7 +30,8 @@ export const canaryDisk = (canary: Canary | null, disk: LogDisk): LogDisk => {
 }
 
 /**
- * keeps-incarnation: the incarnation number is never incremented. forgets-votes: the vote is not persisted.
+ * Wraps the Raft log to inject one of two bugs. With `keeps-incarnation`, a restart does not increase the
+ * process's incarnation number. With `forgets-votes`, the vote is not persisted.
  */
 export const canaryLog = (canary: Canary | null, log: LogStore): LogStore => {
   if (canary !== 'keeps-incarnation' && canary !== 'forgets-votes') return log
@@ -46,11 +47,14 @@ export const canaryLog = (canary: Canary | null, log: LogStore): LogStore => {
   })
 }
 
-/** admits-copies: incarnations that should be rejected are admitted. */
+/**
+ * Injects the `admits-copies` bug: a member that runs from a stale or duplicated disk is admitted instead of
+ * rejected.
+ */
 export const canaryIncarnation = (canary: Canary | null, rejection: Rejection | null): Rejection | null =>
   canary === 'admits-copies' ? null : rejection
 
-/** Intervals, in entries, at which entries are swapped or skipped. */
+/** The injected bugs swap, or skip, one committed log entry in this many. */
 const SWAP_EVERY_ENTRIES = 12
 const SKIP_EVERY_ENTRIES = 50
 
@@ -69,11 +73,17 @@ export const canaryMachine = (canary: Canary | null, store: Store, machine: Stat
   }
 }
 
-/** apply-out-of-order: wraps both the state machine and its observer. */
+/**
+ * Injects the `apply-out-of-order` bug. `machine` includes the observer, so the checkers see the wrong order
+ * too.
+ */
 export const canaryOrder = (canary: Canary | null, machine: StateMachine): StateMachine =>
   canary === 'apply-out-of-order' ? withSwappedEntries(machine) : machine
 
-/** Skips the same entries on all members, so that their tables are equal but wrong. */
+/**
+ * Wraps a state machine to skip the same log entries on all members, so that their tables are equal but
+ * wrong.
+ */
 const withSkippedEntries = (machine: StateMachine): StateMachine => ({
   apply: (index, term, data) => {
     if (index % SKIP_EVERY_ENTRIES !== 0) machine.apply(index, term, data)
@@ -83,7 +93,10 @@ const withSkippedEntries = (machine: StateMachine): StateMachine => ({
   restore: (chunks) => machine.restore(chunks),
 })
 
-/** Delays an entry until the next one of the same Ready has been applied. */
+/**
+ * Wraps a state machine to sometimes apply a committed entry after its successor, if both are committed
+ * together.
+ */
 const withSwappedEntries = (machine: StateMachine): StateMachine => {
   let held: { index: number; term: number; data: Uint8Array } | null = null
   const release = (): void => {
@@ -108,10 +121,13 @@ const withSwappedEntries = (machine: StateMachine): StateMachine => {
   }
 }
 
-/** One in this many forwarded batches is replaced. */
+/** The `sends-old-changes` bug replaces one in this many forwarded batches with the previous batch. */
 const REPEAT_EVERY_BATCHES = 20
 
-/** sends-old-changes: sends the previous section's contents under the current batch number. */
+/**
+ * Injects the `sends-old-changes` bug: a member sometimes forwards its previous batch's changes under the
+ * current batch number.
+ */
 export const canarySections = (canary: Canary | null): ((section: Uint8Array) => Uint8Array) => {
   if (canary !== 'sends-old-changes') return (section) => section
   let before: Uint8Array | null = null
@@ -120,18 +136,18 @@ export const canarySections = (canary: Canary | null): ((section: Uint8Array) =>
     const old = before
     before = Uint8Array.from(section)
     if (old === null || ++count % REPEAT_EVERY_BATCHES !== 0) return section
-    old.set(section.subarray(0, NAME_BYTES))
+    old.set(section.subarray(0, BATCH_ID_BYTES))
     return old
   }
 }
 
-/** Size of a section's member, incarnation and number fields. */
-const NAME_BYTES = 16
+/** Size of the header fields that identify a batch: member ID, incarnation and batch number. */
+const BATCH_ID_BYTES = 16
 
-/** Probability of rejecting a dial. */
+/** Probability that the `rejects-members` bug fails one admission check of a member. */
 const REJECTION_RATE = 0.001
 
-/** rejects-members: randomly tells a member that it was removed. */
+/** Injects the `rejects-members` bug: a current member is randomly told that it was removed. */
 export const canaryRejection = (canary: Canary | null, random: Random): Rejection | null =>
   canary === 'rejects-members' && random.chance(REJECTION_RATE)
     ? { code: 'removed member', message: 'injected by a canary' }
@@ -141,8 +157,8 @@ export const canaryAnnouncer = (canary: Canary | null, store: Store, seed: numbe
   canary === 'skips-event-commit' ? new TableTrustingAnnouncer(store, seed) : new Announcer(store, seed)
 
 /**
- * skips-event-commit: skips changes that look redundant in the local table, which is wrong on a lagging
- * follower.
+ * Injects the `skips-event-commit` bug: an announce event that looks redundant in the local table is not
+ * committed, which is wrong on a lagging follower.
  */
 class TableTrustingAnnouncer extends Announcer {
   override announce(...args: Parameters<Announcer['announce']>): number {

@@ -30,13 +30,16 @@ export type Operation = {
   readonly v6: boolean
   readonly leave: boolean
   readonly seeder: boolean
-  /** True if it is part of a flood, so that it need not be stored. */
+  /** True if the request is part of a flood, so that the tracker need not store its peer. */
   readonly isFlood?: boolean
-  /** Simulation time at which it was first sent. */
+  /** Simulation time at which the client first sent the request. */
   readonly requestedMs: number
-  /** Simulation time of its first response, or Infinity if there is none yet. */
+  /** Simulation time of the first response to the request, or Infinity if there is none yet. */
   respondedMs: number
-  /** Indexes of the entries that contain it. There can be several if it was sent to several members. */
+  /**
+   * Indexes of the log entries that contain this request's change. There can be several if it was sent to
+   * several members.
+   */
   readonly records: number[]
 }
 
@@ -44,16 +47,19 @@ type MemberState = {
   /** Raft member ID, or 0 if it is not known yet. */
   id: number
   model: ReferenceModel
-  /** Number of history entries that it has applied. */
+  /** Number of committed, non-empty log entries that the member has applied. */
   applied: number
   startCount: number
   store: Store | null
-  /** Submitted operations, by their sequence number in this incarnation's ring. */
+  /** Client requests that the member's current process has submitted for commit, by their sequence number. */
   pendingCommits: Map<number, Operation>
 }
 type IncarnationRef = { readonly number: number; readonly startCount: number }
 
-/** Tables are compared and recounted at each index that is a multiple of this. */
+/**
+ * The members' tables are compared with each other and with the reference model at each log index that is a
+ * multiple of this.
+ */
 const COMPARE_EVERY_ENTRIES = 32
 const RECORD_WORDS = 24
 const MAX_PEERS = 1000
@@ -89,7 +95,9 @@ export class Checkers {
   /** Removed members, with the index of the entry that removed them. */
   private readonly removedMembers: { id: number; index: number }[] = []
   private readonly leadersByTerm = new Map<number, number>()
-  /** The highest index that any response has reflected, recorded each time it rises. */
+  /**
+   * The highest log index whose change was visible in any response to a client, recorded each time it rises.
+   */
   private readonly reflectedIndexHistory: { ms: number; index: number }[] = [
     { ms: Number.NEGATIVE_INFINITY, index: 0 },
   ]
@@ -256,7 +264,10 @@ export class Checkers {
     if (index % COMPARE_EVERY_ENTRIES === 0) this.compareTables(number, memberState, index)
   }
 
-  /** Checks a change that has been committed. */
+  /**
+   * Checks that a committed change was requested by a client and comes after all earlier changes of the same
+   * process.
+   */
   private checkCommitted(entry: HistoryEntry, section: Section, change: Change): void {
     this.changes++
     const { sequence } = change
@@ -390,7 +401,7 @@ export class Checkers {
     }
   }
 
-  /** Returns the highest index that any response had reflected by `ms`. */
+  /** Returns the highest log index whose change had been visible in any response to a client by time `ms`. */
   private reflectedIndexAt(ms: number): number {
     let at = this.reflectedIndexHistory.length - 1
     while (this.reflectedIndexHistory[at]!.ms > ms) at--
@@ -423,7 +434,8 @@ export class Checkers {
         this.fail(`${name} in term ${term}, after a response in term ${this.highestResponseTerm}`)
       this.highestResponseTerm = Math.max(this.highestResponseTerm, term)
     }
-    // A leader must reflect everything acknowledged before the request. A follower may lag by one lease.
+    // A leader's response must include every change acknowledged before the request. A follower's may lag by
+    // one lease duration.
     const since =
       term > 0
         ? operation.requestedMs
@@ -503,8 +515,8 @@ export class Checkers {
   }
 
   /**
-   * Final check after healing: these members have the whole history and identical tables. The second argument
-   * is the passkey's acknowledged byte counts.
+   * The final check after all faults are cleared: the nodes in `numbers` have applied every entry and hold
+   * identical tables. The passkey's byte totals must be at least those `acknowledged` to clients.
    */
   checkFinalState(numbers: readonly number[], acknowledged: ByteTotals): void {
     const { down, up } = this.globalModel.account.sums

@@ -57,7 +57,7 @@ export class Cluster {
   readonly passkeys = new SimulatedPasskey()
   /** True if asynchronous work is pending, which must run before time advances. */
   hasPendingWork = false
-  /** If true, upgrade restarts are postponed. */
+  /** If true, nodes that are due for a version upgrade wait before they restart. */
   postponeUpgrades = false
   private readonly options: ClusterOptions
   private readonly bootstrap: BootstrapRecord
@@ -78,7 +78,7 @@ export class Cluster {
       swarms: this.infoHashes.map((hash) => [...new Int32Array(hash.buffer)]),
       expires: options.expires,
       peerLifetimeMs: 2 * this.bootstrap.settings.intervalMaxSeconds * 1000,
-      // The lease duration as measured by the slowest clock.
+      // A follower may be stale for one lease duration, as measured by the slowest simulated clock.
       maxStalenessMs:
         leaseMs(KEEPALIVE_TICKS * MAX_MISSED_KEEPALIVES, KEEPALIVE_MS / KEEPALIVE_TICKS) *
         (1 + 1.1 * options.drift),
@@ -104,7 +104,7 @@ export class Cluster {
       random,
       trace: this.trace,
       end: (number) => this.node(number),
-      deliver: (from, to, frame, member) => this.deliverDatagram(from, to, frame, member),
+      deliver: (from, to, frame, member) => this.deliverMemberMessage(from, to, frame, member),
       signalPendingWork: () => {
         this.hasPendingWork = true
       },
@@ -127,7 +127,7 @@ export class Cluster {
       member: null,
       frontEnd: null,
       startCount: 0,
-      // A copy runs the newest version, which may have written its disk.
+      // A node with a copied disk runs the newest version, because that version may have written the disk.
       upgradedMs: copy === null ? drawUpgradeTimeMs(this.random, this.options.upgrades, joins) : 0,
       lost: false,
       stopping: false,
@@ -189,7 +189,7 @@ export class Cluster {
       checkers: this.checkers,
       passkeys: this.passkeys,
       random: this.random.fork(),
-      // Clients may also reach a copy that runs alongside its original.
+      // Clients may also reach a node that runs from a copy of a member's disk, alongside that member.
       members: () => [...this.memberNodeNumbers(), ...this.nodes.filter(isRunningCopy).map((s) => s.number)],
       send: (client: number, member: number, from: Endpoint, bytes: Uint8Array) =>
         this.internet.send(FIRST_CLIENT_NUMBER + client, member, () =>
@@ -214,7 +214,7 @@ export class Cluster {
     return more
   }
 
-  private deliverDatagram(from: number, to: number, frame: Frame, member: Member): void {
+  private deliverMemberMessage(from: number, to: number, frame: Frame, member: Member): void {
     const node = this.node(to)
     this.runWhenResumed(node, () => {
       if (node.member !== member) return
@@ -236,7 +236,7 @@ export class Cluster {
   private onResponse(node: SimulatedNode, to: Endpoint, bytes: Uint8Array): void {
     const { member, number } = node
     if (member === null) return
-    // A copy may respond to connects, but never to announces (action 1) or scrapes (action 2).
+    // A node with a copied disk may respond to connects, but never to announces (action 1) or scrapes (2).
     const view = new DataView(bytes.buffer, bytes.byteOffset)
     const [action, transaction] = [view.getUint32(0), view.getUint32(4)]
     if (node.copied && [1, 2].includes(action))
@@ -497,7 +497,10 @@ export class Cluster {
     this.trace.note(from, 'stallLink', to, ms)
   }
 
-  /** Clears all faults, stops all copies and restarts the stopped nodes. */
+  /**
+   * Clears all faults, stops the nodes that duplicate another node's disk, and restarts the other stopped
+   * nodes.
+   */
   heal(): void {
     this.trace.note(0, 'heal')
     this.connections.network.heal()
@@ -513,7 +516,7 @@ export class Cluster {
     }
   }
 
-  /** Stops all members, to free their groups in the shared Raft core. */
+  /** Stops all members, to free their Raft groups in the Raft core that all simulation runs share. */
   end(): void {
     for (const node of this.nodes) node.member?.stop()
   }

@@ -34,7 +34,7 @@ export class Connections {
   private readonly options: ConnectionsOptions
   /** The process that each connection message was addressed to when it was sent. */
   private readonly receivers = new WeakMap<Frame, Member | null>()
-  /** Maps a node's number to the copy that has taken over its address. */
+  /** Maps a node's number to the node that runs a copy of its disk and has taken over its address. */
   private readonly takenAddresses = new Map<number, number>()
   private readonly redialingNodes = new Set<number>()
   /** Connections that are broken and being redialed. */
@@ -85,7 +85,7 @@ export class Connections {
     this.breakAll(number)
   }
 
-  /** Returns the addresses taken by `by` to their original nodes. */
+  /** Gives the addresses that node `by` has taken over back to their original nodes. */
   returnAddresses(by: number): void {
     for (const [number, taker] of this.takenAddresses)
       if (taker === by) {

@@ -30,7 +30,7 @@ const MAX_WAITING = 64
 const COMMIT_TIMEOUT_MS = 3500
 /** Minimum sleep of an idle worker. It is 5 ms in production, and longer here to save events. */
 const MIN_SLEEP_MS = 25
-/** Latency of a wakeup. */
+/** Simulated delay between waking the UDP front end and its next loop iteration. */
 const WAKEUP_LATENCY_MS = 0.05
 /** Capacity of a socket's receive queue in datagrams. Further ones are dropped, as by a kernel. */
 const SOCKET_CAPACITY = 256
@@ -94,7 +94,7 @@ export type FrontEndParts = {
   readonly producer: ProducerBuffers
   readonly seed: number
   readonly canary: Canary | null
-  /** `--flood-threshold`. 0 disables rate limiting. */
+  /** The rate of changes at which rate limiting starts (`--flood-threshold`). 0 disables rate limiting. */
   readonly changesPerSecond: number
   /** Called for each response that is sent. */
   readonly responded: (to: Endpoint, bytes: Uint8Array) => void
@@ -174,7 +174,7 @@ export class FrontEnd {
     this.wake()
   }
 
-  /** Schedules an iteration because a datagram or an outcome has arrived. */
+  /** Schedules an iteration of the worker loop, because a datagram or the result of a commit has arrived. */
   wake(): void {
     this.sleep(WAKEUP_LATENCY_MS)
   }

@@ -46,7 +46,7 @@ export type Change = {
   readonly tag: number
   /** The reported transfer totals, or null if the announce had no passkey. */
   readonly reportedTotals: ReportedTotals | null
-  /** Its sequence number in the front end's ring. */
+  /** The change's sequence number in the ring buffer of the front end that submitted it. */
   readonly sequence: number
 }
 export type Section = {
@@ -66,7 +66,10 @@ export type HistoryEntry = {
   /** A restore chunk or the entry that activates a restore, or null for other entries. */
   readonly restoreChunk: RestoreChunk | null
 }
-/** A restore chunk. If `words` is null, it activates the restore's `number` chunks instead. */
+/**
+ * One log entry of a backup restore. If `words` is null, it is the final entry, which applies the `number`
+ * chunks before it.
+ */
 export type RestoreChunk = {
   readonly restore: string
   readonly number: number
@@ -205,7 +208,7 @@ export class ReferenceModel {
       const tag = words[at + (v6 ? 5 : 2)]!
       const seeder = (reportedTotals & 0x8000) !== 0
       peers.set(address, { address, v6, seeder, tag, bucket: this.model.bucket, peerId: '' })
-      // Backdate the peer by the idle time in the chunk, plus one bucket for rounding.
+      // Backdate the restored peer by its age in the backup, plus one time bucket for rounding.
       const timeMs = this.timeMs - ((reportedTotals & 0x7fff) + 1) * BUCKET_MS
       const key = `${swarm} ${address}`
       this.last.set(key, { ...this.last.get(key)!, index: this.index, timeMs })

@@ -44,7 +44,9 @@ export type Canary = keyof typeof CANARIES
 export interface Frame {
   /** The channel of the connection that delivers it once and in order, or null for a datagram. */
   readonly channel: number | null
-  /** True for a response, which goes to the node that dialed even if another has taken its address. */
+  /**
+   * True for a response, which goes to the requesting node even if another node has taken over its address.
+   */
   readonly reply?: boolean
   /** Trace fields: type, term, index and number of entries. */
   readonly label: readonly [number, number, number, number]
@@ -54,7 +56,10 @@ export interface Frame {
 export interface MemberObserver {
   /** The table was reset to a snapshot at `index`, or to the empty state for 0. */
   restored(index: number): void
-  /** The process uses this incarnation number for its batches. */
+  /**
+   * Reports the incarnation number of a starting process. It identifies this run of the member in its
+   * batches.
+   */
   incarnation(incarnation: number): void
   applied(index: number, term: number, data: Uint8Array): void
   /** Entry `index` removed a member, and the table has dropped its batch numbers. */
@@ -114,7 +119,7 @@ export type NodeEnvironment = {
   stopped(): void
 }
 
-/** One incarnation of a simulated member. */
+/** One run of a simulated member's process, from its start until it stops or crashes. */
 export interface Member {
   receive(from: number, frame: Frame): void
   /** The connection to or from `member` broke, and messages on it may have been lost. */
@@ -131,30 +136,35 @@ export interface Member {
   stopGracefully(): void
   /** Kills the process. None of its callbacks may act afterwards. */
   stop(): void
-  /** True if it accepts connections. */
+  /** True if the member has finished starting and accepts connections from other members. */
   readonly serving: boolean
-  /** Node numbers of all members in its applied configuration. */
+  /** Node numbers of all cluster members in this member's applied Raft configuration, including itself. */
   readonly others: readonly number[]
   /** Node numbers of the voters, with one list per half of a joint configuration. */
   readonly voterSets: readonly (readonly number[])[]
-  /** True while it is in a joint configuration. */
+  /** True while the member is in a joint Raft configuration, in the middle of a membership change. */
   readonly joint: boolean
-  /** True if its whole log is applied, so that no membership change is pending. */
+  /** True if the member has applied its whole Raft log, so that no membership change is pending. */
   readonly isFullyApplied: boolean
-  /** True if Raft has elected it. `isLeader` also requires an applied entry of its term. */
+  /**
+   * True if the member has won a Raft election. `isLeader` also requires that it has applied an entry of its
+   * term.
+   */
   readonly elected: boolean
-  /** True if it was the leader as of its last loop iteration. */
+  /** True if the member was the leader as of its last loop iteration. */
   readonly isLeader: boolean
   readonly term: number
   readonly applied: number
-  /** Number of its log batches that are durable. */
+  /** Number of write batches that the member's Raft log has synced to disk. */
   readonly syncedBatch: number
   /**
-   * Returns the number of synced batches recorded for that member, or -1 if that incarnation is not the
-   * recorded one.
+   * Returns the number of synced log batches that this member has on record for the member `of`, or -1 if it
+   * has no record of that member's current process.
    */
   recordedBatchOf(of: Member): number
-  /** The unique nonce of this incarnation. */
+  /**
+   * A random ID of this run of the process, which distinguishes it from one started from a copy of its disk.
+   */
   readonly nonce: string
 }
 export type StartMember = (environment: NodeEnvironment) => Member

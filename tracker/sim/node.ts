@@ -33,22 +33,25 @@ export type ClusterOptions = {
 export type SimulatedNode = {
   readonly number: number
   readonly name: string
-  /** True if it joins a running cluster instead of bootstrapping one. */
+  /** True if the node joins a running cluster instead of bootstrapping one. */
   readonly joins: boolean
   clock: MemberClock
   disk: VirtualDisk
-  /** Time from which it runs a program that supports the newest cluster version. */
+  /** Simulation time from which the node runs a release that supports the newest cluster version. */
   readonly upgradedMs: number
   member: Member | null
   frontEnd: FrontEnd | null
   startCount: number
-  /** True if it is permanently gone and never returns under this ID. */
+  /** True if the node is permanently gone and never returns under this member ID. */
   lost: boolean
   /** True while a graceful stop is in progress. */
   stopping: boolean
-  /** True if its disk is an older copy of its own or a copy of another node's. The cluster must reject it. */
+  /**
+   * True if the node's disk is an older copy of its own or a copy of another node's. The cluster must reject
+   * it.
+   */
   copied: boolean
-  /** The node whose copy runs here alongside the original, or 0 for none. */
+  /** If this node runs from a copy of another running node's disk, the number of that node. Otherwise 0. */
   copyOf: number
   /** Callbacks that arrived while the process was paused. */
   waiting: (() => void)[]

@@ -28,7 +28,10 @@ export type ByteTotals = { down: number; up: number }
 export class SimulatedPasskey {
   /** If false, this simulation uses no passkey. */
   enabled = false
-  /** Totals acknowledged to clients, which are a lower bound for the passkey's account. */
+  /**
+   * Sum of the byte totals in acknowledged announces. The tracker must account at least this much to the
+   * passkey.
+   */
   readonly acknowledged: ByteTotals = { down: 0, up: 0 }
   private passkeyText: string | null = null
   /**
@@ -79,7 +82,7 @@ export class TransferCounter {
   private readonly random: Random
   private reported: ByteTotals = { down: 0, up: 0 }
   private acknowledged: ByteTotals = { down: 0, up: 0 }
-  /** True once its `started` announce was acknowledged. */
+  /** True once the client's `started` announce was acknowledged. */
   private startAcknowledged = false
 
   constructor(passkeys: SimulatedPasskey, random: Random, peerId: Uint8Array) {
@@ -89,8 +92,8 @@ export class TransferCounter {
   }
 
   /**
-   * Returns the totals for the next announce. They stop growing after `stopped`, whether or not that was
-   * acknowledged.
+   * Returns the downloaded and uploaded byte totals for the client's next announce. They stop growing after
+   * `stopped`, whether or not that was acknowledged.
    */
   nextTotals(event: number, nowMs: number): { downloaded: bigint; uploaded: bigint } {
     const { random, reported: reportedTotals } = this

@@ -16,7 +16,7 @@ export class Restores {
   private requested = false
   private savedChunks: readonly Int32Array[] | null = null
 
-  /** Requests a restore, which the next leader to check performs. */
+  /** Requests a backup restore, which the leader performs in its next maintenance round. */
   request(): void {
     this.requested = true
   }

@@ -10,7 +10,7 @@ import { clusterVersionEntry } from '../swarm/entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import type { NodeEnvironment } from './host.ts'
 
-/** Time by which all replicas are upgraded. */
+/** Simulation time by which all replicas have begun their upgrade to the newest version. */
 const UPGRADED_BY_MS = 7000
 
 /**

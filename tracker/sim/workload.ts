@@ -1,6 +1,6 @@
 // Seeded BitTorrent clients for the simulator, each with one request in flight. They connect, join, refresh,
 // complete, change port, leave and scrape over UDP (BEP 15). They retry on timeout and fail over to another
-// member. Some "hop": they send their next announce to another member immediately after a response.
+// member. Some clients send their next announce to another member immediately after a response.
 // checkers.ts verifies the responses.
 
 import type { Timer, VirtualClock } from '@skep/testing/sim/clock.ts'
@@ -55,11 +55,17 @@ type PlannedAnnounce = { readonly to: PeerState; readonly event: number; readonl
 
 /** Age at which a connection ID is renewed. IDs are valid for at least two minutes of cluster time. */
 const CONNECTION_ID_RENEWAL_MS = 60_000
-/** Minimum retry delay; the maximum is twice this. It is shorter than real clients' to cover more cases. */
+/**
+ * Minimum delay before a client resends a request; the maximum is twice this. It is shorter than real
+ * clients' delay, to cover more cases.
+ */
 const RETRY_MS = 1000
 /** Number of attempts after which a request is abandoned. */
 const MAX_ATTEMPTS = 8
-/** Fraction of clients that hop, and the probability that one hops after a response. */
+/**
+ * Fraction of clients that sometimes announce to another member immediately after a response, and the
+ * probability that such a client does so.
+ */
 const SWITCHING_CLIENT_FRACTION = 0.3
 const MEMBER_SWITCH_PROBABILITY = 0.6
 
@@ -265,8 +271,8 @@ export class Client implements SimulatedClient {
         this.transmit()
         return
       case 'error':
-        // This request was rejected and never appended, but a copy sent to another member may still take
-        // effect.
+        // This request was rejected and never appended to the log, but a retry that went to another member
+        // may still take effect.
         if (this.plannedAnnounce !== null) this.state = 'unknown'
         break
       default:

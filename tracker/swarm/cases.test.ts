@@ -351,7 +351,7 @@ for (const name of [
   'browsers',
   'passkeys',
 ])
-  test(`cases: ${name}`, async () => {
+  test(`the swarm table behaves as the scenario file ${name} specifies`, async () => {
     const world = new CaseRunner()
     await runCases(new URL(`./testdata/${name}.txt`, import.meta.url), (c) => world.handle(c))
   })

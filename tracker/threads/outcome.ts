@@ -3,9 +3,12 @@
 
 import { WordRing } from './ring.ts'
 
-/** The three outcomes of a change (docs/concepts/consistency.md, "Three outcomes"). */
+/**
+ * Outcome of a change to the swarm table: it was committed and applied. The alternatives are REFUSED and
+ * UNKNOWN (docs/concepts/consistency.md, "Three outcomes").
+ */
 export const APPLIED = 1
-/** The change was never appended. The client gets an error response. */
+/** The change was never appended to the Raft log. The client gets an error response. */
 export const REFUSED = 2
 /**
  * The change was not committed in time but may still take effect. UDP clients get no response, and HTTP
@@ -16,10 +19,16 @@ export type Outcome = typeof APPLIED | typeof REFUSED | typeof UNKNOWN
 
 const WORDS_PER_OUTCOME = 4
 
-/** Each record is one outcome for `count` changes, starting at sequence number `first` (mod 2^32). */
+/**
+ * Ring buffer that tells a front end whether its changes were applied. Each record holds one outcome for
+ * `count` changes, starting at sequence number `first` (mod 2^32).
+ */
 export class OutcomeRing {
   private readonly ring: WordRing
-  /** The range that `next` read last. */
+  /**
+   * First sequence number of the changes whose outcome `next` read last. `count` and `outcome` complete the
+   * record.
+   */
   first = 0
   count = 0
   outcome: number = APPLIED
@@ -29,8 +38,8 @@ export class OutcomeRing {
   }
 
   /**
-   * Adds a range (replica thread only). Returns false if the ring is full, which is a bug, because it holds
-   * one range per possible pending change.
+   * Reports one outcome for `count` consecutive changes (replica thread only). Returns false if the ring is
+   * full. That would be a bug, because it has room for one record per possible pending change.
    */
   push(first: number, count: number, outcome: Outcome): boolean {
     const r = this.ring
@@ -47,8 +56,8 @@ export class OutcomeRing {
   }
 
   /**
-   * Reads the next range into `first`, `count` and `outcome` (front end only). Returns false if there is
-   * none.
+   * Reads the next record of applied, refused or timed-out changes into `first`, `count` and `outcome` (front
+   * end only). Returns false if there is none.
    */
   next(): boolean {
     const r = this.ring
@@ -74,7 +83,10 @@ export class OutcomeRing {
     return this.ring.clearSleepFlag()
   }
 
-  /** The control words. A front end on the event loop waits on index 32 with `Atomics.waitAsync`. */
+  /**
+   * The ring's shared control words. A front end on the event loop waits with `Atomics.waitAsync` on the
+   * sleep flag at index 32.
+   */
   get control(): Int32Array<SharedArrayBuffer> {
     return this.ring.control
   }

@@ -1,18 +1,24 @@
-// Tracks an event-loop front end's changes by sequence number, from submission until their outcome arrives.
-// Each record stays in its ring slot, from which it is read back to build the response.
+// Tracks an event-loop front end's changes by sequence number, until the replica reports their results.
+// Each record stays in its ring slot, where it is reread to build the response.
 
 import { OutcomeRing } from './outcome.ts'
 import type { ProducerBuffers } from './producer.ts'
 import { ChangeRing } from './ring.ts'
 import type { Control } from './state.ts'
 
-/** Maximum sleep on the outcome ring, which bounds the cost of a lost wakeup. */
+/**
+ * Maximum time that a front end sleeps while it waits for the results of its changes. This bounds the delay
+ * from a lost wakeup.
+ */
 const MAX_SLEEP_MS = 1000
 
-/** The minimum state of a change that awaits its outcome. */
+/** The fields that every front end keeps for a request whose change is waiting to be committed. */
 export type PendingCommit = {
   readonly sinceMs: number
-  /** True once the request has timed out. Its slot stays occupied until the outcome arrives. */
+  /**
+   * True once the request has timed out. Its ring slot stays occupied until the replica thread reports the
+   * result.
+   */
   timedOut: boolean
 }
 
@@ -21,7 +27,7 @@ export class PendingChanges<P extends PendingCommit> {
   /** True if records were added since the last `publish`. */
   unpublished = false
   private readonly outcomes: OutcomeRing
-  /** Pending changes by slot. Null if the slot is free or its outcome has been handled. */
+  /** Pending changes by ring slot. Null if the slot is free or the change's result has been handled. */
   private readonly slots: (P | null)[]
   /** Sequence number of the oldest change that is still pending. */
   private oldestSequence: number
@@ -39,7 +45,10 @@ export class PendingChanges<P extends PendingCommit> {
     return (this.changes.tail - this.oldestSequence) | 0
   }
 
-  /** Copies the record into the next slot. Returns false if the ring is full. */
+  /**
+   * Copies a change record into the next slot of the ring to the replica thread. Returns false if the ring is
+   * full.
+   */
   add(record: Int32Array, change: P): boolean {
     const { changes } = this
     if (this.size >= changes.slots) return false
@@ -59,8 +68,8 @@ export class PendingChanges<P extends PendingCommit> {
   }
 
   /**
-   * Calls `drain` whenever outcomes arrive, for as long as changes are pending. If `drain` returns true, it
-   * is called again on the next event loop iteration.
+   * Calls `drain` whenever the replica thread reports results, for as long as changes are pending. If `drain`
+   * returns true, it is called again on the next event loop iteration.
    */
   watchOutcomes(drain: () => boolean): void {
     if (this.asleep || this.size === 0) return
@@ -77,7 +86,10 @@ export class PendingChanges<P extends PendingCommit> {
     else setImmediate(wake)
   }
 
-  /** Sets the sleep flag. Returns false, and clears it again, if outcomes are already available. */
+  /**
+   * Tells the replica thread that this front end is going to sleep. Returns false, and stays awake, if
+   * results of changes are already available.
+   */
   private sleep(): boolean {
     this.outcomes.setSleeping(true)
     if (!this.outcomes.available()) return true
@@ -86,7 +98,8 @@ export class PendingChanges<P extends PendingCommit> {
   }
 
   /**
-   * Passes each available outcome to `settle`, which calls `release` for the changes that it has finished.
+   * Calls `settle` with each change's sequence number and result (APPLIED, REFUSED or UNKNOWN). `settle` must
+   * call `release` once it has finished with a change.
    */
   drain(settle: (sequence: number, outcome: number) => void): void {
     const { outcomes, changes } = this
@@ -102,7 +115,7 @@ export class PendingChanges<P extends PendingCommit> {
     return this.slots[sequence & this.changes.mask]!
   }
 
-  /** Frees a slot. It is reused once all earlier slots are free too. */
+  /** Frees the ring slot of a finished change. The slot is reused once all earlier slots are free too. */
   release(sequence: number): void {
     this.slots[sequence & this.changes.mask] = null
   }

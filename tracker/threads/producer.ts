@@ -7,7 +7,7 @@ export type ProducerBuffers = {
   readonly changes: SharedArrayBuffer
   /** A `WordRing` of refreshes, one word per refreshed peer. */
   readonly refreshes: SharedArrayBuffer
-  /** An `OutcomeRing` with the outcomes of the changes. */
+  /** An `OutcomeRing` that tells the front end whether each change was applied, refused or timed out. */
   readonly outcomes: SharedArrayBuffer
   /** Linux eventfd that wakes a front end blocked in poll(2), or -1 if it waits with Atomics.waitAsync. */
   readonly eventFd: number

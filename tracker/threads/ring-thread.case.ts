@@ -12,7 +12,7 @@ export type ConsumerOptions = {
   readonly control: SharedArrayBuffer
   readonly changes: number
   readonly words: number
-  /** Output: the checksums of the changes and of the words. */
+  /** Output: checksums of the change records and of the refresh words that the consumer thread has read. */
   readonly sums: SharedArrayBuffer
 }
 

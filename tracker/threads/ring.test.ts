@@ -13,7 +13,7 @@ import { Control, controlBuffer, SERVING, STOPPING, WAITING } from './state.ts'
 const CHANGE_COUNT = 60_000
 const WORD_COUNT = 60_000
 
-test('changes and words reach a second thread, and outcomes come back', async () => {
+test('change records and refreshes reach a second thread, which reports a result for each change', async () => {
   const producer = producerBuffers(64, 128)
   const control = controlBuffer()
   const shared = new Control(control)
@@ -74,7 +74,7 @@ test('changes and words reach a second thread, and outcomes come back', async ()
   assert.deepEqual([...new Int32Array(sums)], [changeSum, wordSum])
 })
 
-test('positions wrap at 2^32 without a gap', () => {
+test('ring positions wrap at 2^32 without a gap', () => {
   const buffer = ringBuffer(8)
   new Int32Array(buffer)[0] = new Int32Array(buffer)[16] = 2 ** 31 - 3
   const producer = new WordRing(buffer)

@@ -99,8 +99,8 @@ export class WordRing {
 
 /**
  * A ring of change records from one front end to the replica thread. Record n (mod 2^32) is in slot n & mask.
- * The producer owns the slot until the outcome arrives, so a pending request needs no copy and is addressed
- * by its sequence number.
+ * The front end keeps the slot until it learns whether the change was applied, so a pending request needs no
+ * copy and is addressed by its sequence number.
  */
 export class ChangeRing {
   declare readonly control: Int32Array<SharedArrayBuffer>

@@ -29,7 +29,7 @@ export const controlBuffer = (): SharedArrayBuffer => new SharedArrayBuffer(1024
 /** Returns the machine's monotonic clock in milliseconds. It is the same in all threads. */
 export const monotonicMs = (): number => Number(process.hrtime.bigint() / 1000n) / 1000
 
-/** Returns the index of a leadership period's two floats. */
+/** Returns the float64 index at which a leadership period's start time and lease expiry are stored. */
 const tenureTimesIndex = (tenure: number): number => TENURE_TIMES_WORD / 2 + (tenure % MAX_TENURES) * 2
 
 export class Control {
@@ -117,7 +117,7 @@ export class Control {
     return Atomics.load(this.words, INTERVAL_SECONDS_WORD)
   }
 
-  /** Sets how many windows before the previous one still have valid connection IDs (main thread only). */
+  /** Sets how many additional two-minute windows old connection IDs stay valid for (main thread only). */
   setIdGraceWindows(windows: number): void {
     Atomics.store(this.words, ID_GRACE_WINDOWS_WORD, windows)
   }
@@ -138,15 +138,15 @@ export class Control {
   }
 
   /**
-   * Sets the sleep flag and returns the wait (replica thread only). Check the rings once more before awaiting
-   * it.
+   * Marks the replica thread as asleep and returns the result of `Atomics.waitAsync` (replica thread only).
+   * The caller must check the front ends' rings once more before awaiting it.
    */
   sleepReplica(timeoutMs: number): { async: boolean; value: Promise<string> | string } {
     Atomics.store(this.words, REPLICA_SLEEPING_WORD, 1)
     return Atomics.waitAsync(this.words, REPLICA_SLEEPING_WORD, 1, timeoutMs)
   }
 
-  /** Clears the sleep flag, so that producers skip the wakeup (replica thread only). */
+  /** Marks the replica thread as awake, so that front ends do not try to wake it (replica thread only). */
   clearReplicaSleepFlag(): void {
     Atomics.store(this.words, REPLICA_SLEEPING_WORD, 0)
   }
@@ -156,7 +156,7 @@ export class Control {
     Atomics.wait(this.words, PAUSED_WORD, 0, forMs)
   }
 
-  /** Ends a pause. Called from another thread. */
+  /** Unblocks the replica thread if it is in `pause`. Called from another thread. */
   resume(): void {
     Atomics.notify(this.words, PAUSED_WORD)
   }

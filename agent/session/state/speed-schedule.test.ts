@@ -29,7 +29,7 @@ test('a schedule with equal start and end times lasts 24 hours', () => {
   assert.ok(!isScheduled(sunday, SUNDAY, minuteOfDay(7, 59)) && !isScheduled(sunday, 1, minuteOfDay(8)))
 })
 
-test('the lower of the normal and the alternative limit applies, by switch and by schedule', () => {
+test('while alternative limits are switched on or scheduled, the lower of the two rate limits applies', () => {
   const always = { fromMinute: 0, toMinute: 0, days: [0, 1, 2, 3, 4, 5, 6] }
   for (const [normal, other, expected] of [
     [100, null, 100],

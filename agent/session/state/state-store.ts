@@ -17,8 +17,8 @@ import type { Candidate } from '../../torrent/state/events.ts'
 import type { PeerSettings } from './priorities.ts'
 
 /**
- * The source of a torrent in --publish-dir: its path, and in `look` a fingerprint of the files at creation
- * time.
+ * The source of a torrent in --publish-dir. `look` is a fingerprint of the names, sizes and mtimes of the
+ * files at `path` when they were published.
  */
 export type PublishOrigin = { readonly path: string; readonly look: string }
 
@@ -37,7 +37,7 @@ export type TorrentRecord = {
   /** Web seed URLs (BEP 19). */
   readonly webSeeds: readonly string[]
   readonly folder: string
-  /** The previous folders while a move is not finished; otherwise empty. */
+  /** The previous download directories while a move is unfinished; otherwise empty. */
   readonly from: readonly string[]
   readonly paused: boolean
   /** Pause as soon as the metadata has been received. */
@@ -55,7 +55,7 @@ export type TorrentRecord = {
    * `due`: this agent downloaded the last one. `done`: a tracker acknowledged it, or the data was on disk.
    */
   readonly completedEvent: 'waiting' | 'due' | 'done'
-  /** Lifetime totals, across restarts. */
+  /** Total bytes transferred for this torrent, across restarts. */
   readonly downloadedBytes: number
   readonly uploadedBytes: number
   /** File priorities by index in the torrent. Files without an entry are `normal`. */
@@ -66,9 +66,12 @@ export type TorrentRecord = {
   readonly peers: Readonly<Record<string, PeerSettings>>
   /** True if the torrent was created from local files with `publish`. */
   readonly whole: boolean
-  /** The user allows the first start to overwrite existing files. */
+  /** True if the user allows the torrent to overwrite existing files when it first starts. */
   readonly overwrite: boolean
-  /** False for a torrent that a version without file ledgers added. */
+  /**
+   * True if the agent records which of the torrent's files it created. False for a torrent that was added by
+   * version 0.4.0 or earlier.
+   */
   readonly hasLedger: boolean
   /** `remove --data` has begun to delete the files. After a crash, the next start finishes it. */
   readonly removing: boolean
@@ -76,7 +79,10 @@ export type TorrentRecord = {
   readonly verifying: boolean
   /** Set for a torrent from --publish-dir, whose files the agent never changes. Otherwise null. */
   readonly origin: PublishOrigin | null
-  /** Paths below `folder` that files get at the first start instead of their own. The ledger has the rest. */
+  /**
+   * Custom paths below `folder`, by file index, which replace the torrent's own file names when it first
+   * starts. After that, the ownership ledger stores all paths.
+   */
   readonly names: Readonly<Record<number, string>>
 }
 
@@ -138,8 +144,8 @@ export function withTrackers(
 }
 
 /**
- * The trackers and web seeds of a magnet link after its .torrent file has arrived. Those of the file come
- * first. With `replace`, the link's trackers are dropped if the file has any.
+ * Merges the trackers and web seeds of a magnet link with those of its .torrent file, which come first. With
+ * `replace`, the link's trackers are dropped if the file has any.
  */
 export function withFileUrls(
   record: TorrentRecord,
@@ -150,7 +156,7 @@ export function withFileUrls(
   return { tiers: more?.tiers ?? tiers, webSeeds: [...new Set([...webSeeds, ...record.webSeeds])] }
 }
 
-/** `record.webSeeds` followed by the new ones of `urls`, or null if none is added. */
+/** Returns the torrent's web seeds with the new `urls` appended, or null if none is added. */
 export function withWebSeeds({ webSeeds }: TorrentRecord, urls: readonly string[]): string[] | null {
   const all = [...new Set([...webSeeds, ...urls])].slice(0, MAX_URLS)
   return all.length > webSeeds.length ? all : null
@@ -162,7 +168,7 @@ const STATE_FILE_NAME_PATTERN = /^([0-9a-f]{40})\.json$/
 
 export class TorrentRecordStore {
   private readonly folder: string
-  /** The pending write for each torrent, and the state to write after it. */
+  /** The most recently queued write of each torrent's record, by info-hash. */
   private readonly pendingWrites = new Map<string, Promise<void>>()
   private readonly queuedRecords = new Map<string, TorrentRecord>()
 
@@ -213,7 +219,8 @@ export class TorrentRecordStore {
         if (last === undefined) return
         this.queuedRecords.delete(infoHash)
         await writeState(join(this.folder, `${infoHash}.json`), JSON.stringify(last)).catch((error) => {
-          // The callers whose changes this write has merged must try again, and not report success.
+          // This write also carried the changes of later `save` calls. Queue the record again, so that those
+          // calls retry the write instead of reporting success.
           if (this.pendingWrites.get(infoHash) !== write && !this.queuedRecords.has(infoHash))
             this.queuedRecords.set(infoHash, last)
           throw error
@@ -246,7 +253,7 @@ export class TorrentRecordStore {
     return join(this.folder, `${infoHash}.resume`)
   }
 
-  /** Path of the torrent's file ledger. */
+  /** Path of the torrent's ownership ledger, which records where its files are and who created them. */
   ledgerPath(infoHash: string): string {
     return join(this.folder, `${infoHash}.files`)
   }

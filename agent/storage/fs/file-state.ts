@@ -14,7 +14,7 @@ export type FileStamp = {
   readonly links: bigint
 }
 
-/** A regular file as it is now. For a symbolic link, the fields describe the link's target. */
+/** The current metadata of a regular file. For a symbolic link, the fields describe the link's target. */
 export type FileState = FileStamp & {
   readonly device: bigint
   /** `INODE:BTIME`, with the creation time in nanoseconds, or 0 if the file system has none. */
@@ -51,7 +51,7 @@ export async function fileAt(path: string): Promise<FileState | null> {
 /** Number of concurrent `stat` calls in `filesAt`. */
 const CONCURRENT_STATS = 16
 
-/** Returns `fileAt` of each path. A null path gives null. */
+/** Returns the metadata of the regular file at each path, or null if the path is null or has no such file. */
 export async function filesAt(paths: readonly (string | null)[]): Promise<(FileState | null)[]> {
   const states: (FileState | null)[] = paths.map(() => null)
   const queue = paths.entries()

@@ -17,7 +17,7 @@ const MAX_GROUP_FILES = 16
 
 /** A least-recently-used cache of open files, which limits the number of file descriptors. */
 export class FileHandleCache {
-  /** Maximum `count` for `reserve`. */
+  /** Maximum number of files that one `reserve` call may hold open at once. */
   readonly groupLimit: number
   private readonly maxOpenFiles: number
   /** Least recently used first. */
@@ -51,8 +51,8 @@ export class FileHandleCache {
   }
 
   /**
-   * Runs `work`, which may nest up to `count` calls of `use`. Such groups share half of the limit, so they
-   * cannot deadlock by each waiting for the files of another.
+   * Runs `work`, which may hold up to `count` files open at once through nested `use` calls. All reservations
+   * together get at most half of the open-file limit, so they cannot deadlock each other.
    */
   async reserve<T>(count: number, work: () => Promise<T>): Promise<T> {
     while (this.reservedCount + count > this.maxOpenFiles >> 1) await this.waitForChange()

@@ -35,12 +35,15 @@ export class MemorySlab {
   private readonly cacheKeys: Float64Array
   private readonly pinCounts: Int32Array
   /**
-   * LRU list of the cached chunks that are not lent. It is circular, with its sentinel at index
+   * LRU list of the cached chunks that no socket is reading. It is circular, with its sentinel at index
    * `chunksCount`.
    */
   private readonly lruNext: Int32Array
   private readonly lruPrevious: Int32Array
-  /** 1 for spare chunks. They have their own LRU list (sentinel `chunksCount + 1`) and are evicted first. */
+  /**
+   * 1 for each spare chunk: a cached chunk that was already sent, or downloaded and not yet requested. Spare
+   * chunks have their own LRU list (sentinel `chunksCount + 1`) and are evicted first.
+   */
   private readonly spareFlags: Uint8Array
   private spareCount = 0
   private incomingCount = 0
@@ -97,8 +100,8 @@ export class MemorySlab {
   }
 
   /**
-   * Allocates a cache chunk for a disk read, already lent once. Returns its index, or -1 if none is
-   * available; `onMemoryAvailable` is then called later.
+   * Allocates a cache chunk for a disk read. It is pinned until the caller calls `release`. Returns its
+   * index, or -1 if none is available; `onMemoryAvailable` is then called later.
    */
   allocateForRead(owner: ChunkOwner, key: number): number {
     const chunk = this.lentCount < this.chunksCount * MAX_CHUNK_FRACTION ? this.takeFreeOrEvict() : NO_CHUNK
@@ -129,7 +132,7 @@ export class MemorySlab {
     else this.addToLru(chunk)
   }
 
-  /** Removes a chunk from the cache. If it is still lent, it is freed on the last `release`. */
+  /** Removes a chunk from the cache. If a socket is still reading it, it is freed on the last `release`. */
   drop(chunk: number): void {
     this.owners[chunk] = null
     if (this.pinCounts[chunk]! > 0) return

@@ -10,7 +10,7 @@ import { adaptPaths, foldCase, type NameRules, POSIX_RULES } from './names.ts'
 /** Every supported file system accepts a name of this length. The limit of eCryptfs is 143 bytes. */
 const SHORT_NAME_BYTES = 128
 const MAX_PATH_BYTES = process.platform === 'darwin' ? 1024 : 4096
-/** Reserved in a path for the file name, and for numbers that resolve conflicts. */
+/** Bytes of the maximum path length that are reserved for the file name and for suffixes such as ` (2)`. */
 const PATH_MARGIN_BYTES = 300
 const NAMES_INVALID_ON_WINDOWS = ['a:b', 'c?', 'd.']
 
@@ -29,12 +29,13 @@ export async function nameRulesAt(root: string, paths: readonly (readonly string
   const strictPaths = adaptPaths(paths, strict)
   if (adaptPaths(paths, lenient).every((path, i) => path.join('/') === strictPaths[i]!.join('/')))
     return lenient
-  // The probe fails in a read-only directory. Files can only be found there under their own spelling.
+  // Probing fails in a read-only directory. File names then stay unchanged, so that existing files are found.
   return { ...lenient, ...(await probeNameRules(root).catch(() => ({}))) }
 }
 
 function acceptsNameLength(root: string, name: string): boolean {
-  // Some file systems, such as FAT, only report a long name when it is created. None takes more than this.
+  // No file system accepts more than 255 characters. Check that here, because some, such as FAT, report a
+  // name as too long only when the file is created.
   if (name.length > 255) return false
   try {
     lstatSync(join(root, name.replace(/[/\0]/g, '_')))

@@ -24,7 +24,7 @@ const WINDOWS_RULES = { ...POSIX_RULES, windows: true, fold: foldCase }
 const sanitizedPaths = (...paths: string[][]): string[] =>
   namesOf(contentsWith('t', ...paths), WINDOWS_RULES).map((path) => path.slice(1).join('/'))
 
-test('a POSIX file system gets names as the torrent spells them, up to its own length limit', async () => {
+test('file names stay unchanged on a POSIX file system unless they exceed its length limit', async () => {
   const paths = [
     'Live: 1999/Why?.flac',
     'R.E.M./a',
@@ -61,7 +61,7 @@ test('torrents of earlier versions keep the names that those versions gave them'
   )
 })
 
-test('names that are not safe on Windows are replaced there', () => {
+test('file names that are invalid on Windows are sanitized under the Windows rules', () => {
   for (const [from, to] of [
     ['..', '__'],
     ['.', '_'],

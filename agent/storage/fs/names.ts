@@ -10,13 +10,16 @@ import type { Contents } from '../../../wire/bittorrent/contents.ts'
 
 /** What a file system requires of names. */
 export type NameRules = {
-  /** It rejects `\ < > : " | ? *`, trailing dots and spaces, and device names such as `aux`. */
+  /**
+   * True if the file system rejects `\ < > : " | ? *`, trailing dots and spaces, and device names such as
+   * `aux`.
+   */
   readonly windows: boolean
   /** Returns a key that is equal for names that the file system treats as one name. */
   readonly fold: (name: string) => string
   /** False if the name is too long. */
   readonly fits: (name: string) => boolean
-  /** Directories that would make the relative path longer than this are left out. */
+  /** Maximum length of a file's relative directory path. Subdirectories that would exceed it are omitted. */
   readonly maxDirectoryBytes: number
 }
 
@@ -24,14 +27,17 @@ export type NameRules = {
 const MAX_NAME_BYTES = 255
 /** Maximum length of an extension, with its dot, that is kept when a name is shortened or numbered. */
 const MAX_EXTENSION_LENGTH = 16
-/** No file system takes a longer name. Cutting here first bounds the work for a hostile name. */
+/**
+ * No file system accepts a longer name. Names are first cut to this length, which bounds the work that a
+ * hostile name can cause.
+ */
 const MAX_NAME_LENGTH = 1024
 
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern looks for control characters
 const UNSAFE_CHARACTERS = /[\u0000-\u001f\u007f\u202d\u202e/]/g
 const WINDOWS_FORBIDDEN_CHARACTERS = /[\\<>:"|?*]/g
 const WINDOWS_DEVICE_NAME = /^(con|prn|aux|nul|conin\$|conout\$|com[0-9¹²³]|lpt[0-9¹²³])\s*(\.|$)/i
-/** Versions up to 0.4.0 also replaced these. */
+/** Additional characters that versions up to 0.4.0 replaced with `_` in file names. */
 const LEGACY_UNSAFE_CHARACTERS = /[\u0080-\u009f\u200e\u200f\u202a-\u202e\u2066-\u2069\u2028\u2029\ufeff]/g
 
 /** Folds case and Unicode normalization, as the most restrictive file systems do. */
@@ -46,7 +52,7 @@ export const POSIX_RULES: NameRules = {
   maxDirectoryBytes: 3000,
 }
 
-/** Versions up to 0.4.0 applied these rules on every file system. */
+/** The file name rules that versions up to 0.4.0 applied on every file system. */
 const LEGACY_RULES: NameRules = {
   windows: true,
   fold: foldCase,
@@ -123,7 +129,7 @@ function cutToFit(stem: string, suffix: string, fits: NameRules['fits']): string
 type Directory = {
   readonly path: readonly string[]
   readonly pathBytes: number
-  /** The keys of these three are folded names. */
+  /** `children`, `taken` and `lastNumbers` are keyed by names normalized with `NameRules.fold`. */
   readonly children: Map<string, Directory>
   readonly taken: Set<string>
   readonly lastNumbers: Map<string, number>

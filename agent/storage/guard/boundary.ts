@@ -5,7 +5,10 @@ import { mkdir, realpath } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { directoryId, failure } from '../fs/file-state.ts'
 
-/** `reserved` is the agent's own state. `outside` is everything that the user did not allow. */
+/**
+ * Where a path lies: in a directory that torrents may use (`allowed`), in the agent's own data directory
+ * (`reserved`), or anywhere else (`outside`).
+ */
 export type Zone = 'allowed' | 'reserved' | 'outside'
 
 export class Boundary {
@@ -31,7 +34,8 @@ export class Boundary {
     }
     if (root === undefined) return 'outside'
     if (path !== root && !ancestors.includes((await directoryId(root)) ?? '')) return 'outside'
-    // The root is in no allowed directory. If its unresolved path is, a link on that path leads outside.
+    // The torrent's directory resolves to a place outside the allowed directories. Reject it if its
+    // unresolved path is inside one, because a symbolic link then leads out.
     return (await idsOf(withAncestors(root))).some((id) => allowed.includes(id)) ? 'outside' : 'allowed'
   }
 
@@ -43,7 +47,7 @@ export class Boundary {
     await mkdir(root, { recursive: true })
   }
 
-  /** True if `path` is a reserved directory or contains one. */
+  /** True if `path` is, or contains, a directory that is reserved for the agent's own state. */
   async containsReserved(path: string): Promise<boolean> {
     const id = await directoryId(path)
     if (id === null) return false

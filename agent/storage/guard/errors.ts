@@ -2,7 +2,10 @@
 
 import type { FileState } from '../fs/file-state.ts'
 
-/** A file is no longer as the torrent left it. The torrent must be closed and inspected again. */
+/**
+ * Thrown if another program has changed or removed a torrent's file. The torrent must be closed and its files
+ * checked again.
+ */
 export class FileChangedError extends Error {
   readonly path: string
 
@@ -12,11 +15,16 @@ export class FileChangedError extends Error {
   }
 }
 
-/** The torrent cannot run until files come back or the user acts. */
+/**
+ * Thrown if missing or changed files keep a torrent from running until they are restored or the user acts.
+ */
 export class DataUnavailableError extends Error {
   /** Missing or changed paths. Opening the torrent again is worthwhile once one of them changes. */
   readonly paths: readonly string[]
-  /** The files at `paths` as the check found them. They may have been restored while it was still hashing. */
+  /**
+   * The metadata of the files at `paths` when the check began. Comparing with it detects files that were
+   * restored during the check.
+   */
   readonly states: readonly (FileState | null)[] | undefined
 
   constructor(message: string, paths: readonly string[], states?: DataUnavailableError['states']) {

@@ -22,12 +22,12 @@ import { deletePartsFile, Paths } from './paths.ts'
 import type { Registry } from './registry.ts'
 import { copyFile } from './transfer.ts'
 
-/** Opening a FIFO must not block. */
+/** Keeps `open` from blocking if a FIFO has taken the place of a file. */
 const NONBLOCK = constants.O_NONBLOCK ?? 0
 const WRITE_FLAGS = constants.O_RDWR | NONBLOCK | (constants.O_NOFOLLOW ?? 0)
 /**
- * Writes to a file that are closer together than this form one burst. The file is checked before a burst and
- * its stamp is taken after it, so a fast download pays for almost no `stat` calls.
+ * Writes to a file that are less than this time apart form one burst. The guard calls `stat` only before and
+ * after each burst, which keeps fast downloads cheap.
  */
 const BURST_GAP_MS = 5
 
@@ -35,7 +35,7 @@ export type GuardOptions = {
   readonly ledger: Ledger
   readonly registry: Registry
   readonly handles: FileHandleCache
-  /** `directoryId` of the ledger's root. */
+  /** The device and inode of the torrent's download directory, as returned by `directoryId`. */
   readonly rootId: string
   /** The state of each file as the torrent knows it, or null if the file does not exist. */
   readonly stamps: readonly (FileStamp | null)[]
@@ -46,29 +46,32 @@ export type Write = {
   readonly piece?: number | undefined
   /** If a file has appeared at the path, use a numbered name instead of throwing `FileChangedError`. */
   readonly renameOnConflict?: boolean
-  /** True if an adopted file already holds the bytes. */
+  /** True if the file already holds the bytes to write. Called for files that the agent must not change. */
   matches(file: FileHandle): Promise<boolean>
   apply(file: FileHandle): Promise<void>
 }
 
-let lastGuard = 0
+let lastGuardId = 0
 
 export class FileGuard {
   readonly ledger: Ledger
-  /** Only the agent's own writes update a stamp, so a change by another program is never mistaken for one. */
+  /**
+   * The last known size, timestamps and inode of each file. Only the agent's own writes update them, so a
+   * difference reveals a change by another program.
+   */
   readonly stamps: (FileStamp | null)[]
-  /** Called with the old and new path when a file continues under another name. */
+  /** Called with the old and new path when a conflict makes the download continue under another file name. */
   onConflict: (from: string, to: string) => void = () => {}
   private readonly registry: Registry
   private readonly handles: FileHandleCache
   private readonly rootId: string
   private readonly paths: Paths
-  private readonly key = ++lastGuard
-  private readonly stopping = new AbortController()
+  private readonly guardId = ++lastGuardId
+  private readonly copyAbortController = new AbortController()
   /** The last queued operation of each file. The kernel serializes writes to one file anyway. */
-  private readonly queues = new Map<number, Promise<void>>()
-  private readonly bursts = new Map<number, NodeJS.Timeout>()
-  private nextToCheck = 0
+  private readonly operationQueueByFile = new Map<number, Promise<void>>()
+  private readonly writeBurstTimerByFile = new Map<number, NodeJS.Timeout>()
+  private nextFileToScan = 0
 
   constructor({ ledger, registry, handles, rootId, stamps }: GuardOptions) {
     this.ledger = ledger
@@ -84,38 +87,47 @@ export class FileGuard {
     return (await directoryId(this.ledger.root)) === this.rootId
   }
 
-  /** Runs `work` with the file open for reading. Throws `FileChangedError` if the file is not as it was. */
+  /**
+   * Runs `work` with the file open for reading. Throws `FileChangedError` if another program has changed it.
+   */
   read<T>(file: number, work: (handle: FileHandle) => Promise<T>): Promise<T> {
-    return this.handles.use(this.keyOf(file), false, () => this.openToRead(file), work)
+    return this.handles.use(this.handleCacheKeyOf(file), false, () => this.openToRead(file), work)
   }
 
   /**
-   * Writes to a file, and creates it first if needed. An adopted file is compared instead; if it differs, the
-   * torrent continues on a copy. Throws `FileChangedError`, or the file system's error.
+   * Writes to a file, and creates it first if needed. A preexisting file that the agent must not change is
+   * compared with the bytes instead; if it differs, the download continues on a copy. Throws
+   * `FileChangedError`, or the file system's error.
    */
   write(file: number, write: Write): Promise<void> {
     return this.enqueue(file, async () => {
-      if (!this.bursts.has(file) && !(await this.startBurst(file, write))) return
+      if (!this.writeBurstTimerByFile.has(file) && !(await this.startBurst(file, write))) return
       try {
-        if (this.isWrittenByOther(file, write.piece)) return
-        await this.handles.use(this.keyOf(file), true, () => this.openToWrite(file), write.apply)
+        if (this.isPieceVerifiedByOtherTorrent(file, write.piece)) return
+        await this.handles.use(this.handleCacheKeyOf(file), true, () => this.openToWrite(file), write.apply)
       } finally {
-        this.bursts.get(file)!.refresh()
+        this.writeBurstTimerByFile.get(file)!.refresh()
       }
     })
   }
 
-  /** Waits for the queued writes of the given files, and brings their stamps up to date. */
-  async settle(files: Iterable<number> = [...this.queues.keys(), ...this.bursts.keys()]): Promise<void> {
+  /** Waits for the queued writes of the given files, then records their new size and timestamps. */
+  async settle(
+    files: Iterable<number> = [...this.operationQueueByFile.keys(), ...this.writeBurstTimerByFile.keys()],
+  ): Promise<void> {
     await Promise.all(Array.from(files, (file) => this.enqueue(file, () => this.endBurst(file))))
   }
 
   /** True if another program has changed or removed the file. A file that is being written is not checked. */
   async hasChanged(file: number): Promise<boolean> {
     const stamp = this.stamps[file]!
-    if (stamp === null || this.isBusy(file)) return false
+    if (stamp === null || this.isBeingWritten(file)) return false
     const now = await fileAt(this.ledger.pathOf(file))
-    return this.stamps[file] === stamp && !this.isBusy(file) && !this.isExpected(file, now, sameSizeAndTime)
+    return (
+      this.stamps[file] === stamp &&
+      !this.isBeingWritten(file) &&
+      !this.isExpected(file, now, sameSizeAndTime)
+    )
   }
 
   /**
@@ -123,10 +135,10 @@ export class FileGuard {
    * less than `limit` at the end of the list, and the path that has changed, if any.
    */
   async scan(limit: number): Promise<{ readonly checked: number; readonly changed: string | null }> {
-    const from = this.nextToCheck
+    const from = this.nextFileToScan
     const to = Math.min(this.stamps.length, from + limit)
     const checked = to - from
-    this.nextToCheck = checked < limit ? 0 : to
+    this.nextFileToScan = checked < limit ? 0 : to
     if (!(await this.rootExists())) return { checked, changed: this.ledger.root }
     for (let file = from; file < to; file++)
       if (await this.hasChanged(file)) return { checked, changed: this.ledger.pathOf(file) }
@@ -135,10 +147,10 @@ export class FileGuard {
 
   /** Closes the file's descriptor. The next access opens the file again. */
   forget(file: number): Promise<void> {
-    return this.handles.forget(this.keyOf(file))
+    return this.handles.forget(this.handleCacheKeyOf(file))
   }
 
-  /** Deletes the parts file. */
+  /** Deletes the parts file, which holds the bytes of skipped files that share a piece with wanted ones. */
   async deletePartsFile(): Promise<void> {
     const { partsFile } = this.ledger
     if (this.stamps[partsFile] === null) return
@@ -150,7 +162,7 @@ export class FileGuard {
 
   /** Cancels copies in progress. */
   stop(): void {
-    this.stopping.abort()
+    this.copyAbortController.abort()
   }
 
   async close(): Promise<void> {
@@ -158,12 +170,15 @@ export class FileGuard {
     for (const file of this.stamps.keys()) await this.forget(file)
   }
 
-  private keyOf(file: number): string {
-    return `${this.key}/${file}`
+  private handleCacheKeyOf(file: number): string {
+    return `${this.guardId}/${file}`
   }
 
-  /** True if a co-writer has verified the piece in this file. Unverified blocks must not replace it. */
-  private isWrittenByOther(file: number, piece: number | undefined): boolean {
+  /**
+   * True if another torrent that downloads into the same file has already verified the piece. Unverified
+   * blocks must not replace it.
+   */
+  private isPieceVerifiedByOtherTorrent(file: number, piece: number | undefined): boolean {
     const { coWriters, files } = this.ledger
     if (piece === undefined || coWriters.size === 0) return false
     return coWriters
@@ -174,21 +189,23 @@ export class FileGuard {
       )
   }
 
-  private isBusy(file: number): boolean {
+  private isBeingWritten(file: number): boolean {
     return this.ledger.writing.has(file)
   }
 
   private enqueue(file: number, work: () => Promise<void>): Promise<void> {
-    const done = (this.queues.get(file) ?? Promise.resolve()).then(work)
+    const done = (this.operationQueueByFile.get(file) ?? Promise.resolve()).then(work)
     const release = (): void => {
-      if (this.queues.get(file) === settled) this.queues.delete(file)
+      if (this.operationQueueByFile.get(file) === settled) this.operationQueueByFile.delete(file)
     }
     const settled = done.then(release, release)
-    this.queues.set(file, settled)
+    this.operationQueueByFile.set(file, settled)
     return done
   }
 
-  /** True if the file matches its stamp, or a torrent with the same data has written it since. */
+  /**
+   * True if the file's metadata is as last recorded, or a torrent with the same data has written it since.
+   */
   private isExpected(file: number, now: FileState | null, matches: typeof isUnchanged): boolean {
     if (matches(this.stamps[file]!, now)) return true
     if (now === null || this.registry.coWriter(this.ledger, file, now) === undefined) return false
@@ -197,7 +214,8 @@ export class FileGuard {
   }
 
   /**
-   * Makes the file writable. Returns false if it already holds the bytes, so that nothing is to be written.
+   * Prepares a file for a series of writes, creating or copying it if necessary. Returns false if the file
+   * already holds the bytes, so that nothing needs to be written.
    */
   private async startBurst(file: number, write: Write): Promise<boolean> {
     const { ledger } = this
@@ -208,7 +226,8 @@ export class FileGuard {
       const record = ledger.files[file]!
       const [now, isAllowed] = await Promise.all([fileAt(path), this.paths.isInAllowedDirectory(record)])
       if (!this.isExpected(file, now, isUnchanged)) throw new FileChangedError(path)
-      // A hard link to an inherited file is the user's copy of the other torrent's data.
+      // If this file was taken over from another torrent and has a second hard link, that link is the user's
+      // copy of the other torrent's data and must not change.
       const isLinked = now!.symlink || (record.inherited === true && now!.links > 1n)
       if (!isWritable(record.role) || isLinked || !isAllowed) {
         if (await this.read(file, write.matches)) return false
@@ -219,31 +238,34 @@ export class FileGuard {
     await ledger.flush()
     ledger.writing.add(file)
     const onGap = (): void => {
-      if (!this.queues.has(file)) void this.enqueue(file, () => this.endBurst(file))
+      if (!this.operationQueueByFile.has(file)) void this.enqueue(file, () => this.endBurst(file))
     }
-    this.bursts.set(file, setTimeout(onGap, BURST_GAP_MS).unref())
+    this.writeBurstTimerByFile.set(file, setTimeout(onGap, BURST_GAP_MS).unref())
     return true
   }
 
   private async endBurst(file: number): Promise<void> {
-    const timer = this.bursts.get(file)
+    const timer = this.writeBurstTimerByFile.get(file)
     if (timer === undefined) return
     clearTimeout(timer)
-    this.bursts.delete(file)
+    this.writeBurstTimerByFile.delete(file)
     const { ledger } = this
     const now = await fileAt(ledger.pathOf(file))
-    // If another file has taken its place, the old stamp stays and the next check reports the change.
-    if (now !== null && this.isRecorded(file, now)) this.remember(file, now)
+    // If the file was replaced, keep its old metadata, so that the next check reports the change.
+    if (now !== null && this.isFileInLedger(file, now)) this.recordWrittenState(file, now)
     ledger.writing.delete(file)
   }
 
-  private remember(file: number, now: FileState): void {
+  private recordWrittenState(file: number, now: FileState): void {
     this.stamps[file] = now
     this.ledger.written.set(file, now)
   }
 
-  /** True if `now` is the file in the ledger. Two files can have the same creation time, but not both. */
-  private isRecorded(file: number, now: FileState): boolean {
+  /**
+   * True if `now` describes the file that the ledger records. It compares both creation time and inode,
+   * because two files can have the same creation time.
+   */
+  private isFileInLedger(file: number, now: FileState): boolean {
     return hasId(now, this.ledger.files[file]!.id) && now.inode === this.stamps[file]?.inode
   }
 
@@ -264,7 +286,7 @@ export class FileGuard {
       return
     }
     const before = ledger.pathOf(file)
-    // The user may have put the torrent's own file there. An inspection finds out.
+    // The user may have copied the torrent's data to this path. The error triggers a check of that file.
     if (now !== null && !renameOnConflict && file !== ledger.partsFile) throw new FileChangedError(before)
     ledger.update(file, { ...(await paths.freePath(file, record)), role: 'none' })
     await ledger.flush()
@@ -273,7 +295,7 @@ export class FileGuard {
       throw failure('EEXIST', `cannot create ${ledger.pathOf(file)}: it exists`)
   }
 
-  /** Returns false if something is in the way. */
+  /** Creates the file and its directories. Returns false if an existing entry blocks the path. */
   private async tryToCreate(file: number): Promise<boolean> {
     const { ledger, paths } = this
     const record = ledger.files[file]!
@@ -285,12 +307,12 @@ export class FileGuard {
       open(ledger.pathOf(file), WRITE_FLAGS | constants.O_CREAT | constants.O_EXCL, 0o666)
     await this.forget(file)
     try {
-      const stats = await this.handles.use(this.keyOf(file), true, create, (handle) =>
+      const stats = await this.handles.use(this.handleCacheKeyOf(file), true, create, (handle) =>
         handle.stat({ bigint: true }),
       )
       const now = stateOf(stats)
       ledger.update(file, { role: 'created', id: now.id, dirty: true })
-      this.remember(file, now)
+      this.recordWrittenState(file, now)
       return true
     } catch (error) {
       if ((error as NodeJS.ErrnoException).code === 'EEXIST') return false
@@ -304,7 +326,7 @@ export class FileGuard {
     const target = await paths.freePath(file, ledger.files[file]!)
     await paths.createDirectories(target)
     const ranges = [{ from: 0, to: Number(source.sizeBytes) }]
-    await copyFile(ledger, file, target, { role: 'created', ranges, signal: this.stopping.signal })
+    await copyFile(ledger, file, target, { role: 'created', ranges, signal: this.copyAbortController.signal })
     this.stamps[file] = await fileAt(ledger.pathOf(file))
     await this.forget(file)
     this.onConflict(before, ledger.pathOf(file))
@@ -314,7 +336,7 @@ export class FileGuard {
     const [path, stamp] = [this.ledger.pathOf(file), this.stamps[file]!]
     // Whatever is at the path of a file that the torrent has not created yet is not the torrent's data.
     if (stamp === null) throw failure('ENOENT', `${path} does not exist yet`)
-    const isOwnChange = (): boolean => this.isBusy(file) || this.stamps[file] !== stamp
+    const isOwnChange = (): boolean => this.isBeingWritten(file) || this.stamps[file] !== stamp
     return await openChecked(
       path,
       constants.O_RDONLY | NONBLOCK,
@@ -325,7 +347,7 @@ export class FileGuard {
   private async openToWrite(file: number): Promise<FileHandle> {
     const path = this.ledger.pathOf(file)
     if (!(await this.paths.isInAllowedDirectory(this.ledger.files[file]!))) throw new FileChangedError(path)
-    return await openChecked(path, WRITE_FLAGS, (now) => this.isRecorded(file, now))
+    return await openChecked(path, WRITE_FLAGS, (now) => this.isFileInLedger(file, now))
   }
 }
 

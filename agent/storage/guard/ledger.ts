@@ -37,7 +37,7 @@ const relativePath = v.pipe(
 const Transfer = v.object({
   root: v.string(),
   path: relativePath,
-  /** The finished copy, recorded before it gets its final name. */
+  /** The finished copy. It is recorded here before it is renamed from its temporary name to the target. */
   copy: v.optional(
     v.object({
       id: v.string(),
@@ -50,11 +50,11 @@ const Transfer = v.object({
 export type Transfer = v.InferOutput<typeof Transfer>
 
 const StoredRecord = v.object({
-  /** Left out if it is the ledger's own root. */
+  /** The download directory that `path` is relative to. Omitted if it equals the ledger's `root`. */
   root: v.optional(v.string()),
   path: relativePath,
   role: Role,
-  /** `FileState.id` of the file that the role applies to. */
+  /** The inode and creation time (`FileState.id`) of the file that `role` applies to. */
   id: v.optional(v.string()),
   /** The agent has started to write the file, and has not closed it in an orderly way since. */
   dirty: v.optional(v.boolean()),
@@ -90,27 +90,36 @@ export class Ledger {
   root = ''
   /** One record per file of the torrent, then one for the parts file. Empty until paths are proposed. */
   files: FileRecord[] = []
-  /** False while the paths are only proposed. Nothing is stored or written until the torrent is placed. */
+  /**
+   * True once the torrent's file paths are final. Until then, the ledger is not stored and no file is
+   * written.
+   */
   placed = false
-  /** True from `load` until the first inspection. The previous process may have crashed. */
+  /** True from `load` until the files are first checked. The previous process may have crashed. */
   justLoaded = false
   /** Absolute paths of the directories that the agent created. */
   readonly directories = new Set<string>()
-  /** Files that this process is writing right now. Not stored. */
+  /** Files that this process is writing right now. Kept in memory only. */
   readonly writing = new Set<number>()
-  /** The state of writable files after this process last wrote or inspected them. Not stored. */
+  /** The state of writable files after this process last wrote or inspected them. Kept in memory only. */
   readonly written = new Map<number, FileStamp>()
-  /** Files that another torrent has handed over, until the next inspection is recorded. Not stored. */
+  /**
+   * Files whose ownership another torrent has transferred to this one since its files were last checked. Kept
+   * in memory only.
+   */
   readonly inherited = new Map<number, FileStamp>()
-  /** Torrents with the same data that have written to the same files in this process. Not stored. */
+  /** Torrents with the same data that have written to the same files in this process. Kept in memory only. */
   readonly coWriters = new Set<Ledger>()
-  /** The verified pieces since the torrent was last opened, high bit first. Not stored. */
+  /** The verified pieces since the torrent was last opened, high bit first. Kept in memory only. */
   have: Uint8Array | null = null
   private path: string | null
-  private changes: string[] = []
-  /** The file on disk is missing or may end in a torn line, so nothing can be appended to it. */
+  private unwrittenChanges: string[] = []
+  /**
+   * True if the ledger file must be rewritten rather than appended to, for example because it is missing or
+   * may end in an incomplete line.
+   */
   private needsSnapshot = true
-  private appended = false
+  private hasAppendedSinceSnapshot = false
   private queue: Promise<void> = Promise.resolve()
   private syncTimer: NodeJS.Timeout | null = null
 
@@ -129,7 +138,9 @@ export class Ledger {
     return fullPath(this.files[file]!)
   }
 
-  /** Reads the stored ledger. A missing or invalid one leaves the torrent unplaced; other errors throw. */
+  /**
+   * Reads the stored ledger. If it is missing or invalid, `placed` stays false. Other read errors are thrown.
+   */
   async load(): Promise<void> {
     if (this.path === null) return
     const text = await readFile(this.path, 'utf8').catch((error: NodeJS.ErrnoException) => {
@@ -153,7 +164,7 @@ export class Ledger {
     this.needsSnapshot = rest.length !== 1 || rest[0] !== ''
   }
 
-  /** Sets the paths that an unplaced torrent tries, one for each of its files. */
+  /** Sets a tentative path for each file of a torrent whose paths are not final yet. */
   propose(root: string, paths: readonly string[], role: Role): void {
     const hash = (this.contents.infoHashV1 ?? this.contents.infoHashV2)!.toHex().slice(0, 40)
     this.root = root
@@ -167,13 +178,13 @@ export class Ledger {
     if (Object.entries(change).every(([key, value]) => before[key as keyof FileRecord] === value)) return
     const record = { ...before, ...change }
     this.files[file] = record
-    this.changes.push(JSON.stringify({ file, record }))
+    this.unwrittenChanges.push(JSON.stringify({ file, record }))
   }
 
   addDirectory(directory: string): void {
     if (this.directories.has(directory)) return
     this.directories.add(directory)
-    this.changes.push(JSON.stringify({ directory }))
+    this.unwrittenChanges.push(JSON.stringify({ directory }))
   }
 
   setRoot(root: string): void {
@@ -181,16 +192,18 @@ export class Ledger {
     this.root = root
   }
 
-  /** Resolves when all changes survive the end of the process. */
+  /**
+   * Writes the pending changes without syncing them, so they survive a process crash but not a power failure.
+   */
   flush(): Promise<void> {
     return this.enqueue((path) => this.append(path))
   }
 
-  /** Resolves when all changes survive a power failure. */
+  /** Writes the pending changes and syncs them, so that they survive a power failure. */
   sync(): Promise<void> {
     return this.enqueue(async (path) => {
       await this.append(path)
-      if (!this.appended) return
+      if (!this.hasAppendedSinceSnapshot) return
       await using file = await open(path, 'r+')
       await file.datasync()
     })
@@ -199,7 +212,8 @@ export class Ledger {
   /** Like `sync`, but replaces the file with one snapshot, so that all changes are stored atomically. */
   commit(): Promise<void> {
     return this.enqueue(async (path) => {
-      if (this.needsSnapshot || this.appended || this.changes.length > 0) await this.writeSnapshot(path)
+      if (this.needsSnapshot || this.hasAppendedSinceSnapshot || this.unwrittenChanges.length > 0)
+        await this.writeSnapshot(path)
     })
   }
 
@@ -214,7 +228,7 @@ export class Ledger {
   private enqueue(work: (path: string) => Promise<void>): Promise<void> {
     const done = this.queue.then(async () => {
       if (this.path !== null && this.placed) await work(this.path)
-      else this.changes = []
+      else this.unwrittenChanges = []
     })
     this.queue = done.catch(() => {
       this.needsSnapshot = true
@@ -224,9 +238,9 @@ export class Ledger {
 
   private async append(path: string): Promise<void> {
     if (this.needsSnapshot) return await this.writeSnapshot(path)
-    if (this.changes.length === 0) return
-    await appendFile(path, `${this.changes.splice(0).join('\n')}\n`)
-    this.appended = true
+    if (this.unwrittenChanges.length === 0) return
+    await appendFile(path, `${this.unwrittenChanges.splice(0).join('\n')}\n`)
+    this.hasAppendedSinceSnapshot = true
     this.syncTimer ??= setTimeout(() => {
       this.syncTimer = null
       // After a failure, the next flush writes a snapshot and reports the error.
@@ -237,9 +251,9 @@ export class Ledger {
   private async writeSnapshot(path: string): Promise<void> {
     const { root } = this
     const files = this.files.map((record) => (record.root === root ? { ...record, root: undefined } : record))
-    this.changes = []
+    this.unwrittenChanges = []
     this.needsSnapshot = false
-    this.appended = false
+    this.hasAppendedSinceSnapshot = false
     await replaceFile(path, `${JSON.stringify({ root, files, directories: [...this.directories] })}\n`)
   }
 }

@@ -12,13 +12,13 @@ import { parentsOf, type Registry, Reservations, topOf } from './registry.ts'
 export class Paths {
   private readonly ledger: Ledger
   private readonly registry: Registry
-  /** The roots of the files before the operation. */
+  /** The download directories of the torrent's files when this object was created. */
   private readonly roots: ReadonlySet<string>
-  /** The paths of this torrent, and those of other torrents by top-level path. */
+  /** The paths that this torrent's files use. Computed on first use. */
   private ownReservations: Reservations | null = null
-  private readonly others = new Map<string, Promise<Reservations>>()
-  /** Whether a resolved directory is in the allowed zone. */
-  private readonly allowed = new Map<string, boolean>()
+  private readonly otherReservationsByTopPath = new Map<string, Promise<Reservations>>()
+  /** Caches, by resolved path, whether torrents may write in a directory. */
+  private readonly isAllowedByDirectory = new Map<string, boolean>()
 
   constructor(ledger: Ledger, registry: Registry) {
     this.ledger = ledger
@@ -55,7 +55,8 @@ export class Paths {
   }
 
   /**
-   * Returns `wanted` if it is free. Otherwise it numbers the file name, or the directory that is in the way.
+   * Returns `wanted` if that path is free. Otherwise it adds a suffix such as ` (2)` to the file name, or to
+   * the directory name that is blocked.
    */
   async freePath(file: number, wanted: Location): Promise<Location> {
     const { root } = wanted
@@ -124,7 +125,7 @@ export class Paths {
 
   private async reservedByOthers(root: string, path: string): Promise<boolean> {
     const top = topOf(path)
-    const reserved = this.others.getOrInsertComputed(join(root, top), () =>
+    const reserved = this.otherReservationsByTopPath.getOrInsertComputed(join(root, top), () =>
       this.registry.reservedPaths(this.ledger, root, top),
     )
     return (await reserved).has(path)
@@ -133,16 +134,18 @@ export class Paths {
   private async isAllowed(directory: string, root: string): Promise<boolean> {
     const resolved = await realpath(directory).catch(() => null)
     if (resolved === null) return false
-    const known = this.allowed.get(resolved)
+    const known = this.isAllowedByDirectory.get(resolved)
     if (known !== undefined) return known
     if ((await directoryId(resolved)) === null) return false
     const allowed = (await this.registry.boundary.zoneOf(resolved, root)) === 'allowed'
-    this.allowed.set(resolved, allowed)
+    this.isAllowedByDirectory.set(resolved, allowed)
     return allowed
   }
 }
 
-/** Deletes the parts file, which only the agent can use, and its directory if that is then empty. */
+/**
+ * Deletes the parts file, which holds fragments of skipped files, and its directory if that is then empty.
+ */
 export async function deletePartsFile(ledger: Ledger): Promise<void> {
   const record = ledger.files[ledger.partsFile]
   if (record === undefined || record.role === 'none') return
@@ -161,7 +164,7 @@ export const isWritablePath = (path: string): Promise<boolean> =>
     () => false,
   )
 
-/** Returns false if the name is already taken. */
+/** Creates a directory. Returns false if the name is already taken. */
 const createDirectory = (path: string): Promise<boolean> =>
   mkdir(path).then(
     () => true,

@@ -14,7 +14,7 @@ export type FileUser = { readonly ledger: Ledger; readonly file: number; readonl
 
 export class Registry {
   readonly boundary: Boundary
-  /** In the order in which the torrents were added. */
+  /** The ownership ledgers of all torrents, in the order in which the torrents were added. */
   readonly ledgers = new Set<Ledger>()
   /** The absolute paths to which unfinished moves will take files. */
   private readonly moveTargets = new Map<Ledger, Reservations>()
@@ -31,7 +31,7 @@ export class Registry {
   async usersOf(ledger: Ledger, files: ReadonlyMap<number, FileState>): Promise<Map<number, FileUser[]>> {
     const users = new Map<number, FileUser[]>()
     if (files.size === 0) return users
-    // Only files of a matching length are read from disk, which keeps this cheap for a large library.
+    // Only files of a matching length are looked up on disk, which keeps this cheap for a large library.
     const lengths = new Set<number | undefined>()
     for (const [file, { sizeBytes }] of files)
       lengths.add(Number(sizeBytes)).add(ledger.contents.files[file]?.lengthBytes)
@@ -53,8 +53,8 @@ export class Registry {
   }
 
   /**
-   * Returns a test for the paths below `root` that other torrents have reserved, as a file or a directory.
-   * Only paths that start with `top` are covered. Of two unplaced torrents, the older one wins.
+   * Returns the file and directory paths below `root` that other torrents have reserved, limited to the
+   * top-level name `top`. If neither of two torrents has final paths yet, the older one has priority.
    */
   async reservedPaths(ledger: Ledger, root: string, top: string): Promise<Reservations> {
     const reservations = new Reservations()
@@ -64,7 +64,7 @@ export class Registry {
     for (const other of [...this.ledgers]) {
       if (other === ledger) older = false
       if (other === ledger || other.files.length === 0 || !(older || other.placed)) continue
-      if (foldedTop(other.files[0]!) !== wanted || isSameData(ledger.contents, other.contents)) continue
+      if (foldedTopName(other.files[0]!) !== wanted || isSameData(ledger.contents, other.contents)) continue
       if (other.root === root || (await directoryId(other.root)) === rootId) reservations.addFiles(other)
     }
     return reservations
@@ -82,7 +82,7 @@ export class Registry {
           other !== ledger &&
           other.files[file]?.id === now.id &&
           isWritable(other.files[file].role) &&
-          explains(other, file, now) &&
+          ownWritesExplainState(other, file, now) &&
           isSameData(ledger.contents, other.contents),
       )
     if (found !== undefined) ledger.coWriters.add(found)
@@ -168,8 +168,8 @@ export function parentsOf(path: string): string[] {
   return parents
 }
 
-/** True if the torrent's writes led to the state `now`, or it has checked and written the file since. */
-function explains({ writing, written }: Ledger, file: number, now: FileState): boolean {
+/** True if the ledger's torrent is writing the file, or its own writes account for the metadata `now`. */
+function ownWritesExplainState({ writing, written }: Ledger, file: number, now: FileState): boolean {
   const stamp = written.get(file)
   return (
     writing.has(file) || (stamp !== undefined && (isUnchanged(stamp, now) || stamp.ctimeNs > now.ctimeNs))
@@ -178,10 +178,12 @@ function explains({ writing, written }: Ledger, file: number, now: FileState): b
 
 export const topOf = (path: string): string => path.split(sep, 1)[0]!
 
-/** A cache, because each new torrent is compared with all others. */
-const foldedTops = new WeakMap<Location, string>()
-const foldedTop = (location: Location): string =>
-  foldedTops.getOrInsertComputed(location, ({ path }) => foldCase(topOf(path)))
+/**
+ * Caches the case-folded first component of each path, because each new torrent is compared with all others.
+ */
+const foldedTopNameCache = new WeakMap<Location, string>()
+const foldedTopName = (location: Location): string =>
+  foldedTopNameCache.getOrInsertComputed(location, ({ path }) => foldCase(topOf(path)))
 
 /** True if two paths to the same inode also resolve to the same directory entry. */
 export async function sameEntry(a: string, b: string, { links }: FileState): Promise<boolean> {
@@ -197,7 +199,7 @@ export async function sameEntry(a: string, b: string, { links }: FileState): Pro
 function isSameData(a: Contents, b: Contents): boolean {
   const equal = (x: Uint8Array | null, y: Uint8Array | null): boolean =>
     x === null || y === null ? x === y : Buffer.compare(x, y) === 0
-  // A hybrid is checked by SHA-1 alone, so its v2 roots prove nothing.
+  // A hybrid torrent is verified by SHA-1 alone, so equal v2 roots do not prove equal data.
   const isV2Only = a.pieceHashes === null
   return (
     a.pieceLengthBytes === b.pieceLengthBytes &&

@@ -16,16 +16,16 @@ import {
 } from '../fs/file-state.ts'
 import { fullPath, type Ledger, type Location, type Role } from './ledger.ts'
 
-const STEP_BYTES = 1024 * 1024
-const ZEROS = Buffer.alloc(STEP_BYTES)
+const COPY_CHUNK_BYTES = 1024 * 1024
+const ZEROS = Buffer.alloc(COPY_CHUNK_BYTES)
 
 /** A range of a file in bytes. `to` is exclusive. */
 export type Range = { readonly from: number; readonly to: number }
 
 export type CopyOptions = {
-  /** The role of the copy. */
+  /** The ownership role that the ledger records for the copy. */
   readonly role: Role
-  /** The parts to copy. Without them, the whole file is copied with its permissions and mtime. */
+  /** The byte ranges to copy. If omitted, the whole file is copied with its permissions and mtime. */
   readonly ranges?: readonly Range[]
   readonly deleteSource?: boolean
   readonly signal: AbortSignal
@@ -40,7 +40,7 @@ export async function renameFile(ledger: Ledger, file: number, target: Location)
     if ((error as NodeJS.ErrnoException).code === 'EXDEV') return false
     throw error
   }
-  arrive(ledger, file, target)
+  recordNewLocation(ledger, file, target)
   return true
 }
 
@@ -52,7 +52,7 @@ export async function linkFile(ledger: Ledger, file: number, target: Location): 
     if ((error as NodeJS.ErrnoException).code === 'EEXIST') throw error
     return false
   }
-  arrive(ledger, file, target)
+  recordNewLocation(ledger, file, target)
   return true
 }
 
@@ -70,9 +70,9 @@ export async function copyFile(
   await ledger.flush()
   try {
     const { before, id } = await writeCopy(source, temporary, options)
-    if (stampOf(await fileAt(source)) !== stampOf(before))
+    if (sizeAndMtimeOf(await fileAt(source)) !== sizeAndMtimeOf(before))
       throw failure('EBUSY', `cannot copy ${source}: another program changed it during the copy`)
-    const copy = { id, role: options.role, source: options.deleteSource ? stampOf(before) : undefined }
+    const copy = { id, role: options.role, source: options.deleteSource ? sizeAndMtimeOf(before) : undefined }
     ledger.update(file, { transfer: { ...transfer, copy } })
     await ledger.sync()
     await renameExclusive(temporary, fullPath(target))
@@ -93,7 +93,8 @@ export async function recoverTransfers(ledger: Ledger): Promise<void> {
     const [source, target] = await Promise.all([fileAt(ledger.pathOf(file)), fileAt(fullPath(transfer))])
     if (target !== null && hasId(target, transfer.copy?.id) && isWholeCopy(ledger, file, target))
       await finishCopy(ledger, file)
-    else if (target !== null && (source === null || sameInode(source, target))) arrive(ledger, file, transfer)
+    else if (target !== null && (source === null || sameInode(source, target)))
+      recordNewLocation(ledger, file, transfer)
     else {
       // An empty target is the placeholder of `renameExclusive`: the name was free when the transfer began.
       if (target?.sizeBytes === 0n && !target.symlink) await unlink(fullPath(transfer))
@@ -103,7 +104,10 @@ export async function recoverTransfers(ledger: Ledger): Promise<void> {
   await ledger.commit()
 }
 
-/** Rules out the placeholder, which can get the creation time of a copy that was made in the same tick. */
+/**
+ * True if `target` is the copy and not the empty placeholder that reserves its name. The two can have the
+ * same creation time.
+ */
 const isWholeCopy = (ledger: Ledger, file: number, target: FileState): boolean =>
   target.sizeBytes > 0n || ledger.files[file]!.transfer!.copy!.id === target.id
 
@@ -111,23 +115,23 @@ async function finishCopy(ledger: Ledger, file: number): Promise<void> {
   const source = ledger.pathOf(file)
   const transfer = ledger.files[file]!.transfer!
   const { id, role, source: stamp } = transfer.copy!
-  // The source may only go once the new name survives a power failure.
+  // Delete the source only after the copy's name has been synced to disk.
   await syncFolder(dirname(fullPath(transfer)))
   ledger.update(file, { id, role })
   try {
-    if (stamp !== undefined && stamp === stampOf(await fileAt(source))) await unlink(source)
+    if (stamp !== undefined && stamp === sizeAndMtimeOf(await fileAt(source))) await unlink(source)
   } finally {
-    arrive(ledger, file, transfer)
+    recordNewLocation(ledger, file, transfer)
   }
 }
 
-function arrive(ledger: Ledger, file: number, { root, path }: Location): void {
+function recordNewLocation(ledger: Ledger, file: number, { root, path }: Location): void {
   ledger.update(file, { root, path, transfer: undefined })
 }
 
-const stampOf = (stamp: FileStamp | null): string => `${stamp?.sizeBytes}:${stamp?.mtimeNs}`
+const sizeAndMtimeOf = (stamp: FileStamp | null): string => `${stamp?.sizeBytes}:${stamp?.mtimeNs}`
 
-/** The name has the agent's own prefix, and does not grow with the name of the file. */
+/** Returns the temporary path for a copy. Its name starts with `.skep-` and has a bounded length. */
 const temporaryPath = (ledger: Ledger, file: number, target: Location): string =>
   join(dirname(fullPath(target)), `.skep-${basename(ledger.pathOf(ledger.partsFile))}-${file}.part`)
 
@@ -160,7 +164,7 @@ async function writeCopy(
   for (const range of ranges) await copyRange(source, copy, range, options)
   await copy.truncate(ranges.at(-1)?.to ?? 0)
   if (options.ranges === undefined) {
-    // The middle of the microsecond, because the conversion from seconds rounds down.
+    // Add half a microsecond to the mtime, because `utimes` rounds down when it converts from seconds.
     const seconds = (Number(before.mtimeNs / 1000n) + 0.5) / 1e6
     await copy.utimes(seconds, seconds)
   }
@@ -168,14 +172,14 @@ async function writeCopy(
   return { before, id: stateOf(await copy.stat({ bigint: true })).id }
 }
 
-/** Zeros are not written, so a sparse file stays sparse. */
+/** Copies a byte range. Chunks that are all zeros are not written, so a sparse file stays sparse. */
 async function copyRange(
   source: FileHandle,
   copy: FileHandle,
   range: Range,
   options: CopyOptions,
 ): Promise<void> {
-  const buffer = Buffer.allocUnsafe(Math.min(STEP_BYTES, range.to - range.from))
+  const buffer = Buffer.allocUnsafe(Math.min(COPY_CHUNK_BYTES, range.to - range.from))
   for (let at = range.from; at < range.to; ) {
     options.signal.throwIfAborted()
     const { bytesRead } = await source.read(buffer, 0, Math.min(buffer.length, range.to - at), at)
@@ -192,10 +196,13 @@ async function copyRange(
 export async function sameBytes(a: string, b: string, signal: AbortSignal): Promise<boolean> {
   await using first = await open(a, 'r')
   await using second = await open(b, 'r')
-  const [x, y] = [Buffer.allocUnsafe(STEP_BYTES), Buffer.allocUnsafe(STEP_BYTES)]
+  const [x, y] = [Buffer.allocUnsafe(COPY_CHUNK_BYTES), Buffer.allocUnsafe(COPY_CHUNK_BYTES)]
   for (let at = 0; ; ) {
     signal.throwIfAborted()
-    const [m, n] = await Promise.all([first.read(x, 0, STEP_BYTES, at), second.read(y, 0, STEP_BYTES, at)])
+    const [m, n] = await Promise.all([
+      first.read(x, 0, COPY_CHUNK_BYTES, at),
+      second.read(y, 0, COPY_CHUNK_BYTES, at),
+    ])
     if (x.compare(y, 0, n.bytesRead, 0, m.bytesRead) !== 0) return false
     if (m.bytesRead === 0) return true
     at += m.bytesRead

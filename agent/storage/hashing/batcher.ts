@@ -37,14 +37,16 @@ export class HashBatcher {
       this.batches.set(lengthBytes, batch)
       batch.grown = this.timer !== null
       batch.callbacks.push(resolve)
-      const fit = this.isFast(lengthBytes) ? Math.max(2, Math.floor(this.maxBytes / lengthBytes)) : 1
+      const fit = this.trackRateAndCheckIfHigh(lengthBytes)
+        ? Math.max(2, Math.floor(this.maxBytes / lengthBytes))
+        : 1
       if (batch.pieces.push(parts) >= Math.min(optimalLaneCount(), fit))
         void this.hashBatch(lengthBytes, batch)
       else this.timer ??= setTimeout(this.flushIdle, BATCH_WAIT_MS)
     })
   }
 
-  private isFast(moreBytes: number): boolean {
+  private trackRateAndCheckIfHigh(moreBytes: number): boolean {
     const nowMs = performance.now()
     const windowExpired = nowMs - this.windowStartMs > HIGH_RATE_WINDOW_MS
     this.windowBytes += moreBytes

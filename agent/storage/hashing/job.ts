@@ -7,9 +7,9 @@ import { merkleRoot, NODE_BYTES, treeWidthFor } from '../../../wire/bittorrent/m
 import { hashLeaves, hashMany, optimalLaneCount } from './multi-buffer.ts'
 
 export type HashJob = {
-  /** The parts of the run, in order. */
+  /** The consecutive byte ranges to hash, in order. */
   readonly parts: readonly Part[]
-  /** The last piece may be shorter. */
+  /** The length of each piece. The last piece may be shorter. */
   readonly pieceLengthBytes: number
   /**
    * The hashes to compute. For Merkle roots, each piece must contain data of one file, followed only by
@@ -37,7 +37,7 @@ export const HASH_BYTES: Readonly<Record<HashKind, number>> = { sha1: 20, merkle
 /** Concatenated piece hashes. A hash is all zeros if a file was unreadable or too short. */
 export type Hashes = Uint8Array
 
-/** Size of one read. Must be a multiple of the block size. */
+/** Size of one read. Must be a multiple of the 16 KiB Merkle leaf size. */
 const READ_BUFFER_BYTES = 1024 * 1024
 /** Maximum total size of the pieces that are hashed in one batch. */
 const MAX_BATCH_BYTES = 8 * 1024 * 1024
@@ -140,13 +140,13 @@ function hasherFedWithZeros(lengthBytes: number): Hash {
   return hash
 }
 
-/** Reads the parts of a run sequentially. */
+/** Reads the byte ranges of a hash job sequentially. */
 class PartsReader {
   private readonly parts: readonly Part[]
   private partIndex = 0
   /** Bytes consumed of the current part. */
   private partOffsetBytes = 0
-  /** Number of bytes from the last `fill`, excluding trailing padding. */
+  /** Number of bytes that the last `fill` call produced, excluding trailing padding. */
   filledBytes = 0
 
   constructor(parts: readonly Part[]) {

@@ -39,14 +39,19 @@ type NativeBindings = {
   addressOf(bytes: ArrayBufferView): number
   readonly functions: Readonly<Record<Algorithm, ReturnType<Native['func']>>>
 }
-/** Below this size per lane, switching to another thread costs more than it saves. */
+/** Below this size per input, hashing on another thread costs more than it saves. */
 const MIN_ASYNC_BYTES = 128 * 1024
 const DESCRIPTOR_WORDS = 4
 
-/** Loaded on first use. Null if the native functions are missing or fail the self-test. */
+/**
+ * OpenSSL's multi-buffer hash functions, loaded on first use. Null if they are missing or fail the self-test.
+ */
 let nativeBindings: NativeBindings | null | undefined
 
-/** Returns the optimal number of lanes, or 1 if the native functions are missing or fail a self-test. */
+/**
+ * Returns the best number of inputs to hash in parallel, or 1 if the native functions are missing or fail a
+ * self-test.
+ */
 export function optimalLaneCount(): number {
   if (nativeBindings === undefined) {
     nativeBindings = loadNativeBindings()
@@ -83,7 +88,7 @@ export function hashMany(name: Algorithm, runs: readonly Parts[]): Uint8Array[] 
 }
 
 /**
- * Asynchronous variant that hashes large inputs on Node's thread pool. `runs` must not be modified until the
+ * Like `hashMany`, but hashes large inputs on Node's thread pool. `runs` must not be modified until the
  * promise resolves.
  */
 export async function hashManyAsync(name: Algorithm, runs: readonly Parts[]): Promise<Uint8Array[]> {
@@ -124,7 +129,7 @@ class MultiBufferHash {
   private algorithm: Algorithm = 'sha1'
   private readers: LaneReader[] = []
   private lengthBytes = 0
-  /** Bytes per lane that remain in full blocks. */
+  /** Bytes of each input that are still to be hashed, counting only full 64-byte blocks. */
   private leftBytes = 0
 
   begin(name: Algorithm, runs: readonly Parts[]): this {

@@ -53,7 +53,7 @@ export class HashPool {
   /** Asks a thread to exit. Terminating a thread while it loads native code would crash the process. */
   private async stopThread(thread: Thread): Promise<void> {
     const { worker, idle } = thread
-    // Remove it first so that it gets no new jobs.
+    // Remove the thread from the pool first, so that it gets no new jobs.
     this.threads.delete(thread)
     if (idle !== null) clearTimeout(idle)
     worker.ref()

@@ -11,7 +11,7 @@ import type { Folder } from './file-set.ts'
  * quickly.
  */
 const TARGET_JOB_BYTES = 8 * 1024 * 1024
-/** A run that spans more files than this is hashed one piece at a time. */
+/** Consecutive pieces that span more files than this are hashed in one job per piece. */
 const MAX_RUN_FILES = 32
 
 export type HashPiecesOptions = {

@@ -29,8 +29,8 @@ const LARGE_PIECE_CHUNKS = 64
 /** Fraction of the memory that incoming blocks may use. */
 const INCOMING_MEMORY_FRACTION = 0.75
 /**
- * Minimum number of partial pieces per torrent. If they exceed its share, they are written to disk before
- * they complete.
+ * Number of pieces that each torrent may always download at once. If they exceed the torrent's share of
+ * memory, they are written to disk before they are complete.
  */
 const MIN_PARTIAL_PIECES = 2
 
@@ -54,7 +54,7 @@ export class Disk {
   /** Called when memory becomes available after `offsetFor` returned -1. */
   onMemoryAvailable: () => void = () => {}
   private readonly consumers = new Set<MemoryConsumer>()
-  /** The consumers that are still downloading. */
+  /** The stores of the torrents that are still downloading. */
   private readonly downloadingConsumers = new Set<MemoryConsumer>()
 
   constructor({ memoryBytes, maxOpenFiles, recheckAll, preallocate, boundary }: DiskOptions = {}) {

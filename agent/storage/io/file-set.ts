@@ -1,6 +1,6 @@
-// Presents a torrent's files as one range of bytes. Padding and gaps read as zeros and are never stored. The
-// bytes that a piece has of skipped files go to the torrent's parts file. All file access goes through the
-// `FileGuard`.
+// Presents a torrent's files as one range of bytes. Padding and gaps read as zeros and are never stored. If a
+// downloaded piece overlaps a skipped file, those bytes go to a separate "parts file". All file access goes
+// through the `FileGuard`.
 
 import type { FileHandle } from 'node:fs/promises'
 import { failure } from '../fs/file-state.ts'
@@ -16,7 +16,7 @@ export type FolderResources = { readonly handles: FileHandleCache; readonly prea
 export class Folder {
   readonly layout: Layout
   readonly guard: FileGuard
-  /** Skipped files whose bytes are in the parts file. */
+  /** Skipped files that are not created. Their bytes in downloaded pieces go to the separate parts file. */
   readonly skipped: Set<number>
   /** Files that were written since the caller last cleared this set. */
   readonly dirty = new Set<number>()
@@ -52,11 +52,11 @@ export class Folder {
     }
   }
 
-  /** Writes to one file. Without `views`, it only creates the file. */
+  /** Writes to one file. If `views` is empty, it only creates the file. */
   async writeFile(file: number, at: number, views: readonly Uint8Array[], piece?: number): Promise<void> {
     await this.guard.write(file, {
       piece,
-      // An inspection does not look at the path of a file that is aside.
+      // Rechecking the torrent ignores the paths of skipped files, so a name conflict must be resolved here.
       renameOnConflict: this.skipped.has(file),
       matches: async (handle) => {
         const existing = Buffer.allocUnsafe(totalBytesOf(views))
@@ -71,7 +71,10 @@ export class Folder {
     })
   }
 
-  /** The parts file is not preallocated, because it is nearly all holes. */
+  /**
+   * Preallocates a file once, if preallocation is enabled. The parts file, which holds only fragments of
+   * skipped files, stays sparse.
+   */
   private async preallocateFile(file: number, handle: FileHandle): Promise<void> {
     const { preallocate } = this.resources
     const lengthBytes = this.layout.contents.files[file]?.lengthBytes
@@ -80,7 +83,10 @@ export class Folder {
     this.preallocatedFiles.add(file)
   }
 
-  /** Throws `FileChangedError`, ENODATA if a file is too short, or the file system's error. */
+  /**
+   * Reads a range of the torrent into `views`. Throws `FileChangedError`, ENODATA if a file is too short, or
+   * the file system's error.
+   */
   async read(offsetBytes: number, views: readonly Uint8Array[]): Promise<void> {
     const ranges = this.layout.fileRanges(offsetBytes, totalBytesOf(views))
     let covered = 0
@@ -135,7 +141,7 @@ export class Folder {
   /**
    * Sets the skipped files. A skipped file that does not exist yet is not created. A file that is wanted
    * again gets its bytes from the parts file, for the pieces that `keepsPiece` selects. Returns the files
-   * that came back.
+   * that are no longer skipped.
    */
   async skip(
     skipped: ReadonlySet<number>,
@@ -189,7 +195,9 @@ export class Folder {
     }
   }
 
-  /** Flushes a file to disk. A file that has changed is skipped: its stamp makes the next start hash it. */
+  /**
+   * Flushes a file to disk. A file that another program has changed is ignored; the next start rehashes it.
+   */
   async sync(file: number): Promise<void> {
     if (this.guard.stamps[file] === null) return
     try {
@@ -216,7 +224,7 @@ export class Folder {
 const totalBytesOf = (views: readonly Uint8Array[]): number =>
   views.reduce((sum, view) => sum + view.length, 0)
 
-/** Lists the parts of a range in order, with zeros for the gaps between its stretches. */
+/** Converts file ranges to the parts of a hash job, with zeros for the gaps between the files. */
 function partsWithZeroGaps(
   ranges: readonly FileRange[],
   sources: ReadonlyMap<FileRange, Pick<Part, 'file' | 'offsetBytes'>>,

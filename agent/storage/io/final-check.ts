@@ -14,25 +14,25 @@ export type ReadBackOptions = Omit<CheckOptions, 'pieces' | 'onChecked'> & {
   has(piece: number): boolean
   /** True if this process has already hashed the piece. */
   wasHashed(piece: number): boolean
-  /** Also read back the pieces that this process has already hashed. */
+  /** If true, pieces that this process has already hashed are also read from disk and hashed again. */
   readonly all: boolean
-  /** Called for a piece that fails its hash check when it is read back. */
+  /** Called for a piece whose data on disk fails its hash check. */
   onHashFailure(piece: number): void
-  /** Another program has changed or removed the file at `path`. The file stays unproven. */
+  /** Another program has changed or removed the file at `path`. The file stays unverified. */
   onFileChanged(path: string): void
-  /** Called when no files are left to read back. */
+  /** Called when all completed files have been checked. */
   onDone(): void
 }
 
 export class ReadBackCheck {
-  /** Complete files that have not been read back yet. */
+  /** Completely downloaded files that have not been verified on disk yet. */
   readonly unverified: Set<number>
-  /** Progress of the current read-back, from 0 to 1. */
+  /** Progress of hashing the completed files from disk, from 0 to 1. */
   progress = 0
   private readonly options: ReadBackOptions
   /** Number of missing pieces per file. Computed on first use. */
   private missingPiecesByFile: Int32Array | null = null
-  /** The files in the current read-back that have stayed complete since it started. */
+  /** The files in the running check that have not lost a piece since it started. */
   private filesBeingRead = new Set<number>()
   private runningCheck: Promise<void> | null = null
 
@@ -101,10 +101,10 @@ export class ReadBackCheck {
       await turn()
       this.filesBeingRead = new Set(this.unverified)
       const completeFiles = [...this.filesBeingRead].sort((a, b) => a - b)
-      let changed = await this.firstChanged(completeFiles, (file) => this.syncCompleteFile(file))
-      const failedPieces = changed === null ? await this.readBack(completeFiles) : []
+      let changed = await this.firstChangedFile(completeFiles, (file) => this.syncCompleteFile(file))
+      const failedPieces = changed === null ? await this.findCorruptPieces(completeFiles) : []
       if (signal.aborted) return
-      if (failedPieces.length > 0) changed = await this.firstChanged(completeFiles, async () => true)
+      if (failedPieces.length > 0) changed = await this.firstChangedFile(completeFiles, async () => true)
       if (changed !== null) {
         this.options.onFileChanged(files.guard.ledger.pathOf(changed))
         if (!(await sleepUnlessAborted(RECHECK_DELAY_MS, signal))) return
@@ -116,9 +116,10 @@ export class ReadBackCheck {
   }
 
   /** Hashes the pieces of the given files and returns those that fail. */
-  private async readBack(completeFiles: readonly number[]): Promise<number[]> {
+  private async findCorruptPieces(completeFiles: readonly number[]): Promise<number[]> {
     const { files } = this.options
-    // A co-writer may have overwritten blocks of a piece between their arrival and its hash check.
+    // Another torrent that downloads into the same files may have overwritten blocks of a piece before its
+    // hash check. In that case, hash every piece again.
     const all = this.options.all || files.guard.ledger.coWriters.size > 0
     const pieces = new Set<number>()
     for (const file of completeFiles) {
@@ -141,7 +142,7 @@ export class ReadBackCheck {
   }
 
   /** Returns the first file that fails `prepare` or has changed, or null. */
-  private async firstChanged(
+  private async firstChangedFile(
     files: readonly number[],
     prepare: (file: number) => Promise<boolean>,
   ): Promise<number | null> {
@@ -151,8 +152,8 @@ export class ReadBackCheck {
   }
 
   /**
-   * Syncs a complete file and applies its executable flag (BEP 47). Returns false if that or its length
-   * fails.
+   * Syncs a complete file and applies its executable flag (BEP 47). Returns false after an error, or if the
+   * file has the wrong length.
    */
   private async syncCompleteFile(file: number): Promise<boolean> {
     const { files } = this.options

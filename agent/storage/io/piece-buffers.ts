@@ -8,7 +8,7 @@ import type { Digest } from './digest.ts'
 
 const BLOCK_BYTES = 16 * 1024
 const BLOCKS_PER_CHUNK = CHUNK_BYTES / BLOCK_BYTES
-/** Larger pieces are written before their hash is known. */
+/** Pieces larger than this are written to disk as they arrive, before their hash is checked. */
 const MAX_BUFFERED_PIECE_BYTES = 4 * 1024 * 1024
 /** Number of chunks per disk operation when a piece is written early or read back for hashing. */
 const CHUNKS_PER_DISK_OPERATION = 16
@@ -16,7 +16,7 @@ const CHUNKS_PER_DISK_OPERATION = 16
 const BLOCK_HASH_BYTES = 20
 const NO_CHUNK = -1
 
-/** Block state flags: being received, complete in memory, written to disk. */
+/** The bit flags for a block's state follow. This one is set while the block is being received. */
 const BLOCK_RECEIVING = 1
 const BLOCK_IN_MEMORY = 2
 const BLOCK_ON_DISK = 4
@@ -152,11 +152,11 @@ export class PieceBuffers {
       const hashes = withHashes || !ok ? await this.blockHashes(partial) : null
       if (ok) {
         await this.writeChunks(partial, 0, partial.chunks.length)
-        this.keep(partial)
+        this.moveChunksToReadCache(partial)
       }
       return { ok, blockHashes: hashes }
     } finally {
-      this.free(partial)
+      this.freeChunks(partial)
     }
   }
 
@@ -170,7 +170,7 @@ export class PieceBuffers {
       chunks.every((_, index) => this.isChunkComplete(partial, index))
     )
       return verifyInMemory(this.blockViews(partial, 0, partial.blockFlags.length))
-    await this.hashRest(partial)
+    await this.hashRemainingChunks(partial)
     return digest.matches()
   }
 
@@ -179,8 +179,8 @@ export class PieceBuffers {
     if (partial === undefined) return
     this.detach(partial)
     const writesSettled = partial.writing.then(
-      () => this.free(partial),
-      () => this.free(partial),
+      () => this.freeChunks(partial),
+      () => this.freeChunks(partial),
     )
     this.discardedPieceWrites.set(piece, writesSettled)
     void writesSettled.then(
@@ -277,7 +277,7 @@ export class PieceBuffers {
   }
 
   /** Finishes the hash. Chunks that were evicted before they could be hashed are read back from disk. */
-  private async hashRest(partial: PartialPiece): Promise<void> {
+  private async hashRemainingChunks(partial: PartialPiece): Promise<void> {
     this.hashAvailable(partial)
     if (partial.hashedChunks === partial.chunks.length) return
     await this.writeChunks(partial, partial.hashedChunks, partial.chunks.length)
@@ -319,7 +319,7 @@ export class PieceBuffers {
       return
     partial.writtenChunks = hashedChunks
     this.writeChunks(partial, writtenChunks, hashedChunks).then(
-      () => this.freeWritten(partial),
+      () => this.freeWrittenChunks(partial),
       () => {},
     )
   }
@@ -336,7 +336,7 @@ export class PieceBuffers {
         // The piece completed in the meantime and needs its memory for hashing.
         if (partial.isClosed) continue
         await this.writeChunks(partial, 0, partial.chunks.length)
-        if (!partial.isClosed && this.freeWritten(partial) > 0) return
+        if (!partial.isClosed && this.freeWrittenChunks(partial) > 0) return
       }
     } catch {
       // The store is closing. The unwritten blocks will be downloaded again.
@@ -355,7 +355,7 @@ export class PieceBuffers {
       for (let block = from * BLOCKS_PER_CHUNK; block < end; ) {
         const first = block
         while (block < end && (partial.blockFlags[block]! & ~BLOCK_RECEIVING) === BLOCK_IN_MEMORY) block++
-        if (block > first) await this.writeRun(partial, first, block)
+        if (block > first) await this.writeBlockRange(partial, first, block)
         else block++
       }
     })
@@ -383,10 +383,11 @@ export class PieceBuffers {
     return views
   }
 
-  private async writeRun(partial: PartialPiece, first: number, end: number): Promise<void> {
+  private async writeBlockRange(partial: PartialPiece, first: number, end: number): Promise<void> {
     const { replacedBlocks } = partial
     await this.backend.write(partial.piece, first * BLOCK_BYTES, this.blockViews(partial, first, end))
-    // A block was replaced during the write. Leave the range unmarked so that it is written again.
+    // If a block was replaced during the write, do not mark the range as on disk, so that it is written
+    // again.
     if (partial.replacedBlocks !== replacedBlocks) return
     for (let block = first; block < end; block++) partial.blockFlags[block]! |= BLOCK_ON_DISK
   }
@@ -394,7 +395,7 @@ export class PieceBuffers {
   /**
    * Releases each chunk whose blocks are all either on disk or not yet started. Returns the number released.
    */
-  private freeWritten(partial: PartialPiece): number {
+  private freeWrittenChunks(partial: PartialPiece): number {
     let count = 0
     for (const [index, chunk] of partial.chunks.entries()) {
       if (chunk === NO_CHUNK) continue
@@ -409,7 +410,7 @@ export class PieceBuffers {
   }
 
   /** Moves the complete chunks to the read cache, because peers are likely to request a new piece. */
-  private keep(partial: PartialPiece): void {
+  private moveChunksToReadCache(partial: PartialPiece): void {
     // Iterate backwards. The free list is LIFO, so the next piece gets adjacent chunks again.
     for (let index = partial.chunks.length - 1; index >= 0; index--) {
       const chunk = partial.chunks[index]!
@@ -419,7 +420,7 @@ export class PieceBuffers {
     }
   }
 
-  private free(partial: PartialPiece): void {
+  private freeChunks(partial: PartialPiece): void {
     for (let index = partial.chunks.length - 1; index >= 0; index--)
       if (partial.chunks[index] !== NO_CHUNK) this.memory.deallocate(partial.chunks[index]!)
     partial.chunks.fill(NO_CHUNK)

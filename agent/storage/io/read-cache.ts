@@ -59,7 +59,7 @@ export class ReadCache implements ChunkOwner {
     return this.memory.bytes.subarray(at, at + length)
   }
 
-  /** Schedules a disk read. The backend's `onLoaded` or `unreadable` is called when it ends. */
+  /** Schedules a disk read. The backend's `onLoaded` or `onUnreadable` is called when it ends. */
   load(piece: number, begin: number, length: number): void {
     if (this.requestedKeys.size === 0) setImmediate(() => this.readAll())
     const first = piece * this.chunksPerPiece

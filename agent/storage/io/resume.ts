@@ -17,13 +17,16 @@ export type Resume = {
   readonly have: Uint8Array
   /** For each partial piece, a bitfield of its blocks on disk, high bit first. */
   readonly partial: ReadonlyMap<number, Uint8Array>
-  /** One for each file and one for the parts file. Null if the file was missing or must be hashed. */
+  /**
+   * The size, timestamps and inode of each file, with the parts file last. Null if the file was missing or
+   * must be hashed.
+   */
   readonly stamps: readonly (FileStamp | null)[]
   /** Skipped files. Their bytes in pieces shared with wanted files are stored in the parts file. */
   readonly skipped: ReadonlySet<number>
   /** Paths of renamed files, as versions up to 0.4.0 stored them. The ledger has replaced this field. */
   readonly names: ReadonlyMap<number, string>
-  /** Complete files that have not yet been read back and verified. */
+  /** Completely downloaded files that have not been verified on disk yet. */
   readonly unverified: ReadonlySet<number>
   /** Arbitrary JSON that the store's owner saves with the resume data. */
   readonly extra: unknown
@@ -31,7 +34,10 @@ export type Resume = {
 
 const MAGIC = Buffer.from('skepres1')
 const HEADER_BYTES = MAGIC.length + 4
-/** Size, mtime, ctime and inode as big-endian 64-bit integers. All zeros stand for null. */
+/**
+ * Stored size of one file's metadata: size, mtime, ctime and inode as big-endian 64-bit integers. All zeros
+ * stand for null.
+ */
 const STAMP_BYTES = 32
 /** The hard link count of each file is stored in one byte. */
 const MAX_HARD_LINKS = 255

@@ -13,21 +13,26 @@ import { type FileRecord, isWritable, type Role } from '../guard/ledger.ts'
 
 /** What the pieces that overlap a file reveal about it. */
 export type Evidence = {
-  /** At least one piece passes its hash check. */
+  /** At least one piece that overlaps the file passes its hash check. */
   verified: boolean
-  /** At least one piece does not pass, possibly because of another file. */
+  /** At least one piece that overlaps the file fails its hash check, possibly because of an adjacent file. */
   incomplete: boolean
-  /** A piece that lies entirely within this file fails. */
+  /** A piece that lies entirely within this file fails its hash check. */
   differs: boolean
-  /** A piece that passed at the last save no longer does. `proven` means that no other file explains it. */
+  /**
+   * Whether a piece that the resume data lists as verified now fails its hash check. `proven` means that no
+   * change to another file explains the failure.
+   */
   lost: 'no' | 'maybe' | 'proven'
-  /** All pieces passed at the last save, so the agent has had no reason to write the file since. */
+  /**
+   * The resume data lists all of the file's pieces as verified, so the agent has had no reason to write it.
+   */
   wasComplete: boolean
-  /** A failing piece has bytes other than zero in this file. */
+  /** A piece that fails its hash check has nonzero bytes in this file. */
   nonzero: boolean
-  /** Such a piece was not a partial piece at the last save. */
+  /** A piece with nonzero bytes fails its hash check, and the resume data does not list it as partial. */
   unrecorded: boolean
-  /** Such a piece cannot be the result of an interrupted write. */
+  /** A piece with nonzero bytes fails its hash check in a way that an interrupted write cannot explain. */
   foreign: boolean
 }
 
@@ -35,15 +40,16 @@ export type FileFacts = {
   readonly record: Pick<FileRecord, 'role' | 'id' | 'dirty'>
   /** The file's length in the torrent. */
   readonly lengthBytes: number
-  /** The file at the last save of the resume data, or null if that is not known. */
+  /** The file's size, timestamps and inode in the resume data, or null if they are not known. */
   readonly saved: FileStamp | null
   readonly now: FileState
   readonly evidence: Evidence
   /**
-   * The file is a plain, writable file with one name in an allowed directory, and no other torrent uses it.
+   * True for a writable regular file in an allowed directory that has no other hard link and that no other
+   * torrent uses.
    */
   readonly exclusive: boolean
-  /** Some piece of the torrent passes in the existing files. */
+  /** True if at least one piece of the torrent passes its hash check in the existing files. */
   readonly related: boolean
   /** The previous process had reserved the path for this torrent, and may have crashed. */
   readonly reserved: boolean
@@ -52,8 +58,8 @@ export type FileFacts = {
 }
 
 /**
- * The file's role, or one of two errors. `conflict`: the torrent must continue under another name. `changed`:
- * a published file no longer has the torrent's data.
+ * The ownership role to record for the file, or one of two errors. `conflict`: the torrent must continue
+ * under another name. `changed`: a published file no longer has the torrent's data.
  */
 export type Decision = Exclude<Role, 'none' | 'legacy'> | 'conflict' | 'changed'
 
@@ -73,10 +79,11 @@ export function decide(facts: FileFacts): Decision {
   if (now.sizeBytes > length) return 'conflict'
   if (isUnrecorded && exclusive) return 'created'
   const looksLikeDownload = facts.related || now.sizeBytes === length
-  // An earlier version may have been resuming the file. Its partial pieces are then the agent's own.
+  // A version without a ledger may have been downloading into the file. The partial pieces are then its work.
   const wasResumed = record.role === 'legacy' && isUnchanged(facts.saved, now) && !evidence.unrecorded
   if ((!evidence.nonzero || wasResumed) && looksLikeDownload && exclusive) return 'resumed'
-  // Only pieces that it shares with other files fail. Downloaded data is compared with it, never written.
+  // Adopt the file if its length is right and only pieces shared with other files fail. The agent compares
+  // downloaded data with an adopted file, but never writes to it.
   return now.sizeBytes === length && !evidence.differs ? 'adopted' : 'conflict'
 }
 
@@ -88,13 +95,14 @@ function isStillOwned({ record, saved, now, evidence, lengthBytes }: FileFacts):
   if (!untouched && !hasId(now, record.id)) return false
   if (!untouched && (!record.dirty || evidence.wasComplete))
     return evidence.lost === 'no' && !evidence.unrecorded && !evidence.foreign
-  // A crash, a remount or a change of permissions. The file may hold writes that were never recorded.
+  // The metadata changed through a crash, a remount or new permissions. The file may hold writes by the agent
+  // that were never recorded.
   return evidence.lost !== 'proven' && (record.role === 'overwrite' || !evidence.foreign)
 }
 
 /** A torrent's history, from the state files of a version that had no ledger. */
 export type LegacyHistory = {
-  /** Milliseconds since the Unix epoch. */
+  /** When the torrent was added, in milliseconds since the Unix epoch. */
   readonly addedAt: number
   readonly downloadedBytes: number
 }

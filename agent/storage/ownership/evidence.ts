@@ -1,4 +1,5 @@
-// Reads the pieces that fail their hash check, to tell holes and interrupted writes from another file's data.
+// Reads the pieces that fail their hash check, to distinguish holes and interrupted writes from data that the
+// agent did not write.
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { type FileState, hasId, sameSizeAndTime } from '../fs/file-state.ts'
@@ -9,22 +10,22 @@ import type { Folder } from '../io/file-set.ts'
 import type { Resume } from '../io/resume.ts'
 import type { Evidence } from './decide.ts'
 
-/** An interrupted write ends at a multiple of this within the file, or at a block boundary. */
+/** The memory page size. An interrupted write ends at a page boundary of the file, or at a block boundary. */
 const PAGE_BYTES = 4096
 const BLOCK_BYTES = 16 * 1024
 const READ_BYTES = 256 * 1024
 const ZEROS = Buffer.alloc(READ_BYTES)
 
-/** The bytes that one file has of a piece: only zeros, data with unwritten pages, or data throughout. */
-type Fill = 'zeros' | 'gaps' | 'dense'
+/** What one file's part of a piece contains: only zeros, data with all-zero pages, or data in every page. */
+type RangeContent = 'zeros' | 'gaps' | 'dense'
 
 export type Pieces = {
   readonly files: Folder
   readonly states: readonly (FileState | null)[]
   readonly saved: Resume | null
-  /** The pieces that pass, high bit first. */
+  /** Bitfield of the pieces that pass their hash check, high bit first. */
   readonly have: Uint8Array
-  /** The hash of each piece that was read completely and fails. */
+  /** The actual hash of each piece that was read completely but failed its hash check. */
   readonly failed: ReadonlyMap<number, string>
   /** False for a v2 piece whose expected hash has not arrived yet. */
   readonly isKnown: (piece: number) => boolean
@@ -39,13 +40,16 @@ export class EvidenceReader {
    * Caches, for the piece that was read last, whether each file's part of it is zeros, partly written or
    * fully written. A piece can span files, so the next file may need the same piece.
    */
-  private lastReadPiece: { readonly piece: number; readonly fills: Map<number, Fill> } | null = null
+  private lastReadPiece: { readonly piece: number; readonly fills: Map<number, RangeContent> } | null = null
 
   constructor(pieces: Pieces) {
     this.pieces = pieces
   }
 
-  /** Returns the evidence on a file. Without `read`, the fields about its bytes stay false. */
+  /**
+   * Summarizes what the hash checks reveal about a file. Only if `read` is set does it read the failing
+   * pieces to determine `nonzero`, `unrecorded` and `foreign`.
+   */
   async evidenceFor(file: number, read: boolean): Promise<Evidence> {
     const { files, states, saved, have, failed, isKnown, signal } = this.pieces
     const evidence: Evidence = {
@@ -71,9 +75,12 @@ export class EvidenceReader {
       const known = isKnown(piece)
       const ranges = this.fileRangesOf(piece)
       if (known && ranges.length === 1) evidence.differs = true
-      // A changed neighbor explains why a shared piece fails in a file whose size and mtime are the same.
+      // If this file's size and mtime are unchanged, a change to an adjacent file explains why a piece that
+      // spans both fails.
       const isExplained =
-        wasSaved && !this.isTouched(file) && ranges.some((range) => this.isTouched(range.file))
+        wasSaved &&
+        !this.hasNewSizeOrMtime(file) &&
+        ranges.some((range) => this.hasNewSizeOrMtime(range.file))
       if (known && wasSaved && evidence.lost !== 'proven') {
         const { offsetBytes, lengthBytes } = ranges.find((range) => range.file === file)!
         const truncated = states[file]!.sizeBytes < BigInt(offsetBytes + lengthBytes)
@@ -81,26 +88,31 @@ export class EvidenceReader {
       }
       if (!read || evidence.foreign) continue
       signal.throwIfAborted()
-      const fills = await this.fillsOf(piece)
+      const fills = await this.classifyPieceContentByFile(piece)
       if (fills.get(file) === 'zeros') continue
       evidence.nonzero = true
       if (!known || isExplained) continue
       evidence.unrecorded ||= saved?.partial.has(piece) !== true
       evidence.foreign =
-        !this.endsLikeAWrite(file) ||
-        fills.entries().every(([one, fill]) => fill === 'dense' && (one === file || this.isOwn(one)))
+        !this.sizeFitsAgentWrites(file) ||
+        fills
+          .entries()
+          .every(([one, fill]) => fill === 'dense' && (one === file || this.isWrittenByAgent(one)))
     }
     return evidence
   }
 
-  /** False for a file that the agent did not write. Its bytes can be why a shared piece fails. */
-  private isOwn(file: number): boolean {
+  /**
+   * True if the agent wrote the file, or an earlier version may have. Any other file can be the reason why a
+   * piece that spans several files fails.
+   */
+  private isWrittenByAgent(file: number): boolean {
     const { role, id } = this.pieces.files.guard.ledger.files[file]!
     const state = this.pieces.states[file]!
     return role === 'legacy' || (isWritable(role) && state !== null && hasId(state, id))
   }
 
-  private isTouched(file: number): boolean {
+  private hasNewSizeOrMtime(file: number): boolean {
     const { files, saved, states } = this.pieces
     return !files.skipped.has(file) && !sameSizeAndTime(saved?.stamps[file] ?? null, states[file]!)
   }
@@ -111,7 +123,7 @@ export class EvidenceReader {
   }
 
   /** True if the agent's own writes can leave the file with its current size. */
-  private endsLikeAWrite(file: number): boolean {
+  private sizeFitsAgentWrites(file: number): boolean {
     const { files, pieceLengthBytes } = this.pieces.files.layout.contents
     const { offsetBytes, lengthBytes } = files[file]!
     const size = Number(this.pieces.states[file]!.sizeBytes)
@@ -119,19 +131,22 @@ export class EvidenceReader {
     return size === lengthBytes || size % PAGE_BYTES === 0 || inPiece % BLOCK_BYTES === 0
   }
 
-  private async fillsOf(piece: number): Promise<Map<number, Fill>> {
+  private async classifyPieceContentByFile(piece: number): Promise<Map<number, RangeContent>> {
     if (this.lastReadPiece?.piece === piece) return this.lastReadPiece.fills
     const hash = this.pieces.failed.get(piece)
     const isHole = hash !== undefined && this.zeroHashes.has(hash)
-    const fills = new Map<number, Fill>()
+    const fills = new Map<number, RangeContent>()
     for (const range of this.fileRangesOf(piece))
-      fills.set(range.file, isHole ? 'zeros' : await this.fillOf(range))
+      fills.set(range.file, isHole ? 'zeros' : await this.classifyRangeContent(range))
     if (hash !== undefined && fills.values().every((fill) => fill === 'zeros')) this.zeroHashes.add(hash)
     this.lastReadPiece = { piece, fills }
     return fills
   }
 
-  /** An unreadable file never passes for an empty one. If it is the torrent's own, no decision is made. */
+  /**
+   * Handles a read error. A system error on a file that the torrent has claimed aborts the check. Otherwise
+   * `bytes` is filled with ones, so that the file is not mistaken for an empty one.
+   */
   private onUnreadable(file: number, bytes: Buffer, { syscall, message }: NodeJS.ErrnoException): void {
     const { ledger } = this.pieces.files.guard
     const path = ledger.pathOf(file)
@@ -143,7 +158,7 @@ export class EvidenceReader {
     bytes.fill(1)
   }
 
-  private async fillOf({ file, offsetBytes, lengthBytes }: FileRange): Promise<Fill> {
+  private async classifyRangeContent({ file, offsetBytes, lengthBytes }: FileRange): Promise<RangeContent> {
     const { files, states } = this.pieces
     const size = files.skipped.has(file) ? 0 : Number(states[file]?.sizeBytes ?? 0)
     const end = Math.min(size, offsetBytes + lengthBytes)

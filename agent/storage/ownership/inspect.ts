@@ -28,7 +28,10 @@ export type TorrentData = {
   readonly saved: Resume | null
   /** Replaces the stored resume data. */
   readonly save: (state: Resume) => Promise<void>
-  /** Needed for files with the role `legacy`. */
+  /**
+   * When the torrent was added and how much it downloaded. This identifies the files that a version without a
+   * ledger created.
+   */
   readonly history: LegacyHistory | null
   readonly signal: AbortSignal
   /** Reports hashed pieces or copied bytes. */
@@ -41,19 +44,25 @@ export type InspectOptions = {
   /** The user allows the agent to overwrite existing files. */
   readonly overwrite?: boolean
   /**
-   * When the hashing began from which the torrent was just made, in milliseconds since the Unix epoch. If no
+   * For a newly published torrent: when the hashing of its files began, as Unix time in milliseconds. If no
    * file has changed since then, nothing is hashed again.
    */
   readonly hashedSinceMs?: number | null
-  /** Selects the files that need a decision. The other existing files count as `adopted`. */
+  /**
+   * Selects the files whose ownership must be determined. Other existing files count as `adopted`
+   * (read-only).
+   */
   readonly needsDecision?: (file: number) => boolean
 }
 
-/** `missing`: the file held verified data and is gone. `absent`: there is no file, and nothing was lost. */
+/**
+ * The result of inspecting one file. `missing`: the file held verified data and is gone. `absent`: there is
+ * no file, and nothing was lost.
+ */
 export type Verdict = Decision | 'missing' | 'absent'
 
 export type Inspection = {
-  /** By file, with the parts file last. */
+  /** The metadata of each file, or null if it does not exist. The parts file comes last. */
   readonly states: readonly (FileState | null)[]
   readonly verdicts: readonly Verdict[]
   /** Files that overlap at least one verified piece. */
@@ -65,7 +74,9 @@ export type Inspection = {
   readonly partial: Map<number, Uint8Array>
 }
 
-/** Reads only. `recordVerdicts` stores the result. */
+/**
+ * Checks the torrent's files and decides who owns each, without writing. `recordVerdicts` stores the result.
+ */
 export async function inspect(data: TorrentData, options: InspectOptions = {}): Promise<Inspection> {
   const { layout, ledger, disk, saved } = data
   const { files } = layout.contents
@@ -84,7 +95,7 @@ export async function inspect(data: TorrentData, options: InspectOptions = {}): 
   })
   const folder = new Folder(layout, disk, guard, saved?.skipped)
   try {
-    const { have, hashed, partial, failed } = await hashChanged(data, folder, states, options)
+    const { have, hashed, partial, failed } = await hashChangedPieces(data, folder, states, options)
     const isKnown = data.verifier.hasHash
     const reader = new EvidenceReader({
       files: folder,
@@ -98,10 +109,10 @@ export async function inspect(data: TorrentData, options: InspectOptions = {}): 
     const facts = await gatherFacts(data, reader, states, options)
     const verified = new Set(facts.keys().filter((file) => facts.get(file)!.evidence.verified))
     const verdicts = states.map((now, file): Verdict => {
-      if (now === null) return !isUnused(file) && heldData(data, file) ? 'missing' : 'absent'
+      if (now === null) return !isUnused(file) && heldVerifiedData(data, file) ? 'missing' : 'absent'
       if (file === ledger.partsFile) return 'created'
       const known = facts.get(file)!
-      if (options.needsDecision?.(file) === false || isUntouchedAdoption(known, options)) return 'adopted'
+      if (options.needsDecision?.(file) === false || isUnchangedAdoptedFile(known, options)) return 'adopted'
       return decide({ ...known, related: verified.size > 0 })
     })
     return { states, verdicts, verified, have, hashed, partial }
@@ -111,7 +122,7 @@ export async function inspect(data: TorrentData, options: InspectOptions = {}): 
 }
 
 /**
- * Stores each file's new role in the ledger. A file in conflict is released: the torrent has no claim on it.
+ * Stores each file's new ownership role in the ledger. The torrent gives up its claim on a conflicting file.
  */
 export async function recordVerdicts(
   { ledger, disk, saved }: TorrentData,
@@ -141,8 +152,10 @@ export async function recordVerdicts(
   await ledger.commit()
 }
 
-/** True for an adopted file that an earlier inspection has accepted and that needs no new decision. */
-function isUntouchedAdoption(
+/**
+ * True for a preexisting file that an earlier inspection accepted as read-only data and that is unchanged.
+ */
+function isUnchangedAdoptedFile(
   {
     record,
     lengthBytes,
@@ -162,8 +175,8 @@ function ownsPartsFile({ ledger, saved }: TorrentData, now: FileState): boolean 
   return role === 'legacy' || hasId(now, id) || now.mtimeNs === saved?.stamps[ledger.partsFile]?.mtimeNs
 }
 
-/** True if the torrent cannot simply create the file again. */
-function heldData({ layout, ledger, saved }: TorrentData, file: number): boolean {
+/** True if the file was published or held verified pieces, so that its absence means that data was lost. */
+function heldVerifiedData({ layout, ledger, saved }: TorrentData, file: number): boolean {
   if (file === ledger.partsFile) return false
   if (ledger.files[file]!.role === 'published') return true
   const pieces = layout.piecesOf(file)
@@ -172,7 +185,7 @@ function heldData({ layout, ledger, saved }: TorrentData, file: number): boolean
   return false
 }
 
-async function hashChanged(
+async function hashChangedPieces(
   { layout, disk, verifier, saved, signal, progress }: TorrentData,
   files: Folder,
   states: readonly (FileState | null)[],
@@ -212,7 +225,9 @@ async function hashChanged(
   return { have, hashed, partial, failed }
 }
 
-/** Returns the facts on each existing file of the torrent. */
+/**
+ * Collects, for each existing file of the torrent, the facts from which `decide` determines its ownership.
+ */
 async function gatherFacts(
   data: TorrentData,
   reader: EvidenceReader,
@@ -221,7 +236,7 @@ async function gatherFacts(
 ): Promise<Map<number, FileFacts>> {
   const { layout, ledger, disk, saved } = data
   const facts = new Map<number, FileFacts>()
-  /** Files that could become writable. */
+  /** Incomplete files that the agent may write to, unless another torrent uses them. */
   const candidates = new Map<number, FileState>()
   for (const [file, { lengthBytes }] of layout.contents.files.entries()) {
     const now = states[file]!
@@ -231,7 +246,7 @@ async function gatherFacts(
     const record = ledger.files[file]!
     const known = { record, lengthBytes, saved: stamp, now, evidence: summary }
     const isSettled =
-      (isWritable(record.role) && isUnchanged(stamp, now)) || isUntouchedAdoption(known, options)
+      (isWritable(record.role) && isUnchanged(stamp, now)) || isUnchangedAdoptedFile(known, options)
     const read = !isSettled && record.role !== 'published' && options.needsDecision?.(file) !== false
     const evidence = read && summary.incomplete ? await reader.evidenceFor(file, true) : summary
     facts.set(file, {
@@ -244,7 +259,7 @@ async function gatherFacts(
       overwrite: options.overwrite === true,
     })
     const isComplete = !evidence.incomplete && now.sizeBytes === BigInt(lengthBytes)
-    // A write would also change the file under each of its other names.
+    // Links are never written, because a write would also change the file under its other names.
     const isPlain = !now.symlink && now.links === 1n && (now.mode & 0o222) !== 0
     if (read && !isComplete && isPlain) candidates.set(file, now)
   }
@@ -271,7 +286,10 @@ function markOldVersionDownloadsAsCreated(
       facts.set(file, { ...facts.get(file)!, record: { role: 'created', id: now.id, dirty: true } })
 }
 
-/** Returns the record to decide by, which lets a torrent join a co-writer. */
+/**
+ * Returns the ledger record on which to base the ownership decision. If another torrent with the same data is
+ * downloading into the file, its record is used, so that both can write to the file.
+ */
 function effectiveRecord(
   data: TorrentData,
   file: number,
@@ -281,7 +299,7 @@ function effectiveRecord(
   const { ledger, disk } = data
   const record = ledger.files[file]!
   if (record.role === 'legacy') return record
-  // A co-writer may have written the file before it handed the file over.
+  // Another torrent may have written to the file before it transferred the ownership, so mark it as dirty.
   if (isWritable(record.role) && isUnchanged(ledger.inherited.get(file) ?? null, now))
     return { ...record, dirty: true }
   const joinsWriters = isWritable(record.role) || (evidence.incomplete && record.role !== 'published')

@@ -8,13 +8,16 @@ import type { Resume } from '../io/resume.ts'
 
 export type LegacyTorrent = {
   readonly root: string
-  /** Earlier roots of a move that did not finish. */
+  /** The previous download directories, if a move did not finish. */
   readonly previousRoots: readonly string[]
   readonly names: ReadonlyMap<number, string>
   readonly published: boolean
 }
 
-/** Places the torrent in memory. The next inspection decides which of its files the agent created. */
+/**
+ * Fills the ledger, in memory, with the paths that versions up to 0.4.0 used. The next inspection decides
+ * which of the files the agent created.
+ */
 export async function importLegacy(
   ledger: Ledger,
   torrent: LegacyTorrent,

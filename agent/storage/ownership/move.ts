@@ -41,9 +41,12 @@ type Step = {
   readonly target: Location
   readonly action: 'retarget' | 'reuse' | 'move' | 'duplicate' | 'detach'
   readonly users: readonly FileUser[]
-  /** For `reuse`: the source is a download that no torrent needs any more, so it is deleted. */
+  /**
+   * Set if the target already has the same bytes and no torrent needs the downloaded source, which is
+   * deleted.
+   */
   readonly isRedundant?: boolean
-  /** For `duplicate`: why the source stays. */
+  /** For the action `duplicate`: why the source file is kept at its old location. */
   readonly reason?: KeptFile['reason']
 }
 
@@ -73,7 +76,7 @@ export async function moveFiles(
     const current = ledger.files.map(({ path }) => path.split(sep))
     const paths = adaptPaths(current, await nameRulesAt(root, current)).map((path) => path.join(sep))
     registry.beginMove(ledger, root, paths)
-    // Torrents that share files are often moved together. Each must see what the one before it has done.
+    // Moves to one directory run one at a time, so that torrents that share files see each other's results.
     return await registry.exclusive(`move to ${root}`, () =>
       relocate(data, root, new Map(paths.entries()), onPlanned),
     )
@@ -109,7 +112,10 @@ export async function renamedPath(
   return path
 }
 
-/** Gives one file of a closed, placed torrent another name in its directory. Returns it if it also stays. */
+/**
+ * Renames one file of a closed torrent within its directory. The result lists the file if it also remains
+ * under its old name.
+ */
 export async function renameTorrentFile(data: TorrentData, file: number, name: string): Promise<KeptFile[]> {
   const { ledger } = data
   await recoverTransfers(ledger)
@@ -159,7 +165,10 @@ async function relocate(
   return mover.kept
 }
 
-/** True if the file still has all of its saved pieces, so that its inspected state can become its stamp. */
+/**
+ * True if the file still has all pieces that the resume data lists, so that its current metadata can be saved
+ * as trusted.
+ */
 function hasSavedPieces(
   { layout, ledger }: TorrentData,
   saved: Resume | null,
@@ -173,14 +182,17 @@ function hasSavedPieces(
   return true
 }
 
-/** Adds the pieces that an inspection has verified. Lost pieces stay, so the next start reports the loss. */
+/**
+ * Adds the pieces that an inspection has verified to the resume data. Pieces that now fail stay listed, so
+ * that the next start reports the loss.
+ */
 const withVerifiedPieces = (saved: Resume, { have }: Inspection): Resume => ({
   ...saved,
   have: saved.have.map((byte, index) => byte | have[index]!),
   partial: new Map(saved.partial.entries().filter(([piece]) => !hasBit(have, piece))),
 })
 
-/** Throws EEXIST, ENOENT or EACCES if some file cannot go to its target. */
+/** Decides how each file gets to its target. Throws EEXIST, ENOENT or EACCES if a file cannot be moved. */
 async function plan(
   data: TorrentData,
   inspection: Inspection,
@@ -228,7 +240,7 @@ async function plan(
     const target = { root, path }
     if (ledger.pathOf(file) === fullPath(target)) continue
     const step = { file, target, action: await actionFor(file, target), users: allUsers.get(file) ?? [] }
-    const reason = step.action === 'move' ? await reasonToStay(data, paths, step) : null
+    const reason = step.action === 'move' ? await reasonToKeepSource(data, paths, step) : null
     if (reason !== null) steps.push({ ...step, action: 'duplicate', reason })
     else
       steps.push({
@@ -241,7 +253,7 @@ async function plan(
 }
 
 /** Returns why a file must not be taken from its place, or null if it can be. */
-async function reasonToStay(
+async function reasonToKeepSource(
   { ledger }: TorrentData,
   paths: Paths,
   { file, users }: Step,
@@ -253,8 +265,8 @@ async function reasonToStay(
 }
 
 /**
- * True if the source of a `reuse` step can be deleted. The target must be known to be another file and not a
- * view of the source: a second hard link, or a copy that the agent has made for another torrent.
+ * True if a source file can be deleted because its target already has the same bytes. The target must be
+ * known to survive that: it is a second hard link, or a copy that the agent made for another torrent.
  */
 async function isRedundant(
   data: TorrentData,
@@ -263,7 +275,7 @@ async function isRedundant(
   step: Step,
 ): Promise<boolean> {
   const { file, target } = step
-  if (inspection.verdicts[file] !== 'created' || (await reasonToStay(data, paths, step)) !== null)
+  if (inspection.verdicts[file] !== 'created' || (await reasonToKeepSource(data, paths, step)) !== null)
     return false
   const existing = await fileAt(fullPath(target))
   if (existing === null || (await paths.crossesLink(target))) return false
@@ -305,19 +317,19 @@ async function checkSpace(
 const isComplete = ({ layout, ledger }: TorrentData, { have }: Inspection, file: number): boolean =>
   file !== ledger.partsFile && layout.piecesOf(file) !== null && layout.hasAllPieces(file, have)
 
-function hasDownloaded({ ledger, file }: FileUser, state: FileState): boolean {
+function wasCreatedByTorrent({ ledger, file }: FileUser, state: FileState): boolean {
   const record = ledger.files[file]
   return record?.role === 'created' && hasId(state, record.id)
 }
 
-/** Performs the steps of one plan. */
+/** Carries out the planned steps of a move or rename, one file at a time. */
 class Mover {
   readonly kept: KeptFile[] = []
   private readonly data: TorrentData
   private readonly inspection: Inspection
   private readonly paths: Paths
-  private readonly vacated: Location[] = []
-  private readonly newParents = new Set<string>()
+  private readonly vacatedLocations: Location[] = []
+  private readonly directoriesToSync = new Set<string>()
   private readonly totalBytes: number
   private copiedBytes = 0
 
@@ -331,7 +343,7 @@ class Mover {
     )
   }
 
-  /** Returns true if the file was copied. */
+  /** Moves, links or copies one file as planned. Returns true if the file was copied in full. */
   async perform(step: Step): Promise<boolean> {
     const { file, target, action } = step
     const { ledger, signal } = this.data
@@ -340,7 +352,8 @@ class Mover {
     if (action === 'move' || action === 'duplicate')
       return await this.transfer(step, this.inspection.states[file]!)
     if (action === 'retarget') {
-      // If the file is already there, the user has moved its directories, or they have a second name.
+      // If the file is already at the target, the user has moved or linked its directories. Those that the
+      // agent created stay recorded as its own.
       for (const parent of (await exists(fullPath(target))) ? parentsOf(record.path) : [])
         if (ledger.directories.has(join(record.root, parent))) ledger.addDirectory(join(target.root, parent))
       ledger.update(file, target)
@@ -361,8 +374,8 @@ class Mover {
 
   /** Makes the new names durable and removes the directories that the move has emptied. */
   async finish(): Promise<void> {
-    for (const directory of this.newParents) await syncFolder(directory)
-    await this.paths.removeEmptyDirectories(this.vacated, this.data.ledger.root)
+    for (const directory of this.directoriesToSync) await syncFolder(directory)
+    await this.paths.removeEmptyDirectories(this.vacatedLocations, this.data.ledger.root)
   }
 
   private async transfer({ file, target, action, users, reason }: Step, state: FileState): Promise<boolean> {
@@ -370,15 +383,16 @@ class Mover {
     const record = ledger.files[file]!
     await this.paths.createDirectories(target)
     await ledger.flush()
-    // Before the transfer, because after a crash this torrent may no longer know the source.
+    // Pass the source's ownership to the other torrents first, because after a crash this torrent may no
+    // longer know the source's path.
     if (action === 'duplicate' && record.role === 'created')
       for (const newOwner of transferOwnership(ledger, state, users)) await newOwner.flush()
-    this.newParents.add(dirname(fullPath(target)))
+    this.directoriesToSync.add(dirname(fullPath(target)))
     // A hard link to an incomplete file would let two torrents write to it without knowing of each other.
     const mayLink = isComplete(this.data, this.inspection, file)
-    // This torrent's own link or copy of another torrent's download is a download, too. The role is stored
-    // with the transfer, so that a crash cannot separate them.
-    const isInherited = record.role === 'adopted' && users.some((user) => hasDownloaded(user, state))
+    // A link to, or copy of, a file that another torrent downloaded also counts as created by the agent. That
+    // role is stored together with the transfer, so that a crash cannot lose it.
+    const isInherited = record.role === 'adopted' && users.some((user) => wasCreatedByTorrent(user, state))
     if (isInherited) {
       ledger.update(file, { inherited: true, ...(mayLink && { role: 'created' }) })
       await ledger.flush()
@@ -396,7 +410,7 @@ class Mover {
         onBytes,
       })
     if (action === 'duplicate') this.kept.push({ path: fullPath(record), reason: reason! })
-    else if (record.role !== 'created') this.vacated.push(record)
+    else if (record.role !== 'created') this.vacatedLocations.push(record)
     return !done
   }
 }

@@ -1,5 +1,5 @@
-// Gives a torrent files that it can run on. It chooses the paths of a new torrent, and continues under
-// another name wherever an existing file must not be changed.
+// Prepares a torrent's files before it starts. It chooses the paths of a new torrent, and switches to another
+// file name wherever an existing file must not be changed.
 
 import { constants } from 'node:fs'
 import { join, sep } from 'node:path'
@@ -25,10 +25,10 @@ import { topOf } from '../guard/registry.ts'
 import { copyFile, type Range, recoverTransfers } from '../guard/transfer.ts'
 import { type Inspection, type InspectOptions, inspect, recordVerdicts, type TorrentData } from './inspect.ts'
 
-const MAX_WATCHED_FILES = 16
+const MAX_UNAVAILABLE_FILES_TO_WATCH = 16
 
 export type PlaceOptions = Omit<InspectOptions, 'needsDecision'> & {
-  /** The torrent was made from its files, so they are never written. */
+  /** True if the torrent was created from local files, which are then never written. */
   readonly published?: boolean
   /** Paths below the download directory, by file index, that replace the torrent's own names. */
   readonly names?: ReadonlyMap<number, string>
@@ -39,8 +39,8 @@ export type PlaceOptions = Omit<InspectOptions, 'needsDecision'> & {
 }
 
 /**
- * Returns an inspection in which every file can be used. Throws `DataUnavailableError`, or a file system
- * error.
+ * Checks the torrent's files, resolves name conflicts and returns the resulting state of the files. Throws
+ * `DataUnavailableError`, or a file system error.
  */
 export async function placeFiles(
   data: TorrentData,
@@ -48,16 +48,16 @@ export async function placeFiles(
   options: PlaceOptions,
 ): Promise<Inspection> {
   const { ledger } = data
-  // From here on, other torrents do not remove the directory although it is empty.
+  // Record the download directory now, so that other torrents do not remove it while it is empty.
   if (!ledger.placed) ledger.setRoot(root)
   if (!options.published && (!ledger.placed || options.recheck))
     await data.disk.registry.boundary.createRoot(root)
   const rootId = await directoryId(root)
-  if (rootId === null) throw missingRoot(root)
+  if (rootId === null) throw missingDirectoryError(root)
   await recoverTransfers(ledger)
   const inspection = ledger.placed ? await inspect(data, options) : await choosePaths(data, root, options)
   // If the disk went away during the check, the result says nothing about the files.
-  if ((await directoryId(root)) !== rootId) throw missingRoot(root)
+  if ((await directoryId(root)) !== rootId) throw missingDirectoryError(root)
   await recordVerdicts(data, inspection)
   throwIfFilesMissingOrChanged(data, inspection, options)
   await forgetLostPieces(data, inspection)
@@ -78,8 +78,8 @@ export async function placeFiles(
 }
 
 /**
- * True if a new v2 torrent finds existing files but lacks the piece hashes to check them. It cannot be placed
- * until peers have sent the hashes.
+ * True if a new v2 torrent finds existing files but lacks the piece hashes to check them. Its paths cannot be
+ * chosen until peers have sent the hashes.
  */
 export async function awaitsHashes(
   { layout, ledger, verifier }: TorrentData,
@@ -122,15 +122,18 @@ async function choosePaths(data: TorrentData, root: string, options: PlaceOption
       paths.map((path) => name + path.slice(topOf(path).length)),
       'none',
     )
-    const inspection = await withTakenPaths(data, await inspect(data, options))
-    if (isUnrelated(data, inspection)) continue
+    const inspection = await markTakenPathsAsConflicts(data, await inspect(data, options))
+    if (pathsHoldUnrelatedFiles(data, inspection)) continue
     if (number > 1) options.onConflict?.(join(root, top), join(root, name))
     return inspection
   }
 }
 
-/** Turns each absent file into a conflict if its path is blocked or reserved by another torrent. */
-async function withTakenPaths(
+/**
+ * Marks each file that does not exist yet as a conflict if its path is blocked or reserved by another
+ * torrent.
+ */
+async function markTakenPathsAsConflicts(
   { layout, ledger, disk }: TorrentData,
   inspection: Inspection,
 ): Promise<Inspection> {
@@ -149,8 +152,14 @@ async function withTakenPaths(
   return { ...inspection, verdicts }
 }
 
-/** True if something is in the torrent's way and no piece shows that the existing files are its data. */
-function isUnrelated({ layout, verifier }: TorrentData, { verdicts, verified }: Inspection): boolean {
+/**
+ * True if the torrent's paths are already taken and no verified piece shows that the files there are its
+ * data.
+ */
+function pathsHoldUnrelatedFiles(
+  { layout, verifier }: TorrentData,
+  { verdicts, verified }: Inspection,
+): boolean {
   if (verified.size > 0) return false
   return verdicts.some((verdict, file) => {
     const pieces = verdict === 'adopted' ? layout.piecesOf(file) : null
@@ -158,7 +167,7 @@ function isUnrelated({ layout, verifier }: TorrentData, { verdicts, verified }: 
   })
 }
 
-const missingRoot = (root: string): DataUnavailableError =>
+const missingDirectoryError = (root: string): DataUnavailableError =>
   new DataUnavailableError(
     `the directory ${root} is missing: is its disk connected? If the files are elsewhere now, move the torrent there`,
     [root],
@@ -176,7 +185,7 @@ function throwIfFilesMissingOrChanged(
   const describe = (files: readonly number[]): string =>
     ledger.pathOf(files[0]!) + (files.length > 1 ? ` and ${files.length - 1} more` : '')
   const unavailable = (message: string, files: readonly number[]): DataUnavailableError => {
-    const watched = files.slice(0, MAX_WATCHED_FILES)
+    const watched = files.slice(0, MAX_UNAVAILABLE_FILES_TO_WATCH)
     const paths = watched.map((file) => ledger.pathOf(file))
     return new DataUnavailableError(
       message,
@@ -194,7 +203,7 @@ function throwIfFilesMissingOrChanged(
       missing,
     )
   }
-  // An unchanged file can fail because it shares a piece with the one that was edited.
+  // Report the files whose metadata changed. Others can fail only because they share a piece with those.
   const failing = filesWithVerdict('changed')
   const edited = failing.filter((file) => !sameSizeAndTime(saved?.stamps[file] ?? null, states[file]!))
   const touched = failing.filter((file) => !isUnchanged(saved?.stamps[file] ?? null, states[file]!))

@@ -50,7 +50,8 @@ export async function deleteFiles(
     if (state === null || file === ledger.partsFile) continue
     const [record, path] = [ledger.files[file]!, ledger.pathOf(file)]
     const created = inspection.verdicts[file] === 'created'
-    // A failing piece that an adopted file shares with another file may be due to the user's own bytes.
+    // A preexisting file must pass all of its pieces. Even a failing piece that spans two files may be due to
+    // the user's own bytes.
     const holdsTorrentData =
       isTorrentData(data, inspection, file) &&
       (inspection.verdicts[file] !== 'adopted' || data.layout.hasAllPieces(file, inspection.have))

@@ -40,7 +40,7 @@ export async function openTestStore(
 ): Promise<OpenedStore> {
   const events = recordStoreEvents()
   let hashedCount = 0
-  // The progress of a copy is in bytes, so its total is larger.
+  // Count only hashing progress. Copies report progress in bytes, so their total exceeds the piece count.
   const progress = (_: number, total: number): unknown => total <= PIECE_COUNT && hashedCount++
   const store = await openStore(CONTENTS, folder, disk, events, {
     stateFile,

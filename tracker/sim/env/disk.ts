@@ -12,7 +12,7 @@ const FORMAT_FILE = 'format'
 const MARK_FILE = 'mark'
 const JOURNAL_FILE = 'journal'
 const BLOB_DIRECTORY = 'blobs/'
-/** The journal is rewritten on open if it exceeds its live data by this much. */
+/** The journal file is compacted when it is opened if it is this many bytes larger than its live data. */
 const JOURNAL_WASTE_BYTES = 256 * 1024
 const READ_PIECE_BYTES = 4096
 
@@ -24,7 +24,8 @@ export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDis
     prepareDirectory: async () => {
       const fresh = !disk.exists(FORMAT_FILE) || disk.size(FORMAT_FILE) === 0
       if (fresh) disk.write(FORMAT_FILE, 0, Buffer.from('simulated'))
-      // As in log/files.ts: the process that wrote it may have died before syncing.
+      // Always sync the format file, as log/files.ts does: the process that wrote it may have died before
+      // syncing.
       await disk.sync(FORMAT_FILE)
       return fresh
     },
@@ -59,7 +60,10 @@ export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDis
   }
 }
 
-/** Pads the mark to two slots, because a torn first write can leave it shorter. */
+/**
+ * Pads the contents of the log's mark file to its full size of two slots, because a torn first write can
+ * leave it shorter.
+ */
 const padBytes = (bytes: Uint8Array): Uint8Array => {
   const out = new Uint8Array(2 * MARK_SLOT_BYTES)
   out.set(bytes.subarray(0, out.length))
@@ -119,11 +123,11 @@ class Journal implements KeyValue {
   }
 
   get(key: Uint8Array): Uint8Array | undefined {
-    return this.values.get(nameOf(key))
+    return this.values.get(keyToString(key))
   }
 
   async *range(from: Uint8Array, to: Uint8Array): AsyncGenerator<Pair> {
-    const [first, end] = [nameOf(from), nameOf(to)]
+    const [first, end] = [keyToString(from), keyToString(to)]
     const keys = [...this.values.keys()].filter((k) => k >= first && k < end).sort()
     for (const key of keys) yield { key: Buffer.from(key, 'latin1'), value: this.values.get(key)! }
   }
@@ -170,7 +174,7 @@ class Journal implements KeyValue {
   }
 }
 
-const nameOf = (key: Uint8Array): string =>
+const keyToString = (key: Uint8Array): string =>
   Buffer.from(key.buffer, key.byteOffset, key.byteLength).toString('latin1')
 
 const encodeJournalRecord = (puts: readonly Pair[], deletes: readonly Uint8Array[]): Buffer => {

@@ -74,7 +74,7 @@ export const ROLES = ['follower', 'candidate', 'leader', 'pre-candidate'] as con
 export const DISK_FAULTS = ['none', 'full', 'fails', 'fails-but-lands'] as const
 const MEMBERSHIP_CHANGE_NAMES = ['add', 'promote', 'demote', 'remove', 'transfer leadership among'] as const
 const UDP_ACTION_NAMES = ['connect', 'announce', 'scrape', 'error'] as const
-/** First type number of non-Raft messages. */
+/** In the trace, messages other than Raft's have type numbers starting at this one. */
 export const FIRST_NON_RAFT_TYPE = 100
 const NON_RAFT_NAMES = [
   'Batch',

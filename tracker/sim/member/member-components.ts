@@ -33,7 +33,10 @@ export const createFeed = (
       isBootstrapped() ? null : bootstrapEntry(identity.birth as BootstrapRecord),
   })
 
-/** Requested member numbers: a free one, one that is taken, and one requested by two members. */
+/**
+ * The member numbers (`--id`) to request, by member name: one that two members compete for, and one that is
+ * already taken.
+ */
 const DESIRED_NUMBERS: Readonly<Record<string, number>> = { m2: 18, m4: 18, m5: 2 }
 
 export const createMemberReports = (

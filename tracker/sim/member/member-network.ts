@@ -42,23 +42,26 @@ import {
 } from '../host.ts'
 import { isStreamFrameKind, Streams } from './streams.ts'
 
-/** The identity and incarnation of a message's sender. */
+/** Identifies the member, and the run of its process, that sent a simulated message. */
 type Sender = {
   readonly id: number
   readonly name: string
   readonly address: string
   readonly startCount: number
   readonly clusterVersion: number
-  /** Incarnation details. Absent until the sender is a member. */
+  /** Details of this run of the sender's process (its "incarnation"). Absent until the sender is a member. */
   readonly start: IncarnationInfo | undefined
 }
-/** The admitted incarnation of another member, and its node number. */
+/** The process of another member that has passed the admission check, and the node that it runs on. */
 type AdmittedIncarnation = {
   readonly number: number
   readonly nonce: string
   lastContactMs: number
   onProcessExit: boolean
-  /** Nonce of the competing incarnation for which this one last answered a ping. */
+  /**
+   * The nonce of the last rival process with the same member ID during whose admission this one answered a
+   * ping.
+   */
   aliveForNonce: string
 }
 type SentFrame = Frame & { readonly sender: Sender } & FrameContent
@@ -67,7 +70,7 @@ type FrameContent =
   | {
       readonly kind: 'refused'
       readonly rejection: Rejection
-      /** Nonce of the incarnation that was rejected, so that a later one ignores the rejection. */
+      /** Random ID of the process that was rejected, so that a restarted process ignores the rejection. */
       readonly nonce: string | undefined
     }
   | { readonly kind: 'ping' | 'pong'; readonly nonce: string }
@@ -84,14 +87,18 @@ const RESPONSE_TYPE = FIRST_NON_RAFT_TYPE + 5
 const REJECTION_TYPE = FIRST_NON_RAFT_TYPE + 6
 const STREAM_ACK_TYPE = FIRST_NON_RAFT_TYPE + 7
 const PING_TYPE = FIRST_NON_RAFT_TYPE + 8
-/** Codes that reject one incarnation rather than the member. */
+/**
+ * Rejection codes that apply to one process of a member rather than to the member itself: its disk is stale,
+ * its admission is deferred, or it duplicates a running process.
+ */
 const INCARNATION_CODES: readonly string[] = ['older life', 'held', 'doubled']
 /**
- * As in the real transport, an incarnation that has been silent for longer does not conflict with a new one.
+ * A member's process that has been silent for this long counts as dead and no longer blocks a new process
+ * with the same member ID, as in the real transport.
  */
 const DEAD_AFTER_MS = KEEPALIVE_MS * (MAX_MISSED_KEEPALIVES + 1)
 
-/** Timeout of a query. */
+/** How long a simulated node waits for the response to a bootstrap or join query. */
 const QUERY_TIMEOUT_MS = 1000
 
 export class SimulatedNetwork {
@@ -113,9 +120,9 @@ export class SimulatedNetwork {
   private nodeNumbersById = new Map<number, number>()
   /** Member IDs seen in messages, by node number. */
   private readonly memberIdsByNode = new Map<number, number>()
-  /** The latest incarnation seen in messages, by node number. */
+  /** The highest process start count seen in messages, by node number. */
   private readonly incarnationsByNode = new Map<number, number>()
-  /** Admitted incarnations by member ID. */
+  /** The admitted process of each other member, by member ID. */
   private readonly admittedById = new Map<number, AdmittedIncarnation>()
   private readonly pendingQueries = new Map<number, (answer: Uint8Array) => void>()
   private queryCount = 0
@@ -123,7 +130,7 @@ export class SimulatedNetwork {
   private id = 0
   private handler: NetworkHandler
 
-  /** `query` handles queries until there is a member. */
+  /** `query` answers other nodes' queries during bootstrap, until `attach` is called. */
   constructor(environment: NodeEnvironment, query: (bytes: Uint8Array) => Promise<Uint8Array>) {
     this.environment = environment
     this.corruptSection = canarySections(environment.canary)
@@ -234,7 +241,7 @@ export class SimulatedNetwork {
 
   receive(from: number, message: Frame): void {
     const sent = message as SentFrame
-    // Drop messages from an earlier incarnation, whose connections the new one would have closed.
+    // Drop messages from an earlier process of the sender, whose connections would be closed by now.
     if (sent.sender.startCount < (this.incarnationsByNode.get(from) ?? 0)) return
     switch (sent.kind) {
       case 'frame':
@@ -337,12 +344,12 @@ export class SimulatedNetwork {
     this.handler.connected(id)
   }
 
-  /** Forgets a member's admitted incarnation because it was superseded. */
+  /** Forgets a member's admitted process, because a newer one has replaced it. */
   disconnectIncoming(id: number): void {
     this.admittedById.delete(id)
   }
 
-  /** Returns true if this incarnation of the member is connected. */
+  /** Returns true if the process of member `id` that `nonce` identifies is connected. */
   isConnected(id: number, nonce: string): boolean {
     const admitted = this.admittedById.get(id)
     return admitted?.onProcessExit === false && admitted.nonce === nonce

@@ -48,7 +48,7 @@ const LINGER_MS = 2
 /** How long a graceful stop waits for work in progress. */
 const STOP_WAIT_MS = 3000
 const HOUSEKEEPING_INTERVAL_MS = 100
-const FLUSH_EVERY_TURNS = 10
+const HOUSEKEEPING_ROUNDS_PER_LOG_FLUSH = 10
 /** Interval between rounds of membership maintenance. */
 const MAINTENANCE_INTERVAL_MS = 1000
 /** Size of a snapshot part. It is small, so that a transfer has many. */
@@ -235,7 +235,10 @@ class SimulatedMember implements Member {
     await this.finishShutdown(log, member)
   }
 
-  /** Persists a rejection of this incarnation and rethrows, as in replica/thread/main-loop.ts. */
+  /**
+   * If the cluster has rejected this process for running from a copied disk, persists that. Always rethrows
+   * the error, as replica/thread/main-loop.ts does.
+   */
   private async onRejected(error: unknown, log: LogStore): Promise<never> {
     if (error instanceof IncarnationRejected) {
       this.incarnations!.markRejected(error.message)
@@ -280,7 +283,7 @@ class SimulatedMember implements Member {
     const { environment, network } = this
     return new ReplicaMember<PendingRingBatch>(
       {
-        // Capture the group's handle, so that it can be destroyed when the process ends.
+        // Capture the Raft group's handle, so that the group can be destroyed when the process ends.
         core: {
           ...environment.core,
           create: (options) => (this.coreHandle = environment.core.create(options)),
@@ -488,7 +491,7 @@ class SimulatedMember implements Member {
     const { clock, signalPendingWork } = this.environment
     clock.after(HOUSEKEEPING_INTERVAL_MS, () => {
       this.member!.abandonTimedOut(clock.now())
-      if (turn % FLUSH_EVERY_TURNS === 0 && this.log!.failed === null) {
+      if (turn % HOUSEKEEPING_ROUNDS_PER_LOG_FLUSH === 0 && this.log!.failed === null) {
         signalPendingWork()
         void this.log!.flush().catch(() => {})
       }

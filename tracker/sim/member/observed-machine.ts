@@ -6,7 +6,10 @@ import type { StateMachine } from '../../replica/ready-loop/state-machine.ts'
 import { canaryMachine, canaryOrder } from '../canaries.ts'
 import type { NodeEnvironment } from '../host.ts'
 
-/** `member` returns null during startup, when a restore is of the member's own snapshot. */
+/**
+ * Wraps a state machine to report to the checkers. `member` returns null during startup, while the member
+ * restores its own snapshot.
+ */
 export const observedMachine = (
   environment: NodeEnvironment,
   swarm: StateMachine,

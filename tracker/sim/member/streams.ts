@@ -97,7 +97,9 @@ export class Streams {
     })
   }
 
-  /** Called when a member rejects this one. If it was sending a stream, it sees the connection break. */
+  /**
+   * Called when `member` rejects this member. If it was sending a stream here, its connection is broken too.
+   */
   onRejected(member: number): void {
     if (this.incoming.has(member)) this.options.onAckFailed(member)
     this.broken(member)

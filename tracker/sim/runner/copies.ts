@@ -11,9 +11,9 @@ import type { SimulatedNode } from '../node.ts'
 /** Mean interval between disk copies, and the number of copies kept per node. */
 const MEAN_COPY_INTERVAL_MS = 1500
 const MAX_COPIES_PER_NODE = 3
-/** Maximum number of unsynced batches that a copy may contain. */
+/** Maximum number of log write batches in a disk copy that were not yet synced when the copy was taken. */
 const MAX_UNSYNCED_BATCHES = 8
-/** Polling interval. */
+/** Interval at which the conditions that a copied-disk fault waits for are checked. */
 const POLL_MS = 20
 /**
  * Timeouts for the cluster to become healthy, for a copy to be rejected, and for the original to be
@@ -22,18 +22,25 @@ const POLL_MS = 20
 const HEALTHY_TIMEOUT_MS = 8000
 const REJECTION_TIMEOUT_MS = 8000
 const READMISSION_TIMEOUT_MS = 15_000
-/** Maximum time for which a copy and a follower are partitioned together. It exceeds the election timeout. */
+/**
+ * Maximum time for which a duplicated member and a follower are cut off from the rest. It exceeds the
+ * election timeout.
+ */
 const MAX_PARTITION_MS = 4000
 /**
- * Minimum number of voters for that partition. With fewer, the copy and the follower could form a majority.
+ * Minimum number of voters for partitioning a duplicated member together with a follower. With fewer, those
+ * two could form a majority.
  */
 const MIN_VOTERS = 4
 /**
- * Time for which the cluster must be healthy, so that previously partitioned members are known to be alive
- * again.
+ * How long the cluster must be healthy before a member is duplicated, so that previously partitioned members
+ * are known to be alive again.
  */
 const MIN_HEALTHY_MS = 600
-/** Maximum downtime of a rolled-back member. It exceeds the duration of an election. */
+/**
+ * Maximum downtime of a member before it restarts from an older copy of its disk. It exceeds the duration of
+ * an election.
+ */
 const MAX_DOWN_MS = 3000
 
 type DiskCopy = { readonly disk: VirtualDisk; readonly batch: number; readonly nonce: string }
@@ -69,8 +76,8 @@ export class DiskCopyFaults {
 
   private saveDiskCopy(number: number): void {
     const { disk, member } = this.options.cluster.node(number)
-    // Skip members whose copies could not be detected: a new member without state knows no peers, and a sole
-    // voter needs none.
+    // Skip members whose disk copies could not be detected: a new member without state knows no peers, and a
+    // sole voter needs none.
     if (member?.serving !== true || member.others.length === 0) return
     if (member.voterSets.some((voters) => voters.length === 1)) return
     const copies = this.copiesByNode.get(number) ?? []
@@ -190,8 +197,8 @@ export class DiskCopyFaults {
   }
 
   /**
-   * Partitions a copy and a follower from all other nodes for a while. The follower may admit the copy, but
-   * together they are not a majority.
+   * Cuts off a duplicated member and one follower from all other nodes for a while. The follower may admit
+   * the duplicate, but together they are not a majority.
    */
   private partitionWithFollower(copy: number, original: number): void {
     const { cluster, random, stopped } = this.options
@@ -241,7 +248,7 @@ export class DiskCopyFaults {
       const { member } = cluster.node(n)
       return member?.isFullyApplied === true && !member.joint && member.others.length > 0
     }
-    // A member that is on hold because its previous incarnation may still be connected is not admitted yet.
+    // A restarted member is not admitted yet while its previous process may still be connected.
     const lead = cluster.node(leader).member!
     const counts = (n: number): boolean => n === leader || lead.recordedBatchOf(cluster.node(n).member!) >= 0
     return (
@@ -251,7 +258,9 @@ export class DiskCopyFaults {
     )
   }
 
-  /** Returns the oldest copy that every other member can detect as stale, or null if there is none. */
+  /**
+   * Returns the oldest copy of a member's disk if every other member can detect it as stale, otherwise null.
+   */
   private oldestCopyOf(number: number): DiskCopy | null {
     const { cluster } = this.options
     const { member } = cluster.node(number)

@@ -43,7 +43,7 @@ export type FaultPlan = {
   readonly kinds: readonly Fault[]
   /** Mean interval between the starts of two faults. */
   readonly intervalMs: number
-  /** Mean durations. Each fault picks one at random. */
+  /** Mean fault durations in milliseconds. Each fault picks one at random. */
   readonly durationsMs: readonly number[]
   /** Maximum number of concurrent faults. */
   readonly maxConcurrent: number
@@ -62,12 +62,21 @@ const MAX_POLLS = 5000
 
 /** Time for which a lost member may go unnoticed, on any member's clock. */
 const LOSS_DETECTION_MS = 4000
-/** Longer than an election timeout. */
+/**
+ * Minimum time for which a leader is isolated so that it gets replaced. It is longer than an election
+ * timeout.
+ */
 const LEADER_REPLACEMENT_MS = 2400
-/** Long enough for two elections, and for the restarted voters' waiting period between them. */
+/**
+ * Duration of the `doubleElection` fault: long enough for two elections, and for the wait between them during
+ * which restarted members do not vote.
+ */
 const DOUBLE_ELECTION_MS = 6500
 
-/** Between half an election timeout and a whole one. */
+/**
+ * Minimum delay between the two phases of the `earlyVote` fault. It lies between half an election timeout and
+ * a whole one.
+ */
 const EARLY_VOTE_MS = 1000
 
 /**
@@ -102,7 +111,7 @@ export class Faults {
   private activeFaultCount = 0
   private stopped = false
   private readonly copies: DiskCopyFaults | null
-  /** True while no other fault may start. */
+  /** True while a copied-disk fault is running, during which no other fault may start. */
   private exclusiveFaultActive = false
   /** Time at which the last disk was lost. */
   private lastDiskLossAtMs = Number.NEGATIVE_INFINITY
@@ -127,7 +136,7 @@ export class Faults {
     this.scheduleNextFault()
   }
 
-  /** Stops injecting faults. Active ones remain until the caller heals the cluster. */
+  /** Stops injecting faults. Active ones remain until the caller calls `Cluster.heal`. */
   stop(): void {
     this.stopped = true
   }
@@ -381,8 +390,9 @@ export class Faults {
   }
 
   /**
-   * Tests the voters' wait after a restart. First cuts candidates off from the leader, then cuts off and
-   * restarts the voters while the leader still holds its lease.
+   * Tests that restarted members wait before they vote. It first cuts some members off from the leader, so
+   * that they become candidates. It then cuts off and restarts the others while the leader still holds its
+   * lease.
    */
   private provokeEarlyVote(leader: number): () => void {
     const { cluster, random } = this
@@ -424,7 +434,7 @@ export class Faults {
         const ms = Math.ceil(this.drawDuration())
         if (random.chance(0.5)) cluster.stallLink(one, number, ms)
         else cluster.stallLink(number, one, ms)
-        // The delay ends on its own.
+        // Count the stalled link as an active fault until the stall ends on its own.
         this.activeFaultCount++
         cluster.clock.after(ms, () => this.activeFaultCount--)
       }

@@ -27,21 +27,15 @@ export const FLOOD_SOURCES = {
   'everywhere, at one torrent': (n: number) => 0x2a | (n << 8),
 } as const
 
-/**
- * Changes per second at which a front end starts rate limiting. The next constant is the flood's announces
- * per second.
- */
+/** Changes per second at which a front end starts rate limiting. */
 const RATE_LIMIT_CHANGES_PER_SECOND = 100
 const FLOOD_ANNOUNCES_PER_SECOND = 1000
 const FLOOD_DURATION_MS = 6000
 const PEERS_BEHIND_ONE_ADDRESS = 500
-/** Time over which the peers behind one address arrive, and the idle time that follows. */
+/** Time over which the legitimate peers behind one shared address join, before the flood. */
 const PEER_ARRIVAL_PERIOD_MS = 10_000
 const IDLE_BEFORE_FLOOD_MS = 30_000
-/**
- * Interval between those peers' announces during the flood. One in so many announces (next constant) changes
- * the peer's state.
- */
+/** Interval between announces from the legitimate peers behind one shared address during the flood. */
 const NEIGHBOR_ANNOUNCE_INTERVAL_MS = 50
 const ANNOUNCES_PER_STATE_CHANGE = 16
 /** Delay before an unanswered request is retried. */
@@ -135,7 +129,7 @@ class FloodClient implements SimulatedClient {
   }
 }
 
-/** Calls `runOnce` every `ms` until the returned function is called. */
+/** Calls `turn` every `ms` of simulated time until the returned function is called. */
 const repeatEvery = (clock: VirtualClock, ms: number, turn: (n: number) => void): (() => void) => {
   let ended = false
   const next = (n: number): void => {

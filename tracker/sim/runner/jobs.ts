@@ -6,7 +6,7 @@ import type { Outcome, RunOptions } from './run.ts'
 import { runSeed } from './run.ts'
 
 export type Job = {
-  /** Returns the next run, or null if there are no more. */
+  /** Returns the options of the next simulation run, or null if there are no more. */
   readonly next: () => RunOptions | null
   readonly done: (run: RunOptions, outcome: Outcome) => void
 }

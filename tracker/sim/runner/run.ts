@@ -43,15 +43,15 @@ const TICK_MS = 100
 const PROGRESS_TIMEOUT_MS = 30_000
 /** Time limit for an undisturbed cluster to bootstrap. */
 const BOOTSTRAP_TIMEOUT_MS = 10_000
-const QUIET_MS = 500
-/** Event limit that detects a livelock. */
+const CONVERGENCE_RECHECK_DELAY_MS = 500
+/** A simulation phase that runs this many events is reported as a livelock. */
 const MAX_EVENTS = 2_000_000
 
 let sharedCore: { core: Core; random: { unit(): number } } | null = null
 
 /**
- * Returns the core that all runs of a process share, after pointing its random source at this run's
- * generator.
+ * Returns the Raft core that all simulation runs of a process share, after pointing its random source at this
+ * run's generator.
  */
 export const coreFor = async (random: Random): Promise<Core> => {
   if (sharedCore === null) {
@@ -85,7 +85,7 @@ export const runSeed = async (options: RunOptions): Promise<Outcome> => {
     upgrades: random.chance(0.6),
     maxVoters: options.members + random.pick([0, 0, 2]),
     diskSpeed: { syncMs: random.pick([0.2, 1, 8]), syncJitterMs: random.pick([0.1, 4]) },
-    // Clock jumps use up the tolerated clock error, so add no drift to them.
+    // Clock jumps already use up the clock error that leases tolerate, so runs with jumps have no drift.
     drift: jumps ? 0 : random.pick([0, 0.005, 0.04]),
     canary: options.canary,
     changesPerSecond: 0,
@@ -137,7 +137,7 @@ export const runUntil = async (cluster: Cluster, done: () => boolean): Promise<v
 }
 
 /**
- * Heals the cluster, and checks that all clients get responses and all members converge. Returns the
+ * Clears all faults, and checks that all clients get responses and all members converge. Returns the
  * simulated time that this took.
  */
 export const healAndAwaitRecovery = async (cluster: Cluster): Promise<number> => {
@@ -155,15 +155,16 @@ export const healAndAwaitRecovery = async (cluster: Cluster): Promise<number> =>
       )
   })
   for (const client of clients) client.stopRequesting()
-  // Compare applied indexes too, because membership changes are not in the history but do affect the table.
+  // Compare Raft's applied indexes too, because the checkers do not count membership changes, which affect
+  // the table.
   const converged = (): boolean =>
     cluster.leader() !== 0 &&
     cluster.memberNodeNumbers().every((n) => checkers.appliedIndexOf(n) === checkers.appliedEntryCount) &&
     new Set(cluster.memberNodeNumbers().map((n) => cluster.node(n).member?.applied)).size === 1 &&
     clients.every((c) => !c.busy)
-  // Check twice, with a pause in between for messages in flight.
+  // Check convergence twice, with a pause in between for messages in flight.
   for (let round = 0; round < 2; round++) {
-    const pause = clock.now() + round * QUIET_MS
+    const pause = clock.now() + round * CONVERGENCE_RECHECK_DELAY_MS
     await runUntil(cluster, () => clock.nextDueMs() > pause)
     await runUntil(cluster, () => timedOut() || converged())
     if (converged() || checkers.violation !== null) continue

@@ -19,7 +19,7 @@ const unpack = (bytes: Uint8Array, count: number): number[] => {
 }
 const sortAscending = (words: readonly number[]): number[] => [...words].sort((a, b) => a - b)
 
-test('round-trips arbitrary words', () => {
+test('arbitrary peer refreshes survive packing and unpacking', () => {
   fc.assert(
     fc.property(fc.array(fc.integer()), (words) => {
       const bytes = pack(words)
@@ -31,7 +31,7 @@ test('round-trips arbitrary words', () => {
   )
 })
 
-test('orders refreshes by unit, IPv4 first', () => {
+test('packed refreshes are sorted by table position, IPv4 first', () => {
   const refreshWord = (unit: number, v6: boolean, check: number): number =>
     unit | (v6 ? 1 << 25 : 0) | (check << 26)
   const words = [
@@ -43,7 +43,7 @@ test('orders refreshes by unit, IPv4 first', () => {
   assert.deepEqual(unpack(pack(words), 4), [words[2], words[1], words[3], words[0]])
 })
 
-test('uses at most 3 bytes each for 1,000 of 1,000,000 peers and 2 bytes each for 20,000 of 60,000', () => {
+test('a refresh takes at most 3 bytes if 1,000 of 1,000,000 peers refresh, and 2 if 20,000 of 60,000 do', () => {
   const spread = (count: number, of: number): number =>
     pack(Array.from({ length: count }, (_, i) => Math.floor((i * of) / count) | ((i % 64) << 26))).length /
     count

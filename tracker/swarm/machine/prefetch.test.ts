@@ -61,7 +61,7 @@ test('prefetching finds torrents while the index is being resized', () => {
   assert.ok(prefetcher.torrentHints.filter((k) => k >= 0).length > MAX_PREFETCH_BATCH * 0.9)
 })
 
-test('ignores a hint that points to another torrent or to a free record', () => {
+test('a torrent lookup ignores a prefetched hint that points to another torrent or to a free record', () => {
   const { store, apply } = tableWithSwarmSizes([1, 2])
   const [one, two] = [1, 2].map((n) => store.torrent(buildChangeRecord(n, 0), WORD_HASH))
   assert.equal(store.torrent(buildChangeRecord(2, 0), WORD_HASH, one), two)
@@ -70,7 +70,7 @@ test('ignores a hint that points to another torrent or to a free record', () => 
   for (const n of [0, 1]) assert.equal(store.torrent(buildChangeRecord(n, 0), WORD_HASH, one), -1)
 })
 
-test('the bulk copy returns the same peers as the per-peer path', () => {
+test('copying IPv4 peers into a response in bulk gives the same peers as checking them one by one', () => {
   const sizes = [1, 2, 3, 7, 31, 96, 97, 150, 600]
   const { store } = tableWithSwarmSizes(sizes)
   const [quick, slow] = [new Announcer(store, 5), new Announcer(store, 5)]
@@ -92,7 +92,7 @@ test('the bulk copy returns the same peers as the per-peer path', () => {
       }
 })
 
-test('does not throw when it reads a partly written set', () => {
+test('does not throw when it reads a peer set that the writer has only partly updated', () => {
   const { store } = tableWithSwarmSizes([20])
   const words = buildChangeRecord(20, 1)
   const at = store.torrent(words, WORD_HASH) + T_SEEDERS

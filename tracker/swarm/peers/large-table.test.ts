@@ -33,6 +33,6 @@ test('a refresh reaches its peer in every quarter of the largest table', () => {
   refreshAt(2 ** 25, 2 ** 25 + UNITS_PER_PAGE)
 })
 
-test('up to 2^25 units, the refresh word is the same as in release 0.4.0', () => {
+test('in tables for up to 2^25 peers, a refresh is encoded as in release 0.4.0', () => {
   assert.equal(refreshAt(2 ** 25 - UNITS_PER_PAGE, 2 ** 25), 1442840512)
 })

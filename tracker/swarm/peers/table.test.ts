@@ -167,7 +167,7 @@ test('small swarms hold exactly the peers that joined and did not leave', () => 
     runRandomChurn(seed, 1 + (seed % 2), { hashes: 40, addresses: 60, tags: 50, v6: 0.3, rounds: 20 })
 })
 
-test('large swarms grow into directories and shrink back, with correct dual-stack and move counts', () => {
+test('swarms grow to many pages and shrink back, and count dual-stack and moved clients correctly', () => {
   for (let seed = 1; seed <= 6; seed++)
     runRandomChurn(seed, 1 + (seed % 2), { hashes: 2, addresses: 3000, tags: 1500, v6: 0.4, rounds: 60 })
 })

@@ -7,7 +7,7 @@ import { Restorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { C_INDEX_LEVEL, limitsFor } from '../table/layout.ts'
 import { outgrownIndex } from './torrent-index.ts'
 
-test('the outgrown part of the index stays empty, also during a resize', () => {
+test('the memory of earlier, smaller torrent indexes stays zero, also during a resize', () => {
   const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
   for (let n = 1; n <= 2500; n++) {
     const k = apply.table.createTorrent(Int32Array.of(n, 0, 0, 0, 0), 0)
@@ -17,7 +17,7 @@ test('the outgrown part of the index stays empty, also during a resize', () => {
   assert.equal(outgrownIndex(store).length, 2 ** store.control[C_INDEX_LEVEL]!)
 })
 
-test('restoring a snapshot does not write to the outgrown part of the index', () => {
+test('restoring a snapshot does not write to the memory of earlier, smaller torrent indexes', () => {
   const [from, to] = [0, 1].map(() => bootstrappedTable(limitsFor(64 << 20, false)))
   for (const { apply } of [from!, to!])
     for (let n = 1; n <= 14_000; n++) apply.table.createTorrent(Int32Array.of(n, 0, 0, 0, 0), 0)

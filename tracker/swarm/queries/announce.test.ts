@@ -143,7 +143,7 @@ const randomClient = (r: Random): Client => ({
   rotatesKey: r.chance(0.3),
 })
 
-test('a known address and port refreshes even with a new key, and events and all other announces are changes', () => {
+test('a known endpoint is only refreshed, even with a new key; events and other announces need a commit', () => {
   const seen = { changes: 0, refreshes: 0, none: 0 }
   for (let seed = 1; seed <= 12; seed++) {
     const r = new Random(seed)

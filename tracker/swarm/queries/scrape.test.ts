@@ -9,7 +9,7 @@ import { limitsFor } from '../table/layout.ts'
 import { Store } from '../table/store.ts'
 import { Announcer } from './announce.ts'
 
-test('counts a completing peer once in the middle of the write', (t) => {
+test('a scrape counts a peer once while it is being moved from the leechers to the seeders', (t) => {
   const { store, apply } = bootstrappedTable(limitsFor(16 << 20, false))
   const put = (torrent: number, peer: number, flags: number): void => {
     const [words, logged] = [new Int32Array(24), new Int32Array(24)]

@@ -13,7 +13,7 @@ import { filledParts } from './snapshot.ts'
 const PAGE_BYTES = 4096
 const PEER_COUNT = 20_000
 
-test('every page of the filled parts has been written, and they cover all torrents and peers', () => {
+test('`filledParts` returns only memory pages that were written, and covers all torrents and peers', () => {
   const { store } = bootstrappedTable(limitsFor(64 << 20, false))
   const table = new Table(store)
   // Use the log format, where an IPv4 address takes one word instead of four.

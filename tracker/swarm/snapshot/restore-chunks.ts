@@ -46,10 +46,10 @@ export const HAS_DETAILS_FLAG = 2
 /** SEEDER_MASK and AGE_MASK are masks for the word after a peer's address. */
 export const SEEDER_MASK = 0x8000
 export const AGE_MASK = 0x7fff
-/** Age in time buckets beyond which a peer has expired under any settings. */
+/** Age in 16-second time buckets (48 hours) beyond which a peer has expired under any settings. */
 const MAX_AGE_BUCKETS = 10_800
 
-/** Returns the size of one peer in words. */
+/** Returns the size of one peer in a restore chunk, in 32-bit words. */
 export const wordsPerPeer = (v6: boolean, detailed: boolean): number =>
   (v6 ? 4 : 1) + 2 + (detailed ? DETAIL_WORDS : 0)
 
@@ -254,7 +254,7 @@ export class RestoreChunkValidator {
     return null
   }
 
-  /** Returns false if the peer does not sort after the previous one or is too old. */
+  /** Returns false if a peer in a restore chunk is out of address order or older than MAX_AGE_BUCKETS. */
   private validatePeer(chunk: Int32Array, at: number, v6: boolean): boolean {
     const { key } = this
     const family = v6 ? 2 : 1

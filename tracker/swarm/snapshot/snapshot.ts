@@ -34,8 +34,8 @@ const MAGIC = 0x534b4350 // "SKCP"
 const FIRST_CHUNK_MARKER = 0xf1
 const LAST_CHUNK_MARKER = 0xf2
 /**
- * Buffer number of a staged restore chunk (staging.ts). These follow LAST_CHUNK_MARKER and are not part of
- * the table.
+ * Marks a snapshot chunk that holds part of a backup restore that is committed but not yet applied
+ * (staging.ts). Such chunks follow LAST_CHUNK_MARKER and are not part of the table.
  */
 export const STAGED_CHUNK_MARKER = 0xf3
 const CHUNK_HEADER_BYTES = 20
@@ -112,14 +112,18 @@ export function usedBytes(store: Store): number[] {
   return BUFFER_NAMES.map((name) => used[name])
 }
 
-/** Buffers in which only scattered slots are written. */
+/**
+ * Buffers of the table in which only scattered slots are written, so that most of their pages are not
+ * resident.
+ */
 const SPARSE_BUFFERS = new Set(['access', 'accounts'])
 
 /** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
 export function filledParts(store: Store): Uint8Array[] {
   const used = usedBytes(store)
   return BUFFER_NAMES.flatMap((name, i) => {
-    // The current index takes the second half. The smaller, outgrown ones before it have been released.
+    // The current torrent index takes the second half of the used range. The memory of the smaller, earlier
+    // indexes before it has been released.
     const from = name === 'index' ? used[i]! / 2 : 0
     return SPARSE_BUFFERS.has(name) ? [] : new Uint8Array(store.buffers[name]).subarray(from, used[i])
   })
@@ -197,7 +201,7 @@ export function openChunk(bytes: Uint8Array): { buffer: number; block: number; d
   return { buffer, block, data }
 }
 
-/** True if the chunk holds a staged restore chunk. */
+/** True if a snapshot chunk holds part of a pending backup restore (staging.ts) instead of table data. */
 export const isStaged = (chunk: Uint8Array): boolean => chunk[4] === STAGED_CHUNK_MARKER && chunk[5] === 0
 
 /** Returns the table limits from a snapshot's first chunk. */
@@ -244,8 +248,8 @@ export class Restorer {
   }
 
   /**
-   * Writes the cluster version last, because readers load the hash key as soon as they see it
-   * (tracker/swarm/table/hashing.ts).
+   * Restores the table's control words. It writes the cluster version last, because readers load the hash key
+   * as soon as they see that version (tracker/swarm/table/hashing.ts).
    */
   private restoreControl(data: Uint8Array): void {
     const words = new Int32Array(Uint8Array.from(data).buffer)
@@ -262,7 +266,8 @@ export class Restorer {
         throw new SnapshotDamaged(
           `the snapshot needs the table limit ${name} = ${value}, but this replica has ${localLimits[name as keyof Limits]}`,
         )
-    // The outgrown part of the index is already zero, and writing it would make it resident again.
+    // The space of the smaller, earlier torrent indexes is already zero. Writing it would make it resident
+    // again.
     const outgrown = outgrownIndex(this.store).byteLength
     usedBytes(this.store).forEach((used, i) => {
       this.views[i]!.fill(

@@ -8,9 +8,14 @@ import { openChunk, STAGED_CHUNK_MARKER, sealChunk } from './snapshot.ts'
 
 /** A restore is abandoned this long after its last chunk, in milliseconds of cluster time. */
 const RESTORE_TIMEOUT_MS = 60_000
-/** Words before the data in a chunk's log entry: the entry header and the restore ID. */
+/**
+ * Number of words before the data in the log entry of a restore chunk: the entry header and the restore ID.
+ */
 const ENTRY_HEADER_WORDS = ENTRY_WORDS + 2
-/** Words before the data in a snapshot: the restore ID and the cluster time of the last chunk. */
+/**
+ * Number of words before the data of a restore chunk in a snapshot: the restore ID and the cluster time of
+ * the last chunk.
+ */
 const SNAPSHOT_HEADER_WORDS = 4
 
 /**
@@ -57,8 +62,8 @@ export class Staging {
   }
 
   /**
-   * Drops the in-memory copies. Applied entries reach the disk before the next one is applied, so they can be
-   * read from the log.
+   * Drops the in-memory copies of the staged restore chunks. Their log entries are on disk by now, so they
+   * can be reread from the Raft log.
    */
   dropMemoryCopies(): void {
     for (let i = this.stagedChunks.length - 1; i >= 0; i--) {
@@ -68,7 +73,10 @@ export class Staging {
     }
   }
 
-  /** The first log index that is still needed, or Infinity if there is none. */
+  /**
+   * The first Raft log index that holds a staged restore chunk and must not be compacted, or Infinity if
+   * there is none.
+   */
   get oldestNeededIndex(): number {
     return this.stagedChunks.find(({ index }) => index > 0)?.index ?? Number.POSITIVE_INFINITY
   }
@@ -111,7 +119,7 @@ export class Staging {
     }
   }
 
-  /** Stages one snapshot chunk that `chunks` produced. */
+  /** Stages a restore chunk that was received in a snapshot. This is the inverse of `chunks`. */
   restore(chunk: Uint8Array): void {
     const { data } = openChunk(chunk)
     const words = new Int32Array(Uint8Array.from(data).buffer)

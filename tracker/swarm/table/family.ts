@@ -58,7 +58,7 @@ export class Family {
   readonly key = new Uint16Array(16)
   declare private readonly hashing: Hashing
   declare private readonly control: Int32Array<SharedArrayBuffer>
-  declare private readonly used: number
+  declare private readonly unitCountWord: number
   declare private readonly cow: CopyOnWrite
   declare private readonly unitBuffer: number
   declare private readonly detailBuffer: number
@@ -90,7 +90,7 @@ export class Family {
     this.directory = options.directory
     this.control = options.control
     this.hashing = options.hashing
-    this.used = C_FAMILIES + options.family * FAMILY_WORDS + F_UNITS
+    this.unitCountWord = C_FAMILIES + options.family * FAMILY_WORDS + F_UNITS
     this.cow = options.cow
     this.unitBuffer = options.unitBuffer
     this.detailBuffer = options.detailBuffer
@@ -98,7 +98,7 @@ export class Family {
 
   /** Number of units (peers or tags) stored in all sets of this family. */
   get inUse(): number {
-    return this.control[this.used]!
+    return this.control[this.unitCountWord]!
   }
 
   /** Returns the hash of `key`. */
@@ -203,7 +203,7 @@ export class Family {
     this.guardWords(unit, 1)
     const q = unit * this.stride
     for (let i = 0; i < this.keyLength; i++) this.units[q + i] = this.key[i]!
-    this.control[this.used]!++
+    this.control[this.unitCountWord]!++
     return unit
   }
 
@@ -225,7 +225,7 @@ export class Family {
     const word = set[at + 1]!
     const form = formOf(word)
     const size = sizeOf(word) - 1
-    this.control[this.used]!--
+    this.control[this.unitCountWord]!--
     if (form <= WHOLE_PAGE_KIND) {
       this.moveUnits(set[at]! + size, unit, 1)
       set[at + 1] = (word & ~SIZE_MASK) | size
@@ -246,7 +246,7 @@ export class Family {
   clear(set: Int32Array, at: number): void {
     const word = set[at + 1]!
     const form = formOf(word)
-    this.control[this.used]! -= sizeOf(word)
+    this.control[this.unitCountWord]! -= sizeOf(word)
     if (form > WHOLE_PAGE_KIND) {
       this.eachLeaf(set, at, (page) => this.pages.freeLeaf(page))
       this.directory.free(set[at]!, form - 32)

@@ -92,7 +92,7 @@ export class Hashing {
     if (address !== this.lastAddress || port !== this.lastPort) {
       this.scratch[0] = this.lastAddress = address
       this.scratch[1] = this.lastPort = port
-      this.lastPeerHash = this.mix(this.scratch, 0, 2)
+      this.lastPeerHash = this.halfSipHash(this.scratch, 0, 2)
     }
     return this.lastPeerHash >>> 0
   }
@@ -106,7 +106,7 @@ export class Hashing {
     if (length === 2 && head !== 0 && this.usesKeyedHash) {
       if (head !== this.lastTag) {
         words[0] = this.lastTag = head
-        this.lastTagHash = this.mix(words, 0, 1)
+        this.lastTagHash = this.halfSipHash(words, 0, 1)
       }
       return this.lastTagHash >>> 0
     }
@@ -115,7 +115,7 @@ export class Hashing {
       const high = 2 * i + 1 < length ? units[at + 2 * i + 1]! : 0
       words[i] = units[at + 2 * i]! | (high << 16)
     }
-    if (this.usesKeyedHash) return this.mix(words, 0, n) >>> 0
+    if (this.usesKeyedHash) return this.halfSipHash(words, 0, n) >>> 0
     let h = this.seed
     for (let i = 0; i < n; i++) h = mixInto(h, words[i]!)
     return (h ^ (h >>> 16)) >>> 0
@@ -124,13 +124,13 @@ export class Hashing {
   /** Hashes `n` words starting at words[at]. Requires a cluster version with the keyed hash. */
   words(words: Int32Array, at: number, n: number): number {
     if (this.clusterVersion !== this.control[C_CLUSTER_VERSION]) this.refresh()
-    return this.mix(words, at, n)
+    return this.halfSipHash(words, at, n)
   }
 
   /**
-   * HalfSipHash-1-3 of a five-word info_hash. The loop of `mix` is unrolled here, because every announce
-   * needs this hash and V8 needs more instructions for a loop. tracker/swarm/table/siphash.test.ts checks it
-   * against a reference implementation.
+   * HalfSipHash-1-3 of a five-word info_hash. The loop of `halfSipHash` is unrolled here, because every
+   * announce needs this hash and V8 needs more instructions for a loop. tracker/swarm/table/siphash.test.ts
+   * checks it against a reference implementation.
    */
   // biome-ignore format: four lines per round are easier to compare with the specification
   private hashFiveWords(words: Int32Array, at: number): number {
@@ -173,7 +173,7 @@ export class Hashing {
   }
 
   /** HalfSipHash-1-3 of `n` words starting at words[at]. */
-  private mix(words: Int32Array, at: number, n: number): number {
+  private halfSipHash(words: Int32Array, at: number, n: number): number {
     let v0 = this.k0
     let v1 = this.k1
     let v2 = this.k2 ^ 0x6c796765

@@ -23,7 +23,7 @@ const setUp = () => {
 
 const ipv4WordOf = (text: string): number => new Int32Array(parseNetwork(text)!.slice(16).buffer)[0]!
 
-test('supports replace, add, remove and off', () => {
+test('the list of denied networks can be replaced, added to, removed from and turned off', () => {
   const { store, change } = setUp()
   const denied = new DeniedNetworks(store)
   const denies = (text: string): boolean => {

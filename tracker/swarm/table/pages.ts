@@ -27,7 +27,7 @@ const BLOCKS_PER_PAGE_BY_KIND = Uint8Array.from([
 export class Pages {
   declare readonly words: Int32Array<SharedArrayBuffer>
   declare private readonly control: Int32Array<SharedArrayBuffer>
-  declare private readonly base: number
+  declare private readonly controlOffset: number
   declare readonly limit: number
   declare private readonly cow: CopyOnWrite
   declare private readonly buffer: number
@@ -43,7 +43,7 @@ export class Pages {
   ) {
     this.words = new Int32Array(words)
     this.control = control
-    this.base = C_FAMILIES + family * FAMILY_WORDS
+    this.controlOffset = C_FAMILIES + family * FAMILY_WORDS
     this.limit = limit
     this.cow = cow
     this.buffer = buffer
@@ -69,7 +69,7 @@ export class Pages {
 
   /** High-water mark. Pages from this number on have never been used. */
   get highWaterMark(): number {
-    return this.control[this.base + F_TOP]!
+    return this.control[this.controlOffset + F_TOP]!
   }
 
   /** Allocates an empty page for a large swarm's hash table and returns its number, or -1 if none is free. */
@@ -88,7 +88,7 @@ export class Pages {
    * space.
    */
   allocate(kind: number): number {
-    let page = this.control[this.base + F_PARTIAL + kind - 1]! - 1
+    let page = this.control[this.controlOffset + F_PARTIAL + kind - 1]! - 1
     if (page < 0) {
       page = this.allocatePage()
       if (page < 0) return -1
@@ -130,16 +130,16 @@ export class Pages {
 
   private allocatePage(): number {
     const c = this.control
-    const free = c[this.base + F_FREE]! - 1
+    const free = c[this.controlOffset + F_FREE]! - 1
     if (free >= 0) {
       this.guardWords(free)
-      c[this.base + F_FREE] = this.words[free * PAGE_WORDS + 3]!
+      c[this.controlOffset + F_FREE] = this.words[free * PAGE_WORDS + 3]!
       this.words[free * PAGE_WORDS + 3] = 0
       return free
     }
-    const top = c[this.base + F_TOP]!
+    const top = c[this.controlOffset + F_TOP]!
     if (top >= this.limit) return -1
-    c[this.base + F_TOP] = top + 1
+    c[this.controlOffset + F_TOP] = top + 1
     this.guardWords(top)
     return top
   }
@@ -150,13 +150,13 @@ export class Pages {
     this.words[w] = 0
     this.words[w + 1] = 0
     this.words[w + 2] = 0
-    this.words[w + 3] = this.control[this.base + F_FREE]!
+    this.words[w + 3] = this.control[this.controlOffset + F_FREE]!
     this.words[w + 4] = 0
-    this.control[this.base + F_FREE] = page + 1
+    this.control[this.controlOffset + F_FREE] = page + 1
   }
 
   private link(page: number, kind: number): void {
-    const head = this.base + F_PARTIAL + kind - 1
+    const head = this.controlOffset + F_PARTIAL + kind - 1
     const next = this.control[head]!
     this.words[page * PAGE_WORDS + 3] = next
     this.words[page * PAGE_WORDS + 4] = 0
@@ -174,7 +174,7 @@ export class Pages {
     if (previous > 0) {
       this.guardWords(previous - 1)
       this.words[(previous - 1) * PAGE_WORDS + 3] = next
-    } else this.control[this.base + F_PARTIAL + kind - 1] = next
+    } else this.control[this.controlOffset + F_PARTIAL + kind - 1] = next
     if (next > 0) {
       this.guardWords(next - 1)
       this.words[(next - 1) * PAGE_WORDS + 4] = previous

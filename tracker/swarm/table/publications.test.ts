@@ -97,7 +97,7 @@ const arbitraryStep = fc.oneof(
   },
 )
 
-test('the first publication wins, a token replaces it, and a full table keeps existing ones', () => {
+test('the first publication wins, a token holder can replace it, and a full table keeps existing ones', () => {
   fc.assert(
     fc.property(fc.array(arbitraryStep, { maxLength: 60 }), (steps) => {
       const world = new PublicationHarness()

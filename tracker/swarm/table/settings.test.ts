@@ -110,7 +110,7 @@ test('applies newer settings only from the cluster version that supports them', 
   )
 })
 
-test("applies only a member's next batch and ignores duplicates, gaps and old incarnations", () => {
+test("applies only a member's next batch and ignores duplicates, gaps and batches from before a restart", () => {
   const w = setUp()
   w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 10)]))
   w.apply.apply(buildBatchEntry(1, [buildChangeRecord(1, 11)]))
@@ -222,7 +222,7 @@ test('access lists match a set model under random operations and never exceed th
   assert.equal(accessState(w.store, DENY).entries, 0, 'a list over the limit is rejected completely')
 })
 
-test('a connection ID is valid on every member, only for its address, for two windows plus the grace windows', () => {
+test('a connection ID is valid on every member, only for its address, for two time windows plus a grace period', () => {
   const a = setUp()
   const b = setUp()
   const ids = new ConnectionIds(a.store)

@@ -8,7 +8,7 @@ import { allocate, limitsFor } from './layout.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { Store } from './store.ts'
 
-test('a view created before bootstrap computes the same hashes as one created after it', () => {
+test('a `Store` created before bootstrap computes the same hashes as one created after it', () => {
   const limits = limitsFor(16 * 1024 * 1024, false)
   const buffers = allocate(limits, true)
   const early = new Store(buffers)
