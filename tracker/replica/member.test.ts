@@ -42,7 +42,7 @@ test('all members of an idle cluster hold a lease without interruption', async (
   assert.ok(c.leader!.ledger.timeMs > 13_000)
 })
 
-test('batches of several members share entries, and commit notifications are piggybacked on appends', async () => {
+test('batches of several members share log entries, and commit notifications are piggybacked on appends', async () => {
   const c = await Cluster.of(THREE_MEMBER_IDS)
   await waitForLeases(c)
   const before = c.leader!.member.replica.status.lastIndex

@@ -41,7 +41,7 @@ export class Member<T> {
    * True if entries arrived since the last loop iteration, so an acknowledgement is about to be sent to the
    * leader.
    */
-  private receivedEntriesThisTurn = false
+  private hasNewEntries = false
   /** Start time of the last loop iteration. */
   private iterationStartMs = 0
   private readonly linger: Linger
@@ -160,8 +160,8 @@ export class Member<T> {
     this.diskStall.updateRejecting(this.replica.confState, this.status.term, nowMs)
     this.maybeCampaign()
     this.leadershipTransfers.runOnce(this.status, nowMs)
-    if (!this.receivedEntriesThisTurn) this.forwarder.runOnce(nowMs)
-    this.receivedEntriesThisTurn = false
+    if (!this.hasNewEntries) this.forwarder.runOnce(nowMs)
+    this.hasNewEntries = false
     this.iterationStartMs = nowMs
     const didWork = this.replica.runOnce(nowMs)
     this.outgoing.sendDelayed(nowMs)
@@ -248,7 +248,7 @@ export class Member<T> {
     }
     if (type === MSG_HEARTBEAT) this.rejectIncarnation(checkHeartbeatCommit(frame.body, this.status))
     if (this.rejectionReason !== '') return false
-    if (type === MSG_APP && frame.body.length >= EMPTY_APPEND_BYTES) this.receivedEntriesThisTurn = true
+    if (type === MSG_APP && frame.body.length >= EMPTY_APPEND_BYTES) this.hasNewEntries = true
     const stepped = this.replica.step(frame.body, nowMs)
     if (!stepped.ok && stepped.code !== 'step-peer-not-found') this.badMessages++
     if (this.diskStall.failing && type === MSG_HEARTBEAT && frame.term === this.status.term)

@@ -25,7 +25,7 @@ export type OutgoingMessagesOptions = {
 export class OutgoingMessages {
   private readonly options: OutgoingMessagesOptions
   private readonly delayedMessages = new Map<number, Uint8Array>()
-  private delayedSinceMs = Number.POSITIVE_INFINITY
+  private delayedUntilMs = Number.POSITIVE_INFINITY
   private lastTimeoutNow: { to: number; message: Uint8Array } | null = null
   /** Number of commit notifications that were merged into another append. */
   mergedCommitNotifications = 0
@@ -41,7 +41,7 @@ export class OutgoingMessages {
         if (message.length < EMPTY_APPEND_BYTES && messageInfo(message)?.entries === 0) {
           if (this.delayedMessages.has(to)) this.mergedCommitNotifications++
           this.delayedMessages.set(to, Uint8Array.from(message))
-          this.delayedSinceMs = Math.min(this.delayedSinceMs, nowMs + this.options.linger.ms)
+          this.delayedUntilMs = Math.min(this.delayedUntilMs, nowMs + this.options.linger.ms)
           return
         }
         // Dropping the append is safe, because Raft retransmits.
@@ -70,18 +70,18 @@ export class OutgoingMessages {
   /** Discards all delayed messages. Called when the term changes. */
   discardDelayed(): void {
     this.delayedMessages.clear()
-    this.delayedSinceMs = Number.POSITIVE_INFINITY
+    this.delayedUntilMs = Number.POSITIVE_INFINITY
     this.lastTimeoutNow = null
   }
 
   get dueMs(): number {
-    return this.delayedSinceMs
+    return this.delayedUntilMs
   }
 
   sendDelayed(nowMs: number): void {
-    if (nowMs < this.delayedSinceMs) return
+    if (nowMs < this.delayedUntilMs) return
     for (const [to, message] of this.delayedMessages) this.options.send(to, message)
     this.delayedMessages.clear()
-    this.delayedSinceMs = Number.POSITIVE_INFINITY
+    this.delayedUntilMs = Number.POSITIVE_INFINITY
   }
 }

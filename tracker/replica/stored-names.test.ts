@@ -13,7 +13,7 @@ const encode = (value: unknown): Uint8Array => Buffer.from(JSON.stringify(value)
 const decode = (bytes: Uint8Array): unknown => JSON.parse(Buffer.from(bytes).toString())
 const INCARNATION = { nonce: 'n', incarnation: 2, began: 3, lastIndex: 4 }
 
-test('a rejection carries its message as `sentence`', () => {
+test('an encoded connection rejection has its message under the key `sentence`', () => {
   const rejection = { code: 'older life', message: 'stale', final: true } as const
   const sent = { code: 'older life', sentence: 'stale', final: true }
   assert.deepEqual(decode(encodeRejection(rejection)), sent)
@@ -51,7 +51,7 @@ test('every membership query and response of release 0.4.0 is accepted', () => {
     assert.notEqual(decodeMembershipResponse(encode({ v: 1, ...response })), null, response.is)
 })
 
-test('a member status report keeps its keys', () => {
+test('the JSON keys of a member status report do not change', () => {
   const status = { version: '1', applied: 1, diskBytes: 2, control: '', agrees: 4, number: 0, met: [] }
   const sent: unknown[] = []
   const reports = new MemberReports({

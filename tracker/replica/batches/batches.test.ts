@@ -40,7 +40,7 @@ test('a new leader is sent every batch after the last applied one', () => {
   assert.deepEqual(contents({ incarnation: 1, number: 77 }), ['a', 'b', 'c'])
 })
 
-test('timed-out batches are abandoned once and still resolved', () => {
+test('a batch is reported as timed out only once and can still be applied afterwards', () => {
   const b = new InFlightBatches<string>(1, 9)
   b.add('a', 0)
   b.add('b', 10)
@@ -53,7 +53,7 @@ test('timed-out batches are abandoned once and still resolved', () => {
   assert.equal(b.takeApplied(1, 1).length, 1)
 })
 
-test('epoch and number round-trip through one integer', () => {
+test('the epoch and the batch number round-trip through the integer that is sent on the wire', () => {
   for (const [epoch, number] of [
     [0, 1],
     [65535, -1],
@@ -66,7 +66,7 @@ test('epoch and number round-trip through one integer', () => {
     )
 })
 
-test('a resent batch of a rejected epoch is rejected again, across epoch wraparound', () => {
+test('a delayed copy of a rejected batch is rejected again, even when the epoch counter wraps around', () => {
   const expected = new ExpectedBatches(1, () => ({ incarnation: 1, number: 4 }))
   for (let epoch = 65530; epoch < 65560; epoch++) {
     assert.equal(expected.classify(1, 9, 1, 5, epoch % 65536), 'accept')

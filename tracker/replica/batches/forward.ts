@@ -96,7 +96,7 @@ export class BatchForwarder<T> {
   /** Returns this member's unapplied batches, in order. */
   unresolvedBatches(): { number: number; section: Uint8Array }[] {
     const last = this.options.feed.lastBatch(this.options.id)
-    this.checkOwnership(last.incarnation, last.number)
+    this.detectForeignBatch(last.incarnation, last.number)
     return this.batches.unresolved(last).map(({ number, content }) => ({ number, section: content.section }))
   }
 
@@ -184,7 +184,7 @@ export class BatchForwarder<T> {
   /** Called when the state machine has applied a batch and reported the outcome of its changes. */
   onBatchApplied(member: number, incarnation: number, number: number): void {
     if (member !== this.options.id) return
-    this.checkOwnership(incarnation, number)
+    this.detectForeignBatch(incarnation, number)
     this.batches.takeApplied(incarnation, number)
   }
 
@@ -192,7 +192,7 @@ export class BatchForwarder<T> {
    * Calls `onForeignBatch` unless the batch was created by this process or by an earlier start of this
    * member.
    */
-  private checkOwnership(incarnation: number, number: number): void {
+  private detectForeignBatch(incarnation: number, number: number): void {
     const batch = incarnation === this.options.incarnation && isAfter(this.batches.next, number)
     if (incarnation >= this.options.incarnation && !batch) this.options.onForeignBatch(incarnation, number)
   }
@@ -203,7 +203,7 @@ export class BatchForwarder<T> {
    */
   onSnapshotRestored(): void {
     const last = this.options.feed.lastBatch(this.options.id)
-    this.checkOwnership(last.incarnation, last.number)
+    this.detectForeignBatch(last.incarnation, last.number)
     for (const b of this.batches.takeApplied(last.incarnation, last.number))
       this.options.feed.reportOutcome(b.content.content, 'applied')
     this.options.feed.publishOutcomes()

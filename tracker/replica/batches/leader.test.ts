@@ -51,7 +51,7 @@ test('batches of a removed member are not appended after its removal', () => {
   assert.equal(leading.proposedSections, 1)
 })
 
-test('a follower piggybacks batches on its acknowledgements, but refreshes only when they are due', () => {
+test('a follower piggybacks batches on its acknowledgements, but sends peer refreshes only when they are due', () => {
   const feed = new Clients(2, 1, new Ledger())
   let sent = 0
   const forwarder = new BatchForwarder({

@@ -12,12 +12,12 @@ import type { EntrySource } from './source.ts'
 /** Maximum total size of the batches in one log entry. A single batch may exceed it. */
 const MAX_ENTRY_BYTES = 1024 * 1024
 /** Once the queued batches reach this size, the leader proposes them without waiting for more. */
-const FLUSH_BYTES = 64 * 1024
+const PROPOSE_THRESHOLD_BYTES = 64 * 1024
 /**
  * Maximum wait for the previous entry to commit. Waiting lets one append carry both the new commit index and
  * the next entry. If a commit takes longer, entries are pipelined.
  */
-const MAX_ROUND_MS = 50
+const MAX_COMMIT_WAIT_MS = 50
 /** Interval between an idle leader's empty entries, which advance the cluster time so that peers expire. */
 const IDLE_MS = 1000
 /**
@@ -121,7 +121,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
   /** Earliest time of the next proposal, unless the previous entry commits sooner. */
   get roundEndsMs(): number {
     return this.options.hasUncommitted() && !this.options.feed.relaxed
-      ? this.lastEntryAtMs + MAX_ROUND_MS
+      ? this.lastEntryAtMs + MAX_COMMIT_WAIT_MS
       : Number.NEGATIVE_INFINITY
   }
 
@@ -132,7 +132,7 @@ export class LeaderBatcher<T> implements Omit<EntrySource, 'configured'> {
     if (nowMs < notBeforeMs) return notBeforeMs
     const { feed, linger } = this.options
     if (feed.bootstrapEntry() !== null) return this.bootstrapInFlight ? Number.POSITIVE_INFINITY : nowMs
-    if (this.waitingBytes >= FLUSH_BYTES) return nowMs
+    if (this.waitingBytes >= PROPOSE_THRESHOLD_BYTES) return nowMs
     const lingerEndMs =
       this.waitingSections.length > 0 ? this.lastEntryAtMs + linger.ms : Number.POSITIVE_INFINITY
     return Math.min(this.lastEntryAtMs + IDLE_MS, lingerEndMs, feed.nextDueMs(nowMs, linger.ms))

@@ -9,7 +9,7 @@ const lingerAfterCycles = (linger: Linger, cycles: number, ms: number): number =
   return linger.ms
 }
 
-test('the linger time is three cycles, clamped between the minimum and four times the minimum', () => {
+test('changes accumulate for three average write cycles, clamped to between one and four times the minimum', () => {
   const linger = new Linger(2)
   assert.equal(linger.ms, 2)
   assert.equal(lingerAfterCycles(linger, 100, 0.3), 2)
@@ -18,12 +18,12 @@ test('the linger time is three cycles, clamped between the minimum and four time
   assert.equal(lingerAfterCycles(linger, 200, 0.3), 2)
 })
 
-test('a single slow cycle does not increase the linger time', () => {
+test('a single slow write does not increase the time for which changes accumulate', () => {
   const linger = new Linger(2)
   lingerAfterCycles(linger, 50, 0.2)
   assert.equal(lingerAfterCycles(linger, 1, 3), 2)
 })
 
-test('a minimum of 0 disables lingering', () => {
+test('with a minimum linger time of 0, batches never wait for more changes', () => {
   assert.equal(lingerAfterCycles(new Linger(0), 50, 10), 0)
 })

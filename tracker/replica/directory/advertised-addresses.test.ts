@@ -55,7 +55,7 @@ test("a member's new address is reported until the directory has it", () => {
   assert.deepEqual(w.changedAddresses(LOCAL_DIRECTORY, LEADER_ID), [])
 })
 
-test("a copy admitted by a follower does not override the member's address", () => {
+test("a copy of a member that only a follower has admitted does not override the member's address", () => {
   const { w, counts } = setUp()
   counts('a', 4)
   const own = advertisedAddressOf('a', 4, '10.0.0.1:5570')
@@ -69,7 +69,7 @@ test("a copy admitted by a follower does not override the member's address", () 
   ])
 })
 
-test("an unconfirmed incarnation's address is used if there is no leader or it is the leader", () => {
+test("a restarted member's unconfirmed address is used if there is no leader or that member is the leader", () => {
   const { w, counts } = setUp()
   counts('a', 4)
   w.record(LOCAL_DIRECTORY, advertisedAddressOf('a', 4, '10.0.0.1:5560'))
@@ -82,7 +82,7 @@ test("an unconfirmed incarnation's address is used if there is no leader or it i
   assert.deepEqual(w.changedAddresses(LOCAL_DIRECTORY, 0), [])
 })
 
-test('a directly connected incarnation is dialed, but not reported before it is confirmed', () => {
+test('the address of a member that connected directly is dialed, but not passed on until the leader confirms it', () => {
   const { w, counts } = setUp()
   counts('a', 4)
   const reported = advertisedAddressOf('b', 5, '10.0.0.1:5570')
@@ -97,7 +97,7 @@ test('a directly connected incarnation is dialed, but not reported before it is 
   assert.deepEqual(w.addressesToDial(LOCAL_DIRECTORY, LEADER_ID), [])
 })
 
-test('for version 0.1.0, which sends no nonce, the highest incarnation wins', () => {
+test('for version 0.1.0, which sends no nonce, the address from the latest start is used', () => {
   const { w } = setUp()
   const moved: AdvertisedAddress = { id: 1, incarnation: 5, address: '10.0.0.1:5570' }
   w.record(LOCAL_DIRECTORY, moved)

@@ -116,7 +116,7 @@ for (const [what, dials, change, expected] of CASES)
       )
   })
 
-test('a follower admits a new incarnation provisionally, and the leader decides which one is current', () => {
+test('a follower admits a restarted member provisionally, and the leader decides which process is current', () => {
   const incarnations = registryWithMember()
   const follows = contextWith({ isLeader: false })
   assert.equal(incarnations.check(2, incarnationInfoOf('b', 5, 50), follows), null)
@@ -132,7 +132,7 @@ test('a follower admits a new incarnation provisionally, and the leader decides 
   assert.equal(incarnations.check(2, incarnationInfoOf('a', 4, 40), follows)!.code, 'older life')
 })
 
-test('a new leader adopts the incarnations that it admitted as a follower', () => {
+test('a new leader confirms the restarted members that it admitted provisionally as a follower', () => {
   const incarnations = registryWithMember()
   incarnations.check(2, incarnationInfoOf('b', 5, 50), contextWith({ isLeader: false }))
   incarnations.onLeadershipChange(true, () => true)
@@ -140,7 +140,7 @@ test('a new leader adopts the incarnations that it admitted as a follower', () =
   assert.equal(incarnations.saveUrgency, 'now')
 })
 
-test('a new leader does not adopt a provisionally admitted copy that has disconnected', () => {
+test('a new leader does not confirm a provisionally admitted copy of a member that has disconnected', () => {
   const incarnations = registryWithMember()
   incarnations.check(2, incarnationInfoOf('copy', 5, 50), contextWith({ isLeader: false }))
   incarnations.onLeadershipChange(true, (id, nonce) => id === 2 && nonce !== 'copy')
@@ -152,7 +152,7 @@ test('a new leader does not adopt a provisionally admitted copy that has disconn
   )
 })
 
-test('a report from a copy of the leader is ignored within the same term', () => {
+test('a status report from a copy of the leader is ignored within the same term', () => {
   const incarnations = registryWithMember()
   const report = (nonce: string): KnownIncarnation => ({
     id: 2,

@@ -21,7 +21,7 @@ export class Candidacy {
    * A restarted voter neither votes nor campaigns before this time, because a leader's lease may still depend
    * on it.
    */
-  private readonly silentUntilMs: number
+  private readonly noVotingUntilMs: number
   private lastLeader = 0
   campaigns = 0
   /**
@@ -33,7 +33,9 @@ export class Candidacy {
     this.options = options
     this.election = new Election(options, nowMs)
     if (options.skipStartupWait) this.election.skipInitialTimeout(nowMs)
-    this.silentUntilMs = options.skipStartupWait ? Number.NEGATIVE_INFINITY : nowMs + this.election.timeoutMs
+    this.noVotingUntilMs = options.skipStartupWait
+      ? Number.NEGATIVE_INFINITY
+      : nowMs + this.election.timeoutMs
   }
 
   /** Records the current leader. For 0 the previous leader is kept, because it is the one presumed dead. */
@@ -43,7 +45,7 @@ export class Candidacy {
 
   /** Returns true if a message of this type must be ignored because the member has just restarted. */
   shouldIgnore(type: number, nowMs: number): boolean {
-    if (nowMs >= this.silentUntilMs) return false
+    if (nowMs >= this.noVotingUntilMs) return false
     if (type !== MSG_VOTE && type !== MSG_PRE_VOTE && type !== MSG_TIMEOUT_NOW) return false
     this.ignoredVoteRequests++
     return true
@@ -59,7 +61,7 @@ export class Candidacy {
     const voters = getVoters()
     const { id, preference } = this.options
     const rank = campaignRankOf({ id, voters, leader: this.lastLeader, preference })
-    return Math.max(this.election.nextCampaignMs(rank, voters.length), this.silentUntilMs)
+    return Math.max(this.election.nextCampaignMs(rank, voters.length), this.noVotingUntilMs)
   }
 
   /** Records a campaign. Returns true if it is the first since the last message from a leader. */

@@ -33,7 +33,7 @@ test('after a restart, a learner gets no entries until the first commit', () => 
   assert.deepEqual(membersAllowedEntries(end, 9), [1, 2, 3])
 })
 
-test('leaving is in progress until the proposal is decided or leadership changes', async () => {
+test('leaving a joint configuration is in progress until the proposal is decided or leadership changes', async () => {
   const end = new JointExit(confStateOf([1, 2, 3], []), 1)
   const [first, second] = [Promise.withResolvers<string>(), Promise.withResolvers<string>()]
   end.onExitProposed(first.promise)

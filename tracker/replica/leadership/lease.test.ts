@@ -56,7 +56,7 @@ test("no lease before an entry of the term is applied or after TimeoutNow; a sin
   )
 })
 
-test('a leader that is not a voter does not count itself', () => {
+test('a leader that is not a voter does not count itself toward the majority for its lease', () => {
   assert.equal(leaderLeaseUntil({ ...BASE_LEASE_INPUT, confState: confStateOf([2, 3]) }), 400 + 1710)
 })
 
@@ -105,7 +105,7 @@ test('with drifting clocks no lease outlives the earliest possible election', ()
   )
 })
 
-test("cluster time follows the leader's clock, never goes back, and advances at most one step per entry", () => {
+test("cluster time follows the leader's clock, never goes back, and advances by a limited amount per entry", () => {
   const clock = new ClusterClock(10_000, 50.5)
   assert.equal(clock.next(50.5), 10_000)
   assert.equal(clock.next(51.4), 10_000)

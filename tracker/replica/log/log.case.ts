@@ -407,25 +407,28 @@ const registerFailureTests = (withLocation: RegisterTest, put: AppendEntries): v
     await again.close()
   })
 
-  withLocation('the incarnations of other members and the batch counter survive a reopen', async (at) => {
-    const log = await openLog(at.disk(), OPTIONS)
-    assert.deepEqual([log.batchAtOpen, log.incarnations], [0, null])
-    await put(log, makeEntries(1, 3, 1))
-    const { syncedBatch } = log
-    await log.setIncarnations(Uint8Array.of(1, 2), true)
-    assert.ok(log.syncedBatch > syncedBatch)
-    await log.setIncarnations(Uint8Array.of(3), false)
-    assert.equal(log.syncedBatch, syncedBatch + 1)
-    await put(log, makeEntries(4, 4, 1))
-    assert.equal(log.syncedBatch, syncedBatch + 3)
-    const before = log.syncedBatch
-    await log.close()
-    const again = await openLog(at.disk(), OPTIONS)
-    assert.deepEqual([...again.incarnations!], [3])
-    assert.ok(again.batchAtOpen >= before)
-    assert.equal(again.lastIndex, 4)
-    await again.close()
-  })
+  withLocation(
+    'the recorded starts of other members and the write batch counter survive a reopen',
+    async (at) => {
+      const log = await openLog(at.disk(), OPTIONS)
+      assert.deepEqual([log.batchAtOpen, log.incarnations], [0, null])
+      await put(log, makeEntries(1, 3, 1))
+      const { syncedBatch } = log
+      await log.setIncarnations(Uint8Array.of(1, 2), true)
+      assert.ok(log.syncedBatch > syncedBatch)
+      await log.setIncarnations(Uint8Array.of(3), false)
+      assert.equal(log.syncedBatch, syncedBatch + 1)
+      await put(log, makeEntries(4, 4, 1))
+      assert.equal(log.syncedBatch, syncedBatch + 3)
+      const before = log.syncedBatch
+      await log.close()
+      const again = await openLog(at.disk(), OPTIONS)
+      assert.deepEqual([...again.incarnations!], [3])
+      assert.ok(again.batchAtOpen >= before)
+      assert.equal(again.lastIndex, 4)
+      await again.close()
+    },
+  )
 
   withLocation('reports a missing mark file as corruption', async (at) => {
     const log = await openLog(at.disk(), OPTIONS)

@@ -58,7 +58,7 @@ test('the reappearance of an overwritten entry is detected', async () => {
   }
 })
 
-test('an outdated mark is not corruption', async () => {
+test('a checkpoint (mark) file that lags behind the log is not reported as corruption', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   await log.append({ hardState: HARD_STATE, entries: makeEntries(1, 5, 1), sync: true })
@@ -170,7 +170,7 @@ test('a log without per-batch fsync detects a machine crash', async () => {
   assert.equal(log.uncleanShutdown, true)
 })
 
-test('the log still opens after repeated crashes before the first mark is synced', async () => {
+test('the log still opens after repeated crashes before its checkpoint (mark) file is first synced', async () => {
   let disk = memoryDisk()
   for (let attempt = 0; attempt < 3; attempt++) {
     const syncing = Promise.withResolvers<void>()

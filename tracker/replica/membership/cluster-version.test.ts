@@ -28,7 +28,7 @@ const describeUpgrade = (
   return to > 0 ? `to ${to}` : pendingReason
 }
 
-test('the version is raised only if every member was heard recently, supports it and agrees', () => {
+test('the cluster version is raised only if every member was heard recently, supports it and agrees', () => {
   assert.equal(describeUpgrade(1, OWN_VERSIONS, {}, {}), 'to 2')
   assert.equal(describeUpgrade(1, OWN_VERSIONS), 'to 2', 'a single replica')
   assert.equal(describeUpgrade(1, OWN_VERSIONS, { msSinceContact: null }, {}), 'no contact with r1')
@@ -54,7 +54,7 @@ test('the version is raised only if every member was heard recently, supports it
   )
 })
 
-test('the version is not raised twice, before bootstrap, or above what the oldest member supports', () => {
+test('the cluster version is not raised twice, before bootstrap, or above what the oldest member supports', () => {
   assert.equal(describeUpgrade(2, OWN_VERSIONS, {}, {}), '')
   assert.equal(describeUpgrade(0, OWN_VERSIONS, {}, {}), '')
   assert.equal(

@@ -148,7 +148,7 @@ test("a new member with a lost voter's name replaces it in one change, and the o
   assert.match(again.message, /member IDs are never reused/)
 })
 
-test('the directory survives a full restart, from the log and from a snapshot', async () => {
+test('the member directory survives a full restart, from the log and from a snapshot', async () => {
   for (const snapshot of [false, true]) {
     const g = await startThreeMemberGroup()
     if (snapshot)
@@ -193,7 +193,7 @@ test('a leaving leader transfers leadership and is removed, and another voter is
   await commitNumbers(g, 3)
 })
 
-test('a leaving follower is released only after the joint configuration ends', async () => {
+test('a leaving follower is told that it has left only after the joint configuration ends', async () => {
   const g = await startThreeMemberGroup()
   g.autoPromote = false
   const leader = g.leader!
@@ -244,7 +244,7 @@ test('removing the last voter promotes a learner in the same change', async () =
   )
 })
 
-test('of two concurrent requests, one succeeds and the other is told to retry', async () => {
+test('of two concurrent membership requests, one succeeds and the other is told to retry', async () => {
   const g = await startThreeMemberGroup()
   g.autoPromote = false
   const [one, two] = [requestAdd(g, 11, 'r7'), requestAdd(g, 12, 'r8')]

@@ -59,7 +59,7 @@ const recoverMember = async (
   return { node, isSoleVoter, text: report.messages.join('\n') }
 }
 
-test('one of three members recovers with all its data and rejects the others', async () => {
+test('one survivor of three becomes a single-member cluster with all its data and rejects the old members', async () => {
   const g = await startBootstrappedGroup()
   await commitNumbers(g, 1, 10, 100)
   const { node, isSoleVoter, text } = await recoverMember(g, 2)
@@ -83,7 +83,7 @@ test('one of three members recovers with all its data and rejects the others', a
   assert.match(text, /no removed member is running/)
 })
 
-test('entries not known to be committed are kept and counted', async () => {
+test('recovery keeps and counts the entries that are not known to be committed', async () => {
   const g = await startBootstrappedGroup()
   await commitNumbers(g, 1)
   const leader = g.leader!
@@ -134,7 +134,7 @@ test('recovery works in the middle of a joint configuration change', async () =>
   )
 })
 
-test('recovery reads names from the snapshot and is idempotent', async () => {
+test('recovery reads member names from the snapshot and is idempotent', async () => {
   const g = await startBootstrappedGroup()
   await commitNumbers(g, 5)
   const one = g.nodes.get(1)!

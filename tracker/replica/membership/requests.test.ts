@@ -273,7 +273,7 @@ const playActions = (
   }
 }
 
-test('every change keeps an odd number of voters and a live quorum, reuses no ID and drops at most two voters', () => {
+test('every membership change keeps an odd number of voters and a live quorum, reuses no ID and drops at most two voters', () => {
   const act = fc.tuple(
     fc.integer({ min: 0, max: 9 }),
     fc.nat(20),
@@ -310,7 +310,7 @@ test('every change keeps an odd number of voters and a live quorum, reuses no ID
   assert.ok(changes > 500, `only ${changes} changes were generated, too few to test the property`)
 })
 
-test('automatic changes converge', () => {
+test('automatic membership changes end after a finite number of steps', () => {
   const act = fc.tuple(
     fc.integer({ min: 0, max: 5 }),
     fc.nat(20),

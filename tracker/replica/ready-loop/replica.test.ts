@@ -127,7 +127,7 @@ test("a restart replays a log that is larger than the core's cache", async () =>
   assert.equal(again.counter.sum, 30)
 })
 
-test('a failed write blocks the loop at that Ready until the log recovers', async () => {
+test('a failed write blocks the Raft loop until the log recovers', async () => {
   const disk = memoryDisk()
   const log = await openLog(disk, OPTIONS)
   const w = await startReplica(log)
@@ -145,7 +145,7 @@ test('a failed write blocks the loop at that Ready until the log recovers', asyn
   assert.equal(w.counter.sum, 3)
 })
 
-test('a panic in the core is thrown before anything of that Ready is written or sent', async () => {
+test('a panic in the Raft core is thrown before that iteration writes or sends anything', async () => {
   const disk = memoryDisk()
   const core = await testCore()
   let panics = false
@@ -169,7 +169,7 @@ test('a panic in the core is thrown before anything of that Ready is written or 
   assert.deepEqual([disk.writes, w.counter.sum, sent.length], [before, 0, 0])
 })
 
-test('standalone proposals resolve as committed, rejected or unknown', async () => {
+test('proposals outside batches resolve as committed, rejected or unknown', async () => {
   const w = await startReplica(await openLog(memoryDisk(), OPTIONS))
   assert.equal(await w.replica.propose(new Uint8Array(8)), 'refused')
   await settle(w)
@@ -182,7 +182,7 @@ test('standalone proposals resolve as committed, rejected or unknown', async () 
   assert.equal(await lost, 'unknown')
 })
 
-test('ticks follow the clock and are not made up after a stall', async () => {
+test('Raft ticks follow the clock, and those missed during a long stall are dropped', async () => {
   const w = await startReplica(await openLog(memoryDisk(), OPTIONS))
   await settle(w)
   w.now = 250

@@ -117,12 +117,12 @@ export class Snapshots {
     const created = core.createSnapshot(handle, index, confState, Buffer.from(JSON.stringify(record)))
     if (!created.ok && created.code !== 'snapshot-out-of-date') throw new Error(created.message)
     const pinned = this.exceedsLogLimit ? [] : [...this.pins].map((pin) => pin.index)
-    const upTo = Math.min(index, this.firstIndexToKeep(index), this.oldestNeededIndex - 1, ...pinned)
+    const upTo = Math.min(index, this.lastIndexToCompact(index), this.oldestNeededIndex - 1, ...pinned)
     const compacted = core.compact(handle, upTo)
     if (compacted.ok) await log.compactTo(upTo)
   }
 
-  private firstIndexToKeep(index: number): number {
+  private lastIndexToCompact(index: number): number {
     const { log } = this.options
     const entries = Math.max(1, log.lastIndex - log.firstIndex + 1)
     const average = Math.max(1, log.bytes / entries)

@@ -126,13 +126,13 @@ export const writeBackup = async (path: string, pieces: AsyncIterable<Uint8Array
 /** Verifies a whole backup file and returns its header. Throws BackupDamaged if it is corrupt. */
 export const verifyBackupFile = async (pieces: AsyncIterable<Uint8Array>): Promise<BackupHeader> => {
   let header: BackupHeader | null = null
-  for await (const item of itemsOf(pieces)) if (!(item instanceof Uint8Array)) header = item
+  for await (const item of decodeBackup(pieces)) if (!(item instanceof Uint8Array)) header = item
   if (header === null) throw new BackupDamaged('the file is empty')
   return header
 }
 
 /** Yields the header, then the chunks. The checksum is verified only after the last chunk. */
-async function* itemsOf(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<BackupHeader | Uint8Array> {
+async function* decodeBackup(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<BackupHeader | Uint8Array> {
   const sha = createHash('sha256')
   const source = pieces[Symbol.asyncIterator]()
   let buffered: Buffer = Buffer.alloc(0)
@@ -267,7 +267,7 @@ export const restoreBackup = async (o: RestoreOptions): Promise<Identity> => {
 
 /** Yields the state machine's chunks in a backup. They are verified only after the last one. */
 export const chunksIn = (pieces: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> =>
-  chunksOf(itemsOf(pieces))
+  chunksOf(decodeBackup(pieces))
 
 async function* chunksOf(items: AsyncIterable<BackupHeader | Uint8Array>): AsyncGenerator<Uint8Array> {
   for await (const item of items) if (item instanceof Uint8Array) yield item
@@ -279,7 +279,7 @@ export async function* rewriteBackup(
   convertBootstrapRecord: (bootstrapRecord: unknown) => unknown,
   convertChunks: (chunks: AsyncIterable<Uint8Array>) => AsyncIterable<Uint8Array>,
 ): AsyncGenerator<Uint8Array> {
-  const items = itemsOf(pieces)
+  const items = decodeBackup(pieces)
   const first = await items.next()
   if (first.done === true || first.value instanceof Uint8Array) throw new BackupDamaged('the file is empty')
   yield* backupWithChecksum(

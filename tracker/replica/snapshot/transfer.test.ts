@@ -143,7 +143,7 @@ test('six attempts without progress, with growing backoff, are reported to Raft 
   await assertArrived(w)
 })
 
-test('a replaced snapshot is not sent, and a corrupt one is retaken', async () => {
+test('a snapshot that a newer one has replaced is not sent, and a corrupt one is taken again', async () => {
   const w = await offerSnapshot(chunksOf(3, 400))
   await withSnapshot(w.log, 12, chunksOf(4, 400))
   await runTransfer(w)
@@ -211,7 +211,7 @@ test('a leader of an older term is rejected, and a newer one resumes the transfe
   await assertArrived(w)
 })
 
-test('removing the member cancels the transfer without a report or a remaining pin', async () => {
+test('removing a member cancels its transfer without telling Raft and lets the log be compacted again', async () => {
   const w = await offerSnapshot(chunksOf(20, 200))
   w.gate = async () => {
     if (w.parts === 2) w.sender.retainOnly(new Set([3]))
@@ -236,7 +236,7 @@ test('an abandoned partial snapshot is deleted', async () => {
   assert.equal(disk.blobs.size, 0)
 })
 
-test('a corrupt part is rejected, and an early end keeps the received parts', async () => {
+test('a corrupt snapshot part is rejected, and the received parts are kept if the stream ends early', async () => {
   const w = await offerSnapshot(chunksOf(20, 200))
   const record = w.log.snapshot!
   const parts: Uint8Array[] = []
@@ -277,7 +277,7 @@ test('at most two transfers run concurrently', async () => {
   )
 })
 
-test('a pinned snapshot keeps the following entries in the log, up to a limit', async () => {
+test('the entries after a snapshot that is being sent stay in the log, up to a size limit', async () => {
   const log = await memoryLog()
   const w = await startReplica(log, { snapshotLogBytes: 4000 })
   const write = async (count: number): Promise<void> => {
@@ -315,7 +315,7 @@ test('transferProgress computes the percentage, rate and remaining time', () => 
   assert.equal(transferProgress(0, 0, 0, 0, 0).percent, 100)
 })
 
-test('malformed heads and parts yield an error message and never throw', () => {
+test('malformed stream headers and snapshot parts yield an error message and never throw', () => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (bytes) => {
       assert.equal(typeof decodeHead(bytes), 'string')

@@ -43,7 +43,7 @@ test('acknowledged changes survive restarts and a snapshot', () =>
     assert.deepEqual(await readdir(join(dir, 'replica')), [])
   }))
 
-test('each of several front ends receives its outcomes exactly once and in order', () =>
+test('each of several front ends receives the outcomes of its changes exactly once and in order', () =>
   withDir(async (dir) => {
     const buffer = controlBuffer()
     const fronts = [new FrontEnd(buffer), new FrontEnd(buffer), new FrontEnd(buffer)]

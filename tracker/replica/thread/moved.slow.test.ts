@@ -157,7 +157,7 @@ for (const [what, select] of [
       )
     }))
 
-test('all come back on other ports, and find each other by the new --initial-members', () =>
+test('replicas that all restart on other ports find each other through the new --initial-members', () =>
   withThreeReplicas(async (all, dir) => {
     await Promise.all([...all.values()].map((one) => one.handle.stop({ purge: false })))
     const ports = new Map<string, number>()

@@ -29,7 +29,7 @@ test('a change that arrives while the deadline is being computed ends the sleep'
   assert.equal(awake, true)
 })
 
-test('a later change ends the sleep, unless other changes are already lingering', async () => {
+test('a later change ends the sleep, unless other changes are already waiting for the next batch', async () => {
   const { control, feed, arrive } = setUp()
   const sleeper = new Sleeper()
   const alone = sleeper.sleep(feed, control, (nowMs) => nowMs + 500)

@@ -260,7 +260,7 @@ test("a member's newest connection closes older ones, whose frames are ignored",
     true,
   ))
 
-test('a second incarnation is held while the first is pinged, rejected if that responds, and admitted once it is gone', () =>
+test('a second process with the same member ID is rejected while the first answers pings, and admitted once it is gone', () =>
   withMembers(
     [{}, { security: 'plain' }],
     async (_a, b) => {
@@ -319,7 +319,7 @@ test('a server that presents a certificate instead of the key is not trusted', a
   }
 })
 
-test('an empty key ring, or one with more than 8 keys, is rejected', () => {
+test('a key file with no keys or with more than 8 keys, is rejected', () => {
   assert.throws(() => parseKeyFile('\n \n'), /no network key/)
   assert.throws(() => parseKeyFile('k\n'.repeat(9)), /the maximum is 8/)
 })

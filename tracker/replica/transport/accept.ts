@@ -38,7 +38,7 @@ import type { RejectionLog } from './rejections.ts'
 import { IncomingStreams } from './stream.ts'
 
 /** Maximum size of the queued responses on an accepted connection. */
-const MAX_RESPONSE_BYTES = 4 * 1024 * 1024
+const MAX_QUEUED_BYTES = 4 * 1024 * 1024
 /** Idle timeout of an accepted connection. The other side pings many times within it. */
 const IDLE_TIMEOUT_MS = 60_000
 /** Maximum number of remembered networks in which a replica has authenticated, in either direction. */
@@ -167,7 +167,7 @@ export class Acceptor {
     if (this.closing) return void socket.destroy()
     const from = socket.remoteAddress ?? 'unknown client'
     this.recordAuthenticated(socket.remoteAddress ?? '')
-    const connection = new FramedConnection(socket, MAX_RESPONSE_BYTES, newCounters(), this.options.now, {
+    const connection = new FramedConnection(socket, MAX_QUEUED_BYTES, newCounters(), this.options.now, {
       frame: (frame) => this.receive(accepted, frame, from),
       read: () => {
         if (accepted.hello !== null) this.options.received()

@@ -19,7 +19,7 @@ function setUp(known: readonly string[] = []) {
   return { evictions, limiter, connect: (who: string, address: string) => limiter.add(who, address) }
 }
 
-test('an address over its limit loses its own oldest connection', () => {
+test('an address with too many pending handshakes loses its own oldest connection', () => {
   const { evictions, connect, limiter } = setUp()
   connect('other', '10.0.0.2')
   for (const n of [1, 2, 3, 4, 5]) connect(`a${n}`, '10.0.0.1')
@@ -29,7 +29,7 @@ test('an address over its limit loses its own oldest connection', () => {
   assert.deepEqual(evictions, ['a1', 'a2'])
 })
 
-test('when the pool is full, the address with the most connections loses one', () => {
+test('when the limit on pending handshakes is reached, the address with the most connections loses one', () => {
   const { evictions, connect } = setUp()
   connect('a1', '10.0.0.1')
   for (const n of [1, 2, 3]) connect(`b${n}`, '10.0.0.2')

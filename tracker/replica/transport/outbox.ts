@@ -8,7 +8,7 @@ const INITIAL_BUFFER_BYTES = 16 * 1024
 const MAX_RETAINED_BUFFER_BYTES = 2 * 1024 * 1024
 const MAX_SPARE_BUFFERS = 4
 /** No further write starts while the socket has this many unflushed bytes. Frames are coalesced meanwhile. */
-const IN_FLIGHT_BYTES = 256 * 1024
+const MAX_UNFLUSHED_BYTES = 256 * 1024
 const NO_PREFIX = new Uint8Array(0)
 
 export type CoalescedWrite = { readonly bytes: Uint8Array; readonly frames: number }
@@ -58,7 +58,7 @@ export class Outbox {
    * `onWriteFinished` when the write completes.
    */
   take(): CoalescedWrite | null {
-    if (this.frameCount === 0 || this.inFlightBytes >= IN_FLIGHT_BYTES) return null
+    if (this.frameCount === 0 || this.inFlightBytes >= MAX_UNFLUSHED_BYTES) return null
     const write = { bytes: this.buffer.subarray(0, this.usedBytes), frames: this.frameCount }
     this.inFlightBytes += this.usedBytes
     this.usedBytes = 0

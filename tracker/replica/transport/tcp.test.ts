@@ -141,7 +141,7 @@ testEachAuthMethod(
   },
 )
 
-testEachAuthMethod('reports a member that exits, and reconnects to its new incarnation', () =>
+testEachAuthMethod('reports a member that exits, and reconnects after it restarts', () =>
   withMembers([{}, {}], async (a, b) => {
     await b!.transport.close()
     await a!.waitUntil(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
@@ -201,7 +201,7 @@ testEachAuthMethod('disconnects and redials a member that stops responding', asy
   }
 })
 
-testEachAuthMethod('frames carry the term, lease, commit index, disk readiness and echoed timestamp', () =>
+testEachAuthMethod('frames carry the term, lease, commit index, disk health and echoed timestamp', () =>
   withMembers([{}, {}], async (a, b) => {
     const echoes = new Echoes()
     echoes.setTerm(4)

@@ -49,12 +49,12 @@ test('an empty standalone replica creates a cluster', () => {
   assert.equal(decideStep('r0', {}, ['r0']), 'create r0')
 })
 
-test('an initialized directory resumes only under its own name', () => {
+test('an initialized data directory can be used only with the replica name stored in it', () => {
   assert.equal(decideStep('r0', {}, [], { identity }), 'resume c1')
   assert.match(decideStep('r1', {}, [], { identity }), /^fail: .*belongs to "r0"/)
 })
 
-test('the lowest name creates the cluster once all initial members are reachable and empty', () => {
+test('the replica with the lowest name creates the cluster once all initial members are reachable and empty', () => {
   assert.equal(decideStep('r0', { r1: EMPTY_PROBE_RESULT, r2: EMPTY_PROBE_RESULT }), 'create r0 r1 r2')
   assert.match(
     decideStep('r1', { r0: EMPTY_PROBE_RESULT, r2: EMPTY_PROBE_RESULT }),
@@ -67,7 +67,7 @@ test('the lowest name creates the cluster once all initial members are reachable
   assert.match(decideStep('r0', {}), /^wait: .*r1, r2/)
 })
 
-test('an existing cluster is joined, even by the lowest name after it lost its disk', () => {
+test('an existing cluster is joined, even by the replica with the lowest name after it lost its disk', () => {
   assert.equal(
     decideStep('r0', { r1: memberProbeResult('c1'), r2: SILENT_PROBE_RESULT }),
     'join c1 through r1',
@@ -104,7 +104,7 @@ test('names misconfigured replicas and says what to correct', () => {
   )
 })
 
-test('the creator distributes the record and starts once all members have it', () => {
+test('the creator of a cluster distributes the bootstrap record and starts once all members have it', () => {
   const initialMembers = ['r0', 'r1', 'r2'].map((name, i) => ({ name, id: i + 5 }))
   const forming: Identity = { ...identity, initialMembers, phase: 'forming' }
   const has: ProbeResult = { kind: 'forming', clusterId: 'c1' }
@@ -130,7 +130,7 @@ test('the creator distributes the record and starts once all members have it', (
   assert.equal(next('r1', { r0: memberProbeResult('c9'), r2: has }).kind, 'fail')
 })
 
-test('a record is accepted only by a listed member that is empty or has one from the same creator', () => {
+test('a bootstrap record is accepted only by a listed member that is empty or has one from the same creator', () => {
   const initialMembers = ['r0', 'r1', 'r2'].map((name, i) => ({ name, id: i + 5 }))
   const record = { clusterId: 'c1', initialMembers, birth: {} }
   const take = (name: string, has: Identity | null, mine = ['r0', 'r1', 'r2'], joinOnly = false): string => {

@@ -27,7 +27,7 @@ const MAX_REFRESHES_PER_PRODUCER = 14_336
 const FLUSH_THRESHOLD_REFRESHES = 16_384
 const MAX_REFRESH_DELAY_MS = 1000
 /** Resolution of the recorded arrival times of changes. */
-const MARK_RESOLUTION_MS = 50
+const ARRIVAL_RESOLUTION_MS = 50
 
 type BatchPart = { readonly producer: number; readonly first: number; readonly count: number }
 /**
@@ -141,7 +141,7 @@ export class RingFeed implements Feed<PendingRingBatch> {
   private markArrivalTime(p: Producer, waiting: number, nowMs: number): void {
     const tail = (p.changes.head + waiting) | 0
     const last = p.marks.at(-1)
-    if (last !== undefined && nowMs < last.ms + MARK_RESOLUTION_MS) last.tail = tail
+    if (last !== undefined && nowMs < last.ms + ARRIVAL_RESOLUTION_MS) last.tail = tail
     else if (last?.tail !== tail) p.marks.push({ tail, ms: nowMs })
   }
 

@@ -57,7 +57,7 @@ test('members that require certificates connect on the replica port, even with d
     },
   ))
 
-test('members that accept both methods connect by key and switch to certificates without rejections', () =>
+test('members that accept both keys and certificates connect by key and switch to certificates without rejections', () =>
   withMembers(
     [
       { ...certificateOptions(replicaPem('r1')), keepaliveMs: 50 },
@@ -248,7 +248,7 @@ test("a certificate matches the member's name, its pod DNS name or a wildcard fo
   assert.equal(namesMatchMember([], at('r1')), false)
 })
 
-test('connection routes are tried in the expected order', () => {
+test('the ports and authentication methods to dial are ordered by the certificate settings', () => {
   const describeRoutes = (security: Credentials, waitForRejection: number): string =>
     routesTo(security, { host: 'h', port: 5560 }, waitForRejection)
       .map(({ address, auth }) => `${typeof auth === 'string' ? auth : 'key'} ${address.port}`)

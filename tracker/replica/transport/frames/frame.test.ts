@@ -126,7 +126,7 @@ test('frames round-trip however the stream is split', () => {
   )
 })
 
-test('a large piece is freed once copied, but not if a frame or another piece shares its buffer', () => {
+test('a large input buffer is freed once copied, but not if a frame or other input shares its memory', () => {
   const RECORD = 16 * 1024
   const [one] = fc.sample(arbitraryFrame, { seed: 1, numRuns: 1 })
   const frameOf = (bytes: number) =>
