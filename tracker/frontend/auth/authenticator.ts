@@ -28,14 +28,14 @@ import { SignatureVerifier } from './signatures.ts'
 /** The low 16 bits of a credential number are its slot in the table. */
 const CREDENTIAL_SLOTS = 0x10000
 /**
- * Words per cache entry: revision, credential number, MAC under the current key (4), MAC under the previous
- * key (4).
+ * 32-bit words per MAC cache entry: revision of the credentials, credential number, MAC under the current key
+ * (4), MAC under the previous key (4).
  */
 const CACHE_ENTRY_WORDS = 10
 
 export class Authenticator {
   /**
-   * After a result of ADMITTED, the number of the credential that the request is accounted to, or 0 for none.
+   * Record number of the passkey or client key that `authenticate` last admitted, or 0 if there was none.
    */
   credentialNumber = 0
   private readonly store: Store
@@ -58,12 +58,12 @@ export class Authenticator {
     this.refresh()
   }
 
-  /** Updates the cached time. Call at least twice per second. */
+  /** Updates the cached time that credentials' expiry is checked against. Call at least twice per second. */
   refresh(): void {
     this.nowSeconds = Math.floor(this.now() / 1000)
   }
 
-  /** The passkey mode. If passkeys are off, callers can skip authentication. */
+  /** The passkey mode: off, optional or required. If passkeys are off, callers can skip authentication. */
   get mode(): number {
     return passkeyMode(this.store)
   }
@@ -118,7 +118,8 @@ export class Authenticator {
   }
 
   /**
-   * Returns the cache offset of the passkey that was just looked up, and refreshes the entry if it is stale.
+   * Returns the offset in `macCache` of the passkey that was just looked up, and refreshes the entry if it is
+   * stale.
    */
   private cacheOffset(number: number): number {
     const { macCache, store } = this

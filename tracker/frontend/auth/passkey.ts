@@ -18,9 +18,9 @@ export const MAC_BYTES = 16
 export type PasskeyFields = {
   /** The cluster's passkey signing key. */
   readonly key: Uint8Array
-  /** Generation of the signing key. */
+  /** Generation of the passkey signing key. It increases when the key is rotated. */
   readonly generation: number
-  /** Number of the passkey's record. */
+  /** Number that identifies the passkey's record in the replicated table. */
   readonly number: number
   /** Unix time of expiry, or 0 if the passkey never expires. */
   readonly expirySeconds: number

@@ -31,7 +31,7 @@ function readUrl(url: string, announce = new Uint8Array(98)): PresentedCredentia
   return credential
 }
 
-test('a passkey has a stable encoding that depends on generation, number, expiry and info_hash', () => {
+test('a passkey has a stable encoding that depends on key generation, record number, expiry and info_hash', () => {
   assert.equal(PASSKEY_TEXT, '__4AB12HehRdzKVdNRDM5YZwr7Q')
   const all = new Set([PASSKEY_TEXT])
   for (const other of [{ generation: 4 }, { number: 7 }, { expirySeconds: 0 }, { infoHash: null }])
@@ -101,7 +101,7 @@ test('parses signatures and the signed data from UDP URL data and HTTP queries',
   http.parseSignedQuery('/announce', query, 0, query.length)
   assert.deepEqual([http.kind, http.number, http.atSeconds], [SIGNATURE, KEY.number, signing.atSeconds])
   assert.deepEqual(Buffer.from(http.mac.buffer), Buffer.from(hmac(KEY.secret, http.data)).subarray(0, 16))
-  // The last case uses a non-ASCII character with the same low byte as the original.
+  // The last case puts a non-ASCII character in the signed query, with the same low byte as the signed one.
   const others = [
     `${query}&x=1`,
     query.replace('&at=', '&et='),

@@ -30,14 +30,15 @@ export class PresentedCredential {
   kind = NO_CREDENTIAL
   /** Number of the credential's record in the replicated table. */
   number = 0
-  /** The MAC, as four words in memory order. */
+  /** The 16-byte MAC of the passkey or signature, viewed as four 32-bit words. */
   readonly mac = new Int32Array(MAC_BYTES / 4)
   /** The bytes that a signature covers. */
   data: Uint8Array = new Uint8Array(0)
   /**
-   * Unix time and nonce of a signature. The nonce is '' for UDP, where the signed data itself limits replay.
+   * Unix time at which the request was signed. It is 0 for UDP, whose signatures have no timestamp.
    */
   atSeconds = 0
+  /** Single-use value that prevents replay of a signed request. It is '' for UDP, which has no nonce. */
   nonce = ''
   /** The decoded passkey: a 4-byte number followed by the MAC. */
   private readonly bytes = new Uint8Array(4 + MAC_BYTES)
@@ -93,7 +94,7 @@ export class PresentedCredential {
     }
   }
 
-  /** Parses `NUMBER.SIGNATURE`. */
+  /** Parses a client key's number and a base64url signature, written as `NUMBER.SIGNATURE`. */
   private parseSignature(codes: Uint8Array, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
     let number = 0

@@ -140,7 +140,7 @@ test('accepts two minutes of clock skew and remembers a nonce for as long as it 
   assert.equal(authenticate(2, now), ADMITTED)
 })
 
-test('one key cannot fill the nonce cache and lock out other keys', (t) => {
+test('one client key cannot fill the nonce cache and lock out other keys', (t) => {
   const replica = new LocalReplica()
   t.after(() => replica.stop())
   const keys = ['greedy', 'modest'].map((name) => addClientKey(replica, name))

@@ -29,7 +29,7 @@ const MAX_CACHED_SECRETS = 4096
  * Maximum number of remembered nonces, at about 100 bytes each. Enough for 1,000 signed requests per second.
  */
 const MAX_NONCES = 262_144
-/** One key may use at most 1/KEY_SHARE_DIVISOR of the nonce cache. */
+/** One client key may use at most 1/KEY_SHARE_DIVISOR of the nonce cache. */
 const KEY_SHARE_DIVISOR = 4
 
 export class SignatureVerifier {
@@ -39,11 +39,11 @@ export class SignatureVerifier {
   private revision = -1
   /** Maps each nonce to the Unix time after which it can be dropped, in order of arrival. */
   private readonly nonces = new Map<string, number>()
-  /** Number of remembered nonces per key. */
+  /** Number of remembered nonces for each client key, by the key's record number. */
   private readonly nonceCountsByKey = new Map<number, number>()
   private readonly maxNonces: number
 
-  /** Every verification overwrites `lookup`. */
+  /** `lookup` is a reusable reader of credential records. Every verification overwrites its fields. */
   constructor(store: Store, lookup: CredentialLookup, maxNonces = MAX_NONCES) {
     this.store = store
     this.lookup = lookup

@@ -44,7 +44,7 @@ const baseFixture = (replica: LocalReplica) => ({
   set: (settings: Partial<Settings>) => replica.propose(settingsEntry(settings)),
 })
 
-/** `urlPrefix` returns the path and the leading query parameters of a request. */
+/** Creates an HTTP test transport. `urlPrefix` returns a request's path and leading query parameters. */
 const httpTransport =
   (
     urlPrefix: (name: string, passkey: string | null) => string,
@@ -76,7 +76,7 @@ const passkeyInQuery = (name: string, passkey: string | null): string =>
 const passkeyInPath = (name: string, passkey: string | null): string =>
   passkey === null ? `/${name}?` : `/t/${passkey}/${name}?`
 
-/** `serialize` encodes the message as JSON. */
+/** Creates a test transport that posts RPCs as JSON. `serialize` encodes each message. */
 const jsonTransport =
   (serialize: (message: object) => string): OpenTransport =>
   async (t) => {
@@ -151,7 +151,7 @@ const publishTransport: OpenTransport = async (t) => {
   return { ...baseFixture(replica), announce, scrape }
 }
 
-/** `url` returns the part of the tracker URL that the client appends to its announce (BEP 41). */
+/** Creates a UDP test transport. `url` returns the path and query that an announce carries (BEP 41). */
 const udpTransport =
   (url: (passkey: string) => string): OpenTransport =>
   async (t) => {
@@ -215,7 +215,7 @@ const webSocketTransport =
       await web.stop()
       await replica.stop()
     })
-    /** One socket per client. */
+    /** The open WebSocket of each test client, by client number. */
     const sockets = new Map<number, WebSocket>()
     const exchange = async ({ n, passkey }: TestClient, message: object): Promise<string> => {
       let socket = sockets.get(n)

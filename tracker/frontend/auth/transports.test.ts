@@ -79,7 +79,7 @@ function issuePasskeys({ replica }: TransportFixture): { readonly [name: string]
 const MODES = ['off', 'optional', 'required'] as const
 
 for (const [transport, open] of Object.entries(TEST_TRANSPORTS)) {
-  test(`${transport}: accepts or rejects each passkey in each mode, and stores only accepted peers`, async (t) => {
+  test(`${transport}: accepts or rejects each kind of passkey when passkeys are optional or required, and stores only accepted peers`, async (t) => {
     let n = 0
     for (const mode of MODES) {
       // Use a new tracker per mode. A stricter mode would evict WebSocket peers of the previous mode at an

@@ -73,7 +73,7 @@ export async function setUp(
   return { replica, front, port: front.port }
 }
 
-/** Permissions by `authorization` header. */
+/** The RPC permission that each test token grants, by the value of the `authorization` header. */
 const PERMISSIONS: { readonly [authorization: string]: RpcPermission } = {
   'Bearer reads': 'read',
   'Bearer writes': 'write',

@@ -16,9 +16,9 @@ import type { Router } from './router.ts'
  */
 export type UpgradeTarget = 'http2' | 'tls' | RequestHead
 
-/** Any open connection that counts against the limits. */
+/** An open connection of any protocol that counts against the server's connection limits. */
 export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
-  /** Enforces timeouts. `nearLimit` is true when few connection slots are left. */
+  /** Closes the connection if it has timed out. `nearLimit` is true when few connection slots are left. */
   sweep(nowMs: number, nearLimit: boolean): void
   /** Starts a graceful shutdown. */
   shutdown(): void
@@ -49,10 +49,11 @@ export type ConnectionOwner = {
     to: UpgradeTarget,
   ): void
   /**
-   * Signals that requests were processed, so that the server waits for their outcomes and ends the iteration.
+   * Asks the server to pass the new announces to the replica thread and to reset the work budget at the end
+   * of this event loop iteration.
    */
   scheduleFlush(): void
-  /** Schedules a call of `runTimeSlice` in the next iteration. */
+  /** Schedules a call of `task.runTimeSlice` in the next event loop iteration. */
   defer(task: Schedulable): void
   /**
    * Adjusts the total of bytes buffered for clients by `bytes`, which may be negative. Returns false if the

@@ -29,7 +29,7 @@ test('parses an HTTP/1.0 announce without Host, which closes the connection', ()
   assert(parser.close)
 })
 
-test('accepts Content-Length: 0', () => {
+test('the fast path accepts a GET with Content-Length: 0', () => {
   assert(parser.read(`${GET}Content-Length: 0\r\n\r\n`, 0))
 })
 
@@ -64,6 +64,6 @@ const slowPathRequests: readonly (readonly [string, string])[] = [
   ['headers that are too long', `${GET}A: ${'a'.repeat(17_000)}\r\n\r\n`],
 ]
 for (const [name, text] of slowPathRequests)
-  test(`leaves a GET to node:http: ${name}`, () => {
+  test(`the fast path declines a GET, so that node:http parses it: ${name}`, () => {
     assert.equal(parser.read(text, 0), false)
   })

@@ -25,7 +25,7 @@ export class FastPathParser {
   query = ''
   queryFrom = 0
   queryEnd = 0
-  /** Offset of the next request. */
+  /** Offset in the input text at which the next pipelined request starts. */
   next = 0
   /** True if the connection closes after the response. */
   close = false

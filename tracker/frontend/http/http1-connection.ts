@@ -74,11 +74,11 @@ export class Http1Connection implements Responder, ConnectionSource {
   private requestStartMs = 0
   private bufferedBytes = 0
   private discardedBytes = 0
-  /** The slow-path request in progress, if any. */
+  /** The request that node:http is currently handling (the slow path), if any. */
   private exchange: Http1Exchange | null = null
   /** True while a streaming response is being sent. */
   private streaming = false
-  /** Resumes a slow-path response after backpressure. */
+  /** Callback that resumes a node:http response once the client has read the buffered output. */
   private onDrained: (() => void) | null = null
   /** True if the connection closes after the pending response. */
   private closeAfterResponse = false
@@ -116,8 +116,8 @@ export class Http1Connection implements Responder, ConnectionSource {
 
   private readonly onEnd = (): void => {
     this.clientEnded = true
-    // A half-closed client still gets its pending response. A stream never ends, so there a half-close counts
-    // as a disconnect.
+    // A half-closed client still gets its pending response. During a streaming response, a half-close counts
+    // as a disconnect, because the response would never end.
     if (this.streaming) this.socket.destroy()
     else this.updateFlow()
   }
@@ -167,7 +167,8 @@ export class Http1Connection implements Responder, ConnectionSource {
           continue
         }
         if (this.exchange === null && at === 0 && !this.hasResponded && this.detectOtherProtocol(text)) return
-        // Earlier responses go first, because node:http may write `100 Continue` at once.
+        // Write the responses to earlier pipelined requests first, because node:http may write `100 Continue`
+        // at once.
         if (out !== '') this.write(out)
         out = ''
         at = this.readSlowPath(text, at)
@@ -331,7 +332,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     this.processBufferedInput()
   }
 
-  /** Called when the connection's next time slice starts. */
+  /** Resumes a connection that had used up its work budget. Defers it again if there is still none. */
   runTimeSlice(): void {
     if (this.disconnected) return
     if (!this.owner.budget.hasRoomFor(this.quota)) {
@@ -342,7 +343,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     this.processBufferedInput()
   }
 
-  /** Continues with buffered input. */
+  /** Processes the buffered requests, unless the connection is waiting or closing. */
   private processBufferedInput(): void {
     if (this.busy || this.backpressured || this.queued || this.closing) return
     if (this.input === '') this.updateFlow()
@@ -385,8 +386,8 @@ export class Http1Connection implements Responder, ConnectionSource {
 
   private write(text: string | Uint8Array): void {
     const { socket } = this
-    // A TLS socket's high-water mark is higher than ours and cannot be set, so `drain` may not fire. Use the
-    // write callback.
+    // A TLS socket's high-water mark is above MAX_UNSENT_BYTES and cannot be set, so `drain` may not fire.
+    // Use the write callback.
     const out = this.secure ? this.onDrain : undefined
     if (typeof text === 'string') socket.write(text, 'latin1', out)
     else socket.write(text, out)

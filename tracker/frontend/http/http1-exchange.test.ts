@@ -167,7 +167,7 @@ test('rejects a chunked body whose data or framing is too large', async () => {
     assert.deepEqual(statusCodesIn(await sendRaw(port, SCRAPE + body)), [429])
 })
 
-test('rejects a request whose client closes its side within the body', async () => {
+test('rejects a request whose client closes its sending side in the middle of the body', async () => {
   const socket = connect(port, '127.0.0.1').end(`${SCRAPE}Content-Length: 9\r\n\r\n{`)
   assert.match(Buffer.concat(await socket.toArray()).toString(), /^HTTP\/1\.1 400 /)
 })

@@ -8,14 +8,14 @@ import { type HttpResponse, MAX_CALL_BYTES, type RequestHead } from './common/me
 import { MAX_HEAD_BYTES } from './fast-path.ts'
 import { parseTarget } from './routes.ts'
 
-/** Ends a request head, and also a chunked body (RFC 9112, sections 2.1 and 7.1). */
+/** The empty line that ends a request head, and also a chunked body (RFC 9112, sections 2.1 and 7.1). */
 const BLANK_LINE = '\r\n\r\n'
 /** Maximum size of a chunked body including its framing, in bytes. */
 const MAX_CHUNKED_BYTES = 8 * MAX_CALL_BYTES
 /** Approximate memory of one parsed header field, in bytes. */
 const PARSED_FIELD_BYTES = 128
 
-/** The server never listens. Each exchange connects to it with its own stream. */
+/** A node:http server that only parses and never listens. Each request reaches it as an in-memory stream. */
 const server = createServer({
   maxHeaderSize: 2 * MAX_HEAD_BYTES,
   requireHostHeader: false,
@@ -48,7 +48,7 @@ const encodeRawBytes = (head: string): string =>
 export class Http1Exchange {
   /** The request head, once it is parsed and valid. */
   head: RequestHead | null = null
-  /** HTTP status of the reason why the request is invalid, or 0. */
+  /** The HTTP error status to respond with if the request is invalid, or 0 if it is valid. */
   errorStatus = 0
   /** True if the body exceeds MAX_CALL_BYTES. */
   bodyTooLarge = false
@@ -78,7 +78,7 @@ export class Http1Exchange {
     return this.head !== null && this.request.complete
   }
 
-  /** Approximate memory of the parsed request, in bytes. It is 0 once the exchange has ended. */
+  /** Approximate memory of the parsed request, in bytes. It is 0 once the response is sent or aborted. */
   get retainedBytes(): number {
     if (this.head === null || this.stream.destroyed) return 0
     return this.head.fields.length * PARSED_FIELD_BYTES + this.request.readableLength

@@ -56,13 +56,13 @@ test('detects an HTTP/2 preface that arrives one byte at a time', async (t) => {
   }
   socket.write(Buffer.from('000000040000000000', 'hex'))
   const [first] = (await once(socket, 'data')) as [Buffer]
-  // A SETTINGS frame.
+  // The server's first HTTP/2 frame must be a SETTINGS frame.
   assert.equal(first[3], 4)
   assert.equal(front.counters().sessions, 1)
   socket.destroy()
 })
 
-test('counts HTTP/2 connections against the limit and releases them on close', async (t) => {
+test('counts HTTP/2 connections against the connection limit and releases them on close', async (t) => {
   const { port, front } = await setUp(t, { maxConnections: 16 })
   const sessions: ClientHttp2Session[] = []
   for (let n = 0; n < 15; n++) {

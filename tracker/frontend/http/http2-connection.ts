@@ -47,7 +47,7 @@ type Exchange = {
   /** Time at which the response was written, in monotonic milliseconds, or 0 if it has not been written. */
   respondedMs: number
   complete: boolean
-  /** True if the response is a stream. */
+  /** True if the response body is sent in chunks as they are produced, as for WatchSwarms. */
   streaming: boolean
   bufferedBytes: number
 }
@@ -68,7 +68,7 @@ export class Http2Connection {
   private lastActiveMs: number
   private closingSinceMs = 0
 
-  /** `first` is the input already read from the socket, with one character per byte. */
+  /** Starts HTTP/2 on the socket. `first` is the input already read from it, with one character per byte. */
   constructor(
     socket: Socket,
     first: string,
@@ -196,7 +196,7 @@ export class Http2Connection {
   ): Promise<void> {
     const { stream } = exchange
     exchange.streaming = true
-    // The client half-closed the connection in the meantime.
+    // Cancel the streaming response if the connection started closing while the request was being routed.
     if (this.closingSinceMs !== 0) stream.close(constants.NGHTTP2_CANCEL)
     const waitForTrailers = trailer !== null
     if (this.isOpen(exchange)) stream.respond({ ':status': status, ...headers }, { waitForTrailers })

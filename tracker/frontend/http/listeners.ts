@@ -27,7 +27,7 @@ export class Listeners {
     this.onConnection = connected
   }
 
-  /** Starts listening. Rejects with an ListenError. `failed` is called if a socket fails later. */
+  /** Starts listening. Rejects with a ListenError. `failed` is called if a socket fails later. */
   async open(failed: (error: Error) => void): Promise<void> {
     for (const host of this.requestedHosts) {
       const server = createServer(

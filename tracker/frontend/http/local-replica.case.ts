@@ -22,7 +22,7 @@ export type LocalReplicaOptions = {
   readonly settings?: Partial<Settings>
   /** Maximum number of changes awaiting commit. Must be a power of two. */
   readonly slots?: number
-  /** The cluster version. */
+  /** The cluster version to bootstrap with. Defaults to the newest one. */
   readonly clusterVersion?: number
 }
 
@@ -32,7 +32,7 @@ export class LocalReplica {
   readonly controlBuffer = controlBuffer()
   readonly control = new Control(this.controlBuffer)
   readonly producer: ProducerBuffers
-  /** The outcome reported for changes from now on. Null leaves them pending. */
+  /** The commit result that this fake replica reports for swarm changes. With null, they stay pending. */
   outcome: Outcome | null = APPLIED
   private readonly changes: ChangeRing
   private readonly refreshes: WordRing
@@ -43,7 +43,7 @@ export class LocalReplica {
   private batchNumber = 0
   private timeMs = 1000
   private running = true
-  /** Resolves when the loop has ended. */
+  /** Resolves when the loop that applies changes has ended, after `stop`. */
   private readonly ended: Promise<void>
 
   constructor(options: LocalReplicaOptions = {}) {
@@ -95,7 +95,7 @@ export class LocalReplica {
     }
   }
 
-  /** Drains the rings once. */
+  /** Applies the changes and refreshes that the front end has queued, and reports the result to it. */
   runIteration(): void {
     const refreshes = this.refreshes.drain(this.words, 0, this.words.length)
     const count = this.outcome === null ? 0 : this.changes.available()

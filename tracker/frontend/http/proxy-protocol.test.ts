@@ -11,7 +11,10 @@ const v2Header = (hex: string): string =>
   Buffer.from(`${SIGNATURE}${hex}`.replaceAll(' ', ''), 'hex').toString('latin1')
 const IPV6_ADDRESSES_HEX = '20010db8000000000000000000000001 20010db8000000000000000000000002 1ae1 15b4'
 
-/** Returns 'partial', 'broken', or the client address followed by the remaining bytes. */
+/**
+ * Parses a PROXY header. Returns 'partial', 'malformed', or the client address followed by the remaining
+ * bytes.
+ */
 function read(text: string): string {
   const result = parseProxyPreamble(Buffer.from(text, 'latin1'))
   if (typeof result === 'string') return result
@@ -27,7 +30,7 @@ const VALID_HEADERS: readonly (readonly [string, string])[] = [
   [v2Header('20 00 0000'), 'none'],
 ]
 
-test('parses v1 and v2 headers and reports every prefix of them as partial', () => {
+test('parses v1 and v2 headers and reports every truncated header as partial', () => {
   for (const [text, client] of VALID_HEADERS) {
     assert.equal(read(text + REQUEST), `${client}: ${REQUEST}`)
     for (let cut = 1; cut < text.length; cut++) assert.equal(read(text.slice(0, cut)), 'partial')

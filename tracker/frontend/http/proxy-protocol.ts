@@ -10,7 +10,10 @@ import { type ClientAddress, clientAddressFromBytes, parseAddress } from './comm
 const V1_PREFIX = 'PROXY '
 const V1_MAX_BYTES = 107
 const V1_LINE = /^PROXY (?:TCP[46] (\S+) \S+ \d{1,5} \d{1,5}|UNKNOWN[^\r]*)\r\n/
-/** The version 2 signature. Bytes 14 and 15 of the header hold the length of the remainder. */
+/**
+ * The first 12 bytes of a PROXY protocol version 2 header. Bytes 14 and 15 of the header hold the length of
+ * the remainder.
+ */
 const V2_SIGNATURE = '\r\n\r\n\0\r\nQUIT\n'
 const V2_HEAD_BYTES = 16
 const V2_MAX_BYTES = 4096
@@ -22,8 +25,8 @@ type ParseResult = ProxyPreamble | 'partial' | 'malformed'
 const header = new ProxyHeader('stream')
 
 /**
- * Parses the first bytes of a connection. Returns 'partial' if more are needed and 'broken' if the header is
- * malformed.
+ * Parses the first bytes of a connection. Returns 'partial' if more are needed and 'malformed' if the header
+ * is malformed.
  */
 export function parseProxyPreamble(bytes: Buffer): ParseResult {
   const text = bytes.toString('latin1', 0, V1_MAX_BYTES)

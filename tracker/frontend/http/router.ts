@@ -89,7 +89,7 @@ export class Router {
       const kind = route.name === 'announce' ? ANNOUNCE : SCRAPE
       return this.routeToTracker(kind, withPasskey(query, route.passkey), client, request.signal)
     }
-    // The client has an announce URL with the wrong path. Clients show a tracker failure to their user.
+    // An info_hash on another path means a wrong announce URL. Send a tracker failure, which clients display.
     if (method === 'GET' && /(^|&)info(_|%5f)hash=/i.test(query)) {
       const { tracker } = this.options
       tracker.failWrongPath()
@@ -175,7 +175,7 @@ function pageResponse({ status, type, body, fields, omitDefaultFields }: Page): 
   return { status, headers, body: bytes }
 }
 
-/** `body` is a bencoded response with one character per byte. */
+/** Builds an HTTP response from a bencoded `body` that has one character per byte. */
 function trackerResponse(status: number, body: string): HttpResponse {
   const bytes = Buffer.from(body, 'latin1')
   return { status, headers: contentHeaders(status, 'text/plain', bytes), body: bytes }

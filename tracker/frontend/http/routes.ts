@@ -22,7 +22,7 @@ export function matchRelayRoute(path: string): { readonly passkey: string | null
 }
 const RELAY_ROUTE = new RegExp(`^(/t/([^/]*))?${RELAY_PATH}$`)
 
-/** Appends the passkey from the path to the query. The last `t` parameter wins. */
+/** Appends the passkey from the path to the query. It overrides an earlier `t` parameter. */
 export const withPasskey = (query: string, passkey: string | null): string =>
   passkey === null ? query : `${query}&t=${passkey}`
 

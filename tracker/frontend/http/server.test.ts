@@ -47,7 +47,7 @@ test('counts a new peer in its own response but omits it from the peer list', as
   assert.deepEqual(peerPorts(await announce(sharedSetup, 1, overrides)), [7002])
 })
 
-test('completed and stopped update the counts, and a stopping peer gets no peers', async () => {
+test('the completed and stopped events update the swarm counts, and a stopping peer gets no peers', async () => {
   const overrides = { infoHash: hash(12) }
   await announce(sharedSetup, 1, overrides)
   await announce(sharedSetup, 2, overrides)
@@ -133,7 +133,7 @@ test('responds to malformed requests with a failure reason', async () => {
   assert.equal(reply.intervalSeconds, 1800)
 })
 
-test('rejects a denied torrent and sets a retry time', async (t) => {
+test('rejects an announce for a denied torrent and tells the client when to retry', async (t) => {
   const setup = await setUp(t)
   setup.replica.propose(accessEntry(DENY, 'add', 0, hash(5)))
   const reply = await announceFailure(setup.port, `/announce?${query(1, { infoHash: hash(5) })}`)
@@ -159,7 +159,7 @@ test('rejects a pending announce whose torrent gets denied, but still removes a 
   assert.equal(replica.store.counter('leaves'), 1)
 })
 
-test('commits every announce with an event, because the local table may be behind', async (t) => {
+test('sends every announce with an event through the Raft log, because the local table may be stale', async (t) => {
   const setup = await setUp(t)
   for (const event of ['stopped', 'started', 'started', 'completed', 'completed'] as const)
     await announce(setup, 1, { event, left: event === 'completed' ? 0 : 1 })
@@ -256,7 +256,7 @@ test('returns peers to a client with port 0 but does not store it', async (t) =>
   assert.equal(setup.replica.store.torrentCount, 1)
 })
 
-test('times out a pending change and frees its slot when the outcome arrives', async (t) => {
+test('times out an announce that waits for its commit, and frees its slot when the commit result arrives', async (t) => {
   const { replica, port, front } = await setUp(t, { requestTimeoutMs: 100 }, { slots: 1 })
   replica.outcome = null
   assert.equal((await get(port, `/announce?${query(1)}`)).status, 503)
@@ -288,7 +288,7 @@ test('returns 503 if no leader appears in time', async (t) => {
   assert.match((await announceFailure(port, `/announce?${query(1)}`, {}, 503)).reason, /no leader/)
 })
 
-test('holds requests while the lease is expired', async (t) => {
+test('delays requests while the read lease is expired', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.control.setLeaseUntil(1)
   const pending = announce({ port }, 1)
@@ -297,7 +297,7 @@ test('holds requests while the lease is expired', async (t) => {
   await pending
 })
 
-test('applies a pending change after its client disconnects', async (t) => {
+test('stores an announce even if its client disconnects before the commit', async (t) => {
   const { replica, port, front } = await setUp(t)
   replica.outcome = null
   const socket = connect(port, '127.0.0.1')

@@ -1,4 +1,4 @@
-// The HTTP front end's server. It accepts connections, schedules them fairly, waits for commit outcomes,
+// The HTTP front end's server. It accepts connections, schedules them fairly, waits for announces to commit,
 // enforces timeouts and shuts down gracefully. The announce logic is in announce/tracker.ts.
 
 import type { Socket } from 'node:net'
@@ -83,7 +83,10 @@ export type HttpOptions = PageSources & {
    * limiting.
    */
   readonly floodThreshold?: number
-  /** Buffer for top-talker statistics (ratelimit/top-talkers.ts). If absent, none are recorded. */
+  /**
+   * Shared memory for statistics on the busiest senders (ratelimit/top-talkers.ts). If absent, none are
+   * recorded.
+   */
   readonly talkers?: SharedArrayBuffer
   /** Addresses or CIDR blocks of proxies that are trusted to report client addresses. */
   readonly trustedProxies: readonly string[]
@@ -96,14 +99,14 @@ export type HttpOptions = PageSources & {
   readonly tls?: TlsOptions | null
 }
 
-/** What the server provides to the gRPC/Connect API. */
+/** The parts of the HTTP server that the gRPC/Connect API handler uses. */
 export type RpcContext = {
   readonly tracker: HttpTracker
   readonly store: Store
   readonly counts: HttpCounts
   /** Maximum time to wait for a commit, in milliseconds. */
   readonly requestTimeoutMs: number
-  /** Must be called after a request has been passed to the tracker. */
+  /** Schedules sending new changes to the replica thread. Call it after each `tracker.request`. */
   readonly scheduleFlush: () => void
 }
 
@@ -282,7 +285,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   private admit(socket: Socket, client: ClientAddress, trusted: boolean): void {
-    // Clients behind a trusted proxy are checked per request instead.
+    // Reject denied networks. Clients behind a trusted proxy are checked per request instead.
     if (!trusted && this.denied.denies(client.v6, client.words)) {
       this.deny(socket)
       return
@@ -425,8 +428,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   /**
-   * Resumes listening once some slots are free. The margin keeps the listener from reopening for every closed
-   * connection.
+   * Resumes listening once the number of connections is a margin below the limit. The margin keeps the
+   * listener from reopening for every closed connection.
    */
   private resumeAccepting(): void {
     if (!this.listeners.suspended) return
@@ -444,7 +447,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.deferredTasks.push(task)
   }
 
-  /** Schedules the end-of-iteration work, at most once per event loop iteration. */
+  /** Schedules `endIteration`, at most once per event loop iteration. */
   scheduleFlush(): void {
     if (this.flushScheduled) return
     this.flushScheduled = true
@@ -452,8 +455,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   /**
-   * Runs the queued connections, publishes the iteration's changes as one batch, and waits for their
-   * outcomes.
+   * Resumes the deferred connections, passes this event loop iteration's swarm changes to the replica thread
+   * as one batch, and watches for their commit results.
    */
   private readonly endIteration = (): void => {
     this.flushScheduled = false
@@ -471,7 +474,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.tracker.pending.watchOutcomes(this.drain)
   }
 
-  /** Processes the outcomes that have arrived. Returns true if some responses must be retried. */
+  /** Responds to announces whose commit result has arrived. Returns true if some need another attempt. */
   private readonly drain = (): boolean => {
     this.tracker.drain()
     if (this.tracker.pending.unpublished) this.scheduleFlush()

@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { AddressQuota } from './common/scheduling.ts'
 import { TlsHandshakeQueue } from './tls-handshakes.ts'
 
-test('limits handshakes per iteration and alternates between addresses', () => {
+test('limits TLS handshakes per event loop iteration and alternates between addresses', () => {
   const handshakes = new TlsHandshakeQueue()
   const [flood, honest] = [new AddressQuota(100, 100), new AddressQuota(100, 100)]
   const started: string[] = []

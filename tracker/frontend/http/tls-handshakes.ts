@@ -3,14 +3,17 @@
 
 import type { AddressQuota } from './common/scheduling.ts'
 
-/** Maximum number of handshakes started per iteration, over all addresses. They take about 5 ms together. */
+/**
+ * Maximum number of TLS handshakes started per event loop iteration, over all addresses. They take about 5 ms
+ * together.
+ */
 const MAX_HANDSHAKES_PER_ITERATION = 4
 
 export class TlsHandshakeQueue {
   private readonly waiting = new Map<AddressQuota, (() => void)[]>()
   private startedThisIteration = 0
 
-  /** Calls `start` now or in a later iteration. */
+  /** Calls `start` to begin a TLS handshake, now or in a later event loop iteration. */
   schedule(source: AddressQuota, start: () => void): void {
     const queue = this.waiting.get(source)
     if (queue !== undefined) queue.push(start)
@@ -22,7 +25,7 @@ export class TlsHandshakeQueue {
     }
   }
 
-  /** Starts a new iteration. Returns true if handshakes are still waiting. */
+  /** Starts the waiting handshakes that fit into a new event loop iteration. Returns true if some remain. */
   nextIteration(): boolean {
     this.startedThisIteration = 0
     for (const [source, queue] of this.waiting) {

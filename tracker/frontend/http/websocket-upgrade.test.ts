@@ -63,7 +63,7 @@ test('behind a trusted proxy, limits WebSockets per forwarded address and reject
   assert.equal(front.counters().webSockets, 26)
 })
 
-test('WebSockets from one address share its time slice and do not affect other addresses', async (t) => {
+test('WebSockets from one address share one work budget and do not affect other addresses', async (t) => {
   const shares: WebSocketShare[] = []
   const { want } = await setUpWebSockets(t, {
     trustedProxies: ['127.0.0.1'],
@@ -81,7 +81,7 @@ test('WebSockets from one address share its time slice and do not affect other a
   assert(one!.hasRoom())
 })
 
-test('an upgrade releases the unsent responses from the buffer limit', async (t) => {
+test('after a WebSocket upgrade, unsent HTTP responses no longer count against the buffer limit', async (t) => {
   const { taken, front, want } = await setUpWebSockets(t)
   const { socket } = await want(rawGetRequest('/scrape?a'))
   // A corked socket behaves like one whose client does not read.

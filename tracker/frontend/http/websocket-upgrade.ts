@@ -8,8 +8,8 @@ import type { AddressQuota, Schedulable } from './common/scheduling.ts'
 import { matchRelayRoute, matchTrackerRoute } from './routes.ts'
 
 /**
- * A WebSocket's access to its address's work budget per event loop iteration. `use` charges `workUnitsOf` the
- * request and response bytes.
+ * Lets a WebSocket use the work budget that its client address has per event loop iteration. `use` charges
+ * that budget for a message, according to the sizes of the message and its responses.
  */
 export type WebSocketShare = {
   readonly from: ClientAddress
@@ -52,7 +52,7 @@ export class UpgradedConnection {
     socket.once('close', () => onClose(this))
   }
 
-  /** The WebSocket handler is responsible for timeouts and shutdown. */
+  /** Does nothing, because the WebSocket handler is responsible for timeouts and shutdown. */
   sweep(): void {}
 
   shutdown(): void {}

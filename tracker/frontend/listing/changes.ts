@@ -10,19 +10,19 @@ import type { Store } from '../../swarm/table/store.ts'
 
 /** Maximum number of removed torrents that are remembered. */
 const MAX_REMOVALS = 65_536
-/** 32-bit words stored per torrent: 5 for the info hash and 4 for the listed values. */
+/** 32-bit words stored per torrent: 5 for the info hash, 3 for its counts and 1 for its metadata's hash. */
 const WORDS_PER_TORRENT = 9
 
 export type Removal = { readonly number: number; readonly hash: Uint8Array<ArrayBuffer> }
 
 export class ChangeScanner {
-  /** Number of scans so far. */
+  /** Number of scans of the swarm table so far. */
   scanCount = 0
-  /** Upper bound on the torrent numbers in the last scan. */
+  /** Number of torrent slots that the last scan covered. Every torrent number is below it. */
   top = 0
-  /** By torrent number, the scan in which its listed values last changed. 0 means that the slot is empty. */
+  /** For each torrent slot, the scan in which its counts or publication last changed, or 0 if it is empty. */
   changedInScan = new Uint32Array(0)
-  /** Total number of removals. The most recent ones are in `removals`. */
+  /** Total number of torrents that scans found removed. The most recent ones are in `removals`. */
   removalCount = 0
   private removals: Removal[] = []
   private sequences = new Int32Array(0)
@@ -31,7 +31,7 @@ export class ChangeScanner {
   private readonly row: SwarmRow
   private readonly maxRemovals: number
 
-  /** The second argument limits the number of remembered removals. */
+  /** `maxRemovals` limits how many removed torrents are remembered for watchers. */
   constructor(store: Store, maxRemovals = MAX_REMOVALS) {
     this.store = store
     this.maxRemovals = maxRemovals
@@ -97,14 +97,14 @@ export class ChangeScanner {
   }
 
   /**
-   * True if the row is unchanged since the last scan. Otherwise it may show a state that the next scan
-   * misses.
+   * True if the torrent is unchanged since the last scan. If it has changed, it could change back before the
+   * next scan, which would then report no change.
    */
   isUnchanged({ sequence }: SwarmRow, number: number): boolean {
     return this.sequences[number] === sequence
   }
 
-  /** Marks a torrent that could not be read as changed in the next scan too. */
+  /** Marks a torrent as changed in the next scan, so that watchers read it again. */
   markForNextScan(number: number): void {
     this.changedInScan[number] = this.scanCount + 1
   }
@@ -129,7 +129,9 @@ export class ChangeScanner {
   }
 }
 
-/** Returns a nonzero hash of a publication (FNV-1a over 32-bit words). 0 stands for no publication. */
+/**
+ * Returns a nonzero FNV-1a hash of a torrent's published metadata. 0 is reserved for unpublished torrents.
+ */
 function publicationHash(words: Int32Array): number {
   let hash = 0x811c9dc5
   for (let i = 0; i < publicationWords(words[0]!); i++) hash = Math.imul(hash ^ words[i]!, 0x01000193)

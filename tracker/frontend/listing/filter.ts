@@ -6,7 +6,7 @@ import { decodeName } from '../../swarm/table/publications.ts'
 
 export class SwarmFilter {
   readonly text: string
-  /** The text if it can be an info hash prefix, otherwise ''. */
+  /** The filter text if it is hexadecimal and so can be an info hash prefix, otherwise ''. */
   private readonly hashPrefix: string
 
   constructor(text: string) {

@@ -21,7 +21,7 @@ const ORDERS = {
   [ListOrder.ORDER_NAME]: 'name',
   [ListOrder.ORDER_AGE]: 'age',
 } as const
-/** Default page size. */
+/** Number of swarms per page if the request does not set a page size. */
 const DEFAULT_PAGE_SIZE = 100
 
 /** Returns the requested page. Throws `ConnectError` for an invalid page token. */
@@ -43,7 +43,7 @@ export function listSwarms(
   }
 }
 
-/** Converts a row to a message. `nowMs` is the cluster time. */
+/** Converts a row of the swarm table to a ListedSwarm protobuf message. `nowMs` is the cluster time. */
 export const listedSwarmOf = (row: SwarmRow, nowMs: number): MessageInitShape<typeof ListedSwarmSchema> => ({
   infoHash: new Uint8Array(row.hash.buffer.slice(0)),
   seeders: row.seeders,

@@ -16,14 +16,14 @@ export type ListingCommand =
       readonly path: string
       readonly fields: Fields
       readonly body: Uint8Array<ArrayBuffer>
-      /** The client's key for per-client limits. */
+      /** A key derived from the client's IP address, used to limit its streams. */
       readonly client: string
     }
   /** Requests a stream's next chunk after the previous one was consumed. */
   | { readonly kind: 'next'; readonly id: number }
-  /** The client has disconnected. */
+  /** Cancels a call because its client has disconnected. */
   | { readonly kind: 'disconnected'; readonly id: number }
-  /** Ends all streams as if their lifetime had expired. */
+  /** Ends all WatchSwarms streams gracefully, as if their lifetime had expired. */
   | { readonly kind: 'finish' }
   | { readonly kind: 'stop' }
 
@@ -33,7 +33,7 @@ export type ListingEvent =
       readonly id: number
       readonly status: number
       readonly header: Fields
-      /** Null for a stream, whose chunks are requested with `next`. */
+      /** The response body. Null for a stream, whose chunks are requested with `next` commands. */
       readonly body: Uint8Array<ArrayBuffer> | null
       readonly trailer: Fields | null
     }

@@ -61,7 +61,7 @@ function forEachMatch(
     if (row.read(number * TORRENT_RECORD_WORDS) && matcher.matches(row)) visit(row, number)
 }
 
-/** Packs each key and number into 64 bits, so that a typed array can sort them without a comparator. */
+/** Sorts swarms by a numeric key. Key and torrent number share 64 bits, so no comparator is needed. */
 function sortByNumericKey(store: Store, query: ListQuery, wasShown: ShownPredicate): SortedSwarms {
   let words = new Uint32Array(2 * 1024)
   let count = 0

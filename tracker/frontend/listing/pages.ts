@@ -12,7 +12,7 @@ import { type ListQuery, sortKeyOf, sortSwarms } from './order.ts'
 /** Limits of the LRU cache of sorted lists. A list takes four bytes per swarm. */
 const MAX_CACHED_LISTS = 64
 const MAX_LIST_BYTES = 64 * 1024 * 1024
-/** Maximum number of characters of the last name that a page token holds. */
+/** A page token holds the name of the page's last torrent, truncated to this many characters. */
 const MAX_KEY_LENGTH = 100
 
 /**

@@ -198,8 +198,8 @@ test('updates for a stalled client are coalesced, and it gets the latest state w
   socket.on('data', (chunk: Buffer) => chunks.push(chunk))
   await once(socket, 'data')
   socket.pause()
-  // Each round is 1.4 MB, and kernel buffers hold only a few. A second watcher confirms that each round was
-  // sent.
+  // Each round of updates is 1.4 MB, and kernel buffers hold only a few. A second watcher confirms that each
+  // round was sent.
   const over = new AbortController()
   const options = { headers: { ...READ_TOKEN_HEADERS, ...from(2) }, signal: over.signal }
   const reader = client.watchSwarms({ periodMs: 100 }, options)[Symbol.asyncIterator]()

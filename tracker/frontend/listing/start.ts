@@ -12,9 +12,9 @@ import type { ListingCommand, ListingData, ListingEvent } from './messages.ts'
 
 /** Maximum number of concurrent calls, including streams. Further calls get Unavailable. */
 const MAX_CALLS = 128
-/** Time allowed for streams to end gracefully. */
+/** Time allowed for WatchSwarms streams to end gracefully at shutdown. */
 const FINISH_TIMEOUT_MS = 1000
-/** Heap limits in MiB. Sorting a million names takes about 200 MiB. */
+/** Heap limits of the listing thread, in MiB. Sorting a million torrent names takes about 200 MiB. */
 const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 16, maxOldGenerationSizeMb: 1024 }
 
 export type Listing = {
@@ -25,7 +25,10 @@ export type Listing = {
   stop(): Promise<void>
 }
 
-/** Creates the handle. `onEnd` is called with the error if the thread crashes. */
+/**
+ * Creates the handle to the listing thread, which starts on first use. `onEnd` is called with the error if
+ * the thread crashes.
+ */
 export function startListing(store: StoreBuffers, onEnd: (error: unknown) => void): Listing {
   return new ListingThread(store, onEnd)
 }

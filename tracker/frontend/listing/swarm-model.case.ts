@@ -1,4 +1,4 @@
-// Test fixture: a swarm table and a reference model of its contents. Joins, leaves and publications are
+// Test fixture: a swarm table and a reference model of its contents. Announces and publications are
 // applied as real log entries.
 
 import fc from 'fast-check'

@@ -81,7 +81,7 @@ test('a watcher of all swarms, with or without a filter, converges to the table'
   )
 })
 
-test('a watcher that saw a seeder between two scans is told when it leaves', () => {
+test('a watcher that saw a seeder between two scans is told when that seeder leaves', () => {
   const model = new SwarmModel()
   const changes = new ChangeScanner(model.store)
   const client = new Client()
@@ -192,7 +192,7 @@ test('a swarm that is briefly absent when a message is built is sent later', () 
   assert.deepEqual(watch.nextUpdate()?.swarms, [rowOf(model, 1)])
 })
 
-test('large updates are split into messages, and a watcher that missed too many removals is reset', () => {
+test('large updates are split into messages, and a watcher that missed too many removed swarms gets the full state again', () => {
   const model = new SwarmModel()
   const many = (kind: 'seeder' | 'gone', count: number): void => {
     for (let n = 0; n < count; n++) model.announcePeer(n, 1, kind)

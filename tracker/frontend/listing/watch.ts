@@ -18,7 +18,7 @@ type Hash = Uint8Array<ArrayBuffer>
 export type WatchUpdate<T> = {
   /** True if the client must discard all earlier state. */
   readonly reset: boolean
-  /** True if a continuation of this message is ready. */
+  /** True if the update did not fit into this message and continues in the next one. */
   readonly more: boolean
   readonly swarms: readonly T[]
   readonly gone: readonly Hash[]
@@ -32,7 +32,7 @@ export type PeersUpdate = {
 
 /** `nextUpdate` returns the next message, or null if nothing changed. */
 export type Watch<T> = { nextUpdate(): WatchUpdate<T> | null }
-/** Converts a row for a message. The row is reused afterwards. */
+/** Converts a swarm table row to the form sent to clients. It must copy, because the row object is reused. */
 type RowConverter<T> = (row: SwarmRow) => T
 
 /** Watches all matching swarms. Its state is a few counters and one bit per torrent. */
@@ -43,15 +43,15 @@ export class AllSwarmsWatch<T> implements Watch<T> {
   private readonly row: SwarmRow
   /** Bitmap of the torrents that were sent to the client, by number. */
   private sentBitmap = new Uint8Array(0)
-  /** Changes up to this scan have been sent. */
+  /** Number of the latest table scan whose changes have all been sent to the client. */
   private sentThroughScan = 0
-  /** The removal count when removals were last sent. */
+  /** The scanner's count of removed torrents when the client was last told about removals. */
   private sentRemovalCount = 0
   /** Progress of an update that spans several messages: the scan it covers, and the next torrent number. */
   private pendingScan = 0
   private nextTorrentNumber = 0
 
-  /** `changes` must have scanned the table at least once. */
+  /** The `changes` scanner must already have scanned the swarm table at least once. */
   constructor(store: Store, changes: ChangeScanner, filter: SwarmFilter, convertRow: RowConverter<T>) {
     this.changes = changes
     this.filter = filter
@@ -97,7 +97,7 @@ export class AllSwarmsWatch<T> implements Watch<T> {
     return gone
   }
 
-  /** Clears a torrent's bit. Returns false if it had not been sent to the client. */
+  /** Records that the client no longer has a torrent. Returns false if it was never sent to the client. */
   private unmarkSent(number: number): boolean {
     const bit = 1 << (number & 7)
     if ((this.sentBitmap[number >>> 3]! & bit) === 0) return false
@@ -116,7 +116,7 @@ export class AllSwarmsWatch<T> implements Watch<T> {
     let number = this.nextTorrentNumber
     for (; number < top && swarms.length < MAX_SWARMS_PER_MESSAGE; number++) {
       if (changedInScan[number]! <= sentThroughScan) continue
-      // If the table changed since the last scan, defer the torrent to the next one.
+      // If the torrent is unreadable or its slot was reused since the last scan, defer it to the next scan.
       if (!row.read(number * TORRENT_RECORD_WORDS) || !changes.isSameTorrent(row, number))
         changes.markForNextScan(number)
       else if (this.filter.matches(row)) {
@@ -130,7 +130,7 @@ export class AllSwarmsWatch<T> implements Watch<T> {
   }
 }
 
-/** A range of peers. A `limit` of 0 means no limit. */
+/** A page of a swarm's peer list: up to `limit` peers from index `from`. A `limit` of 0 means no limit. */
 export type PeersPage = { readonly from: number; readonly limit: number }
 type LastSent = { readonly sequence: number; readonly fingerprint: string }
 const ABSENT: LastSent = { sequence: -1, fingerprint: '' }

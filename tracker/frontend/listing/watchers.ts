@@ -22,14 +22,14 @@ import { AllSwarmsWatch, SelectedSwarmsWatch, type Watch, type WatchUpdate } fro
 /** Maximum number of streams in total and per address (per /64 for IPv6). */
 const MAX_STREAMS = 64
 const MAX_STREAMS_PER_ADDRESS = 16
-/** Lifetime of a stream. The client then opens a new one. */
+/** Time after which the server ends a WatchSwarms stream. The client then opens a new one. */
 const STREAM_LIFETIME_MS = 3_600_000
-/** Default and minimum interval between messages. */
+/** Default and minimum interval between the messages of a WatchSwarms stream. */
 const DEFAULT_PERIOD_MS = 1000
 const MIN_PERIOD_MS = 100
 /** An empty keepalive message is sent after this long without one, to detect dead connections. */
 const KEEPALIVE_MS = 15_000
-/** The pause after a scan is at least this many times the scan's duration. */
+/** The pause after a scan of the swarm table is at least this many times the scan's duration. */
 const SCAN_PAUSE_FACTOR = 20
 
 type Listed = MessageInitShape<typeof ListedSwarmSchema>
@@ -40,7 +40,7 @@ export class Watchers {
   /** Number of open streams by client. */
   private readonly streamsByAddress = new Map<string, number>()
   private streamCount = 0
-  /** Null while no stream watches all swarms. */
+  /** The table scanner shared by the streams that watch all swarms. Null while there are none. */
   private changes: ChangeScanner | null = null
   private allSwarmsWatchCount = 0
   private nextScanMs = 0
@@ -69,7 +69,7 @@ export class Watchers {
     try {
       const either = AbortSignal.any([signal, this.shutdown.signal])
       yield* this.stream(this.createWatch(request), request.periodMs || DEFAULT_PERIOD_MS, either)
-      // If the deadline passed, end with that error, regardless of which side noticed first.
+      // If the call's deadline has passed, end with that error, even if the client has not noticed it yet.
       signal.throwIfAborted()
     } finally {
       this.streamCount--

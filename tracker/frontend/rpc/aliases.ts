@@ -5,7 +5,7 @@ import type { ConnectRouter } from '@connectrpc/connect'
 import type { UniversalHandler, UniversalServerRequest } from '@connectrpc/connect/protocol'
 import { DEPRECATED_METHODS, ENUM_PREFIX_ALIASES, REQUEST_FIELD_ALIASES } from '@skep/wire/proto/aliases.ts'
 
-/** Larger requests are passed on unchanged. Valid requests with a renamed field are far smaller. */
+/** Deprecated field names are translated only in requests up to this size. Valid ones are far smaller. */
 const MAX_TRANSLATED_BYTES = 64 * 1024
 /** A message in a Connect stream follows a flags byte and a 32-bit length. */
 const ENVELOPE_BYTES = 5
@@ -52,7 +52,7 @@ function translateRequest(
   return { ...request, header, body }
 }
 
-/** Reads the body lazily, so that authorization still comes first. */
+/** Yields the body with current field names. It reads lazily, so the call is authorized before that. */
 async function* translatedBody(
   body: AsyncIterable<Uint8Array>,
   isStream: boolean,

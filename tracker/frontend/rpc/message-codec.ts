@@ -18,8 +18,8 @@ import type { Counts, Intervals } from '../http/announce/responses.ts'
 import { addressText, type ClientAddress } from '../http/common/address.ts'
 
 /**
- * The same codes as in the control API. After Unavailable a client can retry. After DeadlineExceeded it
- * should check whether the change took effect.
+ * The Connect error code for each kind of failure, as in the control API. After Unavailable a client can
+ * retry. After DeadlineExceeded it should check whether the change took effect.
  */
 const FAILURE_CODES: { readonly [cause in FailureKind]: Code } = {
   invalid: Code.InvalidArgument,
@@ -55,7 +55,7 @@ export class MessageCodec implements RequestCodec, Responder {
   private failure: ConnectError | null = null
   private done: () => void = () => {}
 
-  /** Pass either an announce or the info_hashes to scrape. */
+  /** For an announce, pass `fields` and no `infoHashes`. For a scrape, pass null and the `infoHashes`. */
   constructor(
     fields: RpcAnnounce | null,
     infoHashes: readonly Uint8Array<ArrayBuffer>[],
@@ -137,7 +137,7 @@ export class MessageCodec implements RequestCodec, Responder {
   }
 }
 
-/** Converts a publication to its protobuf message. `nowMs` is cluster time. */
+/** Converts a torrent's published metadata to its protobuf message. `nowMs` is cluster time. */
 export const publicationMessage = (
   { publishedSeconds, name, sizeBytes, pieceLengthBytes, filesCount, private: isPrivate }: Publication,
   nowMs: number,

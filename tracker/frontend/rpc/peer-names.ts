@@ -11,7 +11,7 @@ const NAME_TTL_MS = 30 * 60_000
 export type NamedPeer = { readonly name: string; readonly address: string; readonly ageSeconds: number }
 
 export class NamedPeers {
-  /** Ordered oldest first. */
+  /** The recorded peer names, keyed by address and name, least recently seen first. */
   private readonly entries = new Map<string, { name: string; address: string; lastSeenMs: number }>()
 
   /** Records a peer's name. `rawName` is untrusted and is sanitized here. */

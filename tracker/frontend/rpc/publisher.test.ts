@@ -15,7 +15,7 @@ import {
 } from './service.case.ts'
 
 for (const variant of Object.keys(RPC_TRANSPORTS)) {
-  test(`${variant}: the first publication wins, a write token replaces it, and the publisher becomes a seeder`, async (t) => {
+  test(`${variant}: a torrent keeps its first published metadata unless a write token replaces it, and the publisher becomes a seeder`, async (t) => {
     const { publish } = await setUpService(t, variant)
     const first = await publish(1, 'A film')
     assert.equal(first.known, false)

@@ -24,13 +24,14 @@ import { type AnnounceMessage, publicationMessage, type RpcAnnounce } from './me
 import { assertMayPublish, type RpcPermission } from './permissions.ts'
 import { AddressTokenBuckets } from './token-buckets.ts'
 
-/** Burst limit of new publications per address and replica. Holders of the control token are exempt. */
+/** Number of torrents that one address may publish in a burst on one replica. Write tokens are exempt. */
 const PUBLICATION_BURST = 1000
-/** An address earns one more publication per this interval, in milliseconds. */
+/** After its burst, an address may publish one more torrent per this interval, in milliseconds. */
 const PUBLICATION_REFILL_MS = 60_000
 
 /**
- * Proposes a publication record and returns the outcome. 'early' means that the cluster version is too old.
+ * Proposes a torrent's metadata record to the Raft log and returns the result. 'early' means that the cluster
+ * version is too old.
  */
 export type Publish = (record: Int32Array) => Promise<'applied' | 'refused' | 'unknown' | 'early'>
 type PublishResult = MessageInitShape<typeof PublishResponseSchema>

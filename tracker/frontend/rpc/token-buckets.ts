@@ -14,7 +14,7 @@ export class AddressTokenBuckets {
   private readonly refillMs: number
   private readonly buckets = new Map<string, { readonly tokens: number; readonly updatedMs: number }>()
 
-  /** A bucket holds up to `burst` tokens and gains one every `everyMs` milliseconds. */
+  /** A bucket holds up to `burst` tokens and gains one every `refillMs` milliseconds. */
   constructor(burst: number, refillMs: number) {
     this.burst = burst
     this.refillMs = refillMs

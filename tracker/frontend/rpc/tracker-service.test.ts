@@ -107,7 +107,7 @@ test('HTTP announces and RPC announces share one swarm', async () => {
 })
 
 for (const [name, transport] of Object.entries(TRANSPORTS))
-  test(`${name}: handles started, completed and scrape, and names the fields in a validation error`, async () => {
+  test(`${name}: handles started and completed announces and a scrape, and names the fields in a validation error`, async () => {
     const client = createClient(Tracker, transport)
     const infoHash = hash(100 + Object.keys(TRANSPORTS).indexOf(name))
     const request = { infoHash, peerId: hash(7), port: 7007 }
@@ -180,7 +180,7 @@ test('rejects an oversized request with resource_exhausted over HTTP/1.1 and HTT
   await assert.rejects(client.scrape({ infoHashes }), { code: Code.ResourceExhausted })
 })
 
-test('returns unavailable for a rejected proposal and deadline_exceeded for an unknown outcome', async () => {
+test('returns unavailable if a commit is rejected and deadline_exceeded if its result is unknown', async () => {
   replica.outcome = REFUSED
   const refused = await postJson('Announce', announceBody(3))
   assert.deepEqual([refused.status, refused.answer.code], [503, 'unavailable'])

@@ -42,7 +42,7 @@ const LIST_PATHS: readonly string[] = [Tracker.method.listSwarms.name, Tracker.m
 )
 
 export type TrackerServiceOptions = {
-  /** Proposes a publication record to the Raft log. */
+  /** Proposes a torrent's published metadata to the Raft log. */
   readonly publish: Publish
   /** Records the peer names from successful announces. If absent, names are not recorded. */
   readonly peerNames?: NamedPeers
@@ -56,7 +56,7 @@ export type TrackerServiceOptions = {
   readonly permissionOf: (authorization: string, address: string) => RpcPermission
 }
 
-/** Returns the value for the HTTP server's `rpc` option. */
+/** Returns a factory for the gRPC/Connect API handler, to pass as the HTTP server's `rpc` option. */
 export const trackerRpc =
   (options: TrackerServiceOptions) =>
   (context: RpcContext): RpcHandler =>

@@ -21,9 +21,12 @@ export class LocalReplica {
   readonly store: Store
   readonly controlBuffer = controlBuffer()
   readonly control = new Control(this.controlBuffer)
-  /** While true, changes stay in the rings. */
+  /** While true, queued swarm changes are not applied, as with a leader that cannot commit. */
   paused = false
-  /** The outcome reported for changes. They are applied only if it is APPLIED. */
+  /**
+   * The commit result that this fake replica reports for swarm changes. They are applied only if it is
+   * APPLIED.
+   */
   outcome: Outcome = APPLIED
   changes = 0
   private readonly applier: EntryApplier
@@ -76,7 +79,9 @@ export class LocalReplica {
     this.commit(() => {})
   }
 
-  /** Applies the content of each producer's rings as one entry. Returns false if there was nothing to do. */
+  /**
+   * Applies each front end's queued changes and refreshes as one log entry. Returns false if there were none.
+   */
   step(): boolean {
     if (this.paused) return false
     let busy = false
@@ -105,7 +110,7 @@ export class LocalReplica {
     return busy
   }
 
-  /** Applies an entry directly. */
+  /** Applies a log entry to the swarm table at once, without Raft. */
   propose(entry: Uint8Array): void {
     this.applier.apply(entry)
   }
@@ -116,7 +121,7 @@ export class LocalReplica {
     this.applier.apply(batchEntry(this.timeMs, [this.writer.bytes()]))
   }
 
-  /** Processes the rings on this thread's event loop until `end` is called. */
+  /** Applies the front ends' queued changes on this thread's event loop until `end` is called. */
   start(): void {
     this.running = (async () => {
       while (!this.ended) {

@@ -1,5 +1,5 @@
 // Runs the real packet handler without sockets or threads, for fuzzing and for tests that build datagrams
-// byte by byte. The caller decides the outcome of each change.
+// byte by byte. The caller decides whether each swarm change commits or fails.
 
 import type { RateLimiter } from '../../ratelimit/rate-limiter.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
@@ -27,20 +27,24 @@ export type PacketBench = {
    * null if there is none. The next call overwrites the returned bytes.
    */
   handle(datagram: Uint8Array, address: Uint8Array, port: number): Uint8Array | null
-  /** Delivers the outcome of the oldest pending change. Returns its response, or null if there is none. */
+  /**
+   * Reports the commit result of the oldest pending announce. Returns its response, or null if there is none.
+   */
   resolve(outcome: Outcome): Uint8Array | null
-  /** Number of changes that wait for an outcome. */
+  /** Number of announces that wait for their commit result. */
   readonly pendingCount: number
   begin(nowMs: number, intervalSeconds: number, storeFull?: boolean): void
 }
 
 export type PacketBenchOptions = {
-  /** The caller's own rings. The caller applies their content. */
+  /** The ring buffers that receive the handler's swarm changes, for a caller that applies them itself. */
   readonly producer?: ProducerBuffers
   readonly maxResponseBytes?: number
   readonly requestTimeoutMs?: number
   readonly seed?: number
-  /** Words of routing data per datagram on the sockets that are served (socket/slots.ts). */
+  /**
+   * 32-bit words of proxy routing data saved per datagram (socket/slots.ts). It is 0 without a proxy port.
+   */
   readonly routeWords?: number
   /** The rate limiter. Null disables rate limiting. */
   readonly rateLimiter?: RateLimiter | null

@@ -27,7 +27,7 @@ function simulate(
   return coalescedMs
 }
 
-test('coalesces a steady stream of requests but not sparse ones', () => {
+test('delays polling for a steady stream of requests but not for sparse ones', () => {
   assert.ok(simulate(new WakeupCoalescer(DELAY_US), 0, 2000, () => 20) > 1800)
   assert.equal(
     simulate(new WakeupCoalescer(DELAY_US), 0, 2000, () => 1),
@@ -36,21 +36,21 @@ test('coalesces a steady stream of requests but not sparse ones', () => {
   assert.equal(new WakeupCoalescer(DELAY_US).nextDelayMicroseconds(0), 0)
 })
 
-test('does not coalesce when the worker is busy', () => {
+test('does not delay polling when the worker is busy', () => {
   assert.equal(
     simulate(new WakeupCoalescer(DELAY_US), 0, 2000, () => 200, 0.1),
     0,
   )
 })
 
-test('slows closed-loop clients for less than 1.5 % of the time', () => {
+test('slows clients that wait for each response for less than 1.5 % of the time', () => {
   const coalescedMs = simulate(new WakeupCoalescer(DELAY_US), 0, 10_000, (isCoalescing) =>
     isCoalescing ? 5 : 30,
   )
   assert.ok(coalescedMs > 0 && coalescedMs < 150, `${coalescedMs} ms of 10,000`)
 })
 
-test('stops coalescing after a burst ends', () => {
+test('stops delaying polls after a burst of requests ends', () => {
   const coalescer = new WakeupCoalescer(DELAY_US)
   simulate(coalescer, 0, 500, () => 20)
   simulate(coalescer, 500, 300, () => 0, 1)
@@ -60,7 +60,7 @@ test('stops coalescing after a burst ends', () => {
   )
 })
 
-test('never coalesces with a delay of 0', () => {
+test('never delays polling if the configured delay is 0', () => {
   assert.equal(
     simulate(new WakeupCoalescer(0), 0, 1000, () => 20),
     0,

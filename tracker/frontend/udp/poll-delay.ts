@@ -3,28 +3,34 @@
 // most of the CPU cost. It does not coalesce where that would only add latency: at low rates, on a busy core,
 // or with closed-loop clients, which send only after a response.
 
-/** Minimum number of datagrams per millisecond for coalescing to pay off. */
+/** Minimum arrival rate at which it pays off to delay polling so that datagrams share a wake-up. */
 const MIN_DATAGRAMS_PER_MS = 4
-/** Minimum idle fraction, measured without coalescing. A busy worker gets batches anyway. */
+/**
+ * Polling is delayed only if the worker is idle for this fraction of the time. A busy one gets batches
+ * anyway.
+ */
 const MIN_IDLE_FRACTION = 0.15
 /** Duration of a measurement of the arrival rate, in milliseconds. */
 const MEASUREMENT_MS = 10
-/** How long coalescing stays on before the next measurement, in milliseconds. */
+/** How long polling stays delayed before the arrival rate is measured again, in milliseconds. */
 const COALESCE_MS = 250
-/** If the rate drops below this fraction during coalescing, the clients are closed-loop. */
+/** If delayed polling cuts the arrival rate below this fraction, the clients are waiting for responses. */
 const MIN_RATE_RATIO = 0.7
-/** Backoff range after closed-loop clients were detected, in milliseconds. It doubles with each detection. */
+/**
+ * How long polling is not delayed after a delay has slowed the clients, in milliseconds. It doubles each
+ * time.
+ */
 const MIN_BACKOFF_MS = 40
 const MAX_BACKOFF_MS = 2560
 
 export class WakeupCoalescer {
-  /** The coalescing delay in microseconds. 0 disables coalescing. */
+  /** How long to sleep before polling, so that datagrams share a wake-up. 0 disables the delay. */
   private readonly delayMicroseconds: number
   private coalescing = false
   private measureStartMs = -1
   private receivedCount = 0
   private asleepMs = 0
-  /** Datagrams per millisecond in the last measurement without coalescing. */
+  /** The arrival rate that was last measured while polling was not delayed. */
   private baselineDatagramsPerMs = 0
   private rateChecked = false
   private backoffUntilMs = -Infinity
@@ -75,8 +81,8 @@ export class WakeupCoalescer {
   }
 
   /**
-   * Stops coalescing and backs off if the request rate fell, because closed-loop clients slow down with the
-   * server.
+   * Stops delaying polls for a while if the request rate fell, which means that clients wait for each
+   * response before they send again.
    */
   private checkCoalescedRate(nowMs: number, elapsedMs: number): void {
     this.rateChecked = true

@@ -176,7 +176,10 @@ export const describeResponses = (sent: readonly SentDatagram[]): string[] =>
     const response = decodeUdpResponse(bytes, 4)
     return response.kind === 'refused' ? 'nonsense' : `${response.kind} ${response.transactionId}`
   })
-/** Describes responses that have an SPP header: client, destination and response type. */
+/**
+ * Formats responses that have a Simple Proxy Protocol (SPP) header as text: client, destination and response
+ * type.
+ */
 export const describeSppResponses = (sent: readonly SentDatagram[]): string[] =>
   sent.map(({ bytes }) => {
     const header = new ProxyHeader()

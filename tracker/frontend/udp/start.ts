@@ -48,9 +48,12 @@ export type UdpOptions = {
   /** The port for proxies, which the first worker serves. Disabled by default. */
   readonly proxied?: ProxiedListener | null
   readonly buffers: StoreBuffers
-  /** The shared buffer of `Control`. */
+  /** Shared memory through which the replica thread reports its state and read lease (see `Control`). */
   readonly control: SharedArrayBuffer
-  /** One per worker, which determines the number of workers. Create their eventfds with `createEventFd`. */
+  /**
+   * Each worker's ring buffers to the replica thread. One worker is started per entry. Create their eventfds
+   * with `createEventFd`.
+   */
   readonly producers: readonly ProducerBuffers[]
   readonly limits?: Partial<WorkerLimits>
   /**
@@ -58,7 +61,7 @@ export type UdpOptions = {
    * traffic.
    */
   readonly xdp?: XdpAttachment | null
-  /** Uses node:dgram even if batched system calls are available. The producers must then have no eventfd. */
+  /** Uses node:dgram even if batched system calls are available. `producers` must then have no eventfds. */
   readonly useDgram?: boolean
 }
 
@@ -80,7 +83,7 @@ export type UdpWorkers = {
   readonly xdp: { readonly queues: number; readonly errors: readonly string[] }
   /** Returns warnings that name the busiest networks while datagrams are being dropped. */
   floodWarnings(): string[]
-  /** The top-talker buffers (ratelimit/top-talkers.ts), one per worker. */
+  /** Each worker's shared memory with statistics on the busiest senders (ratelimit/top-talkers.ts). */
   readonly talkers: readonly SharedArrayBuffer[]
   /** Completes pending requests, closes the sockets and ends the threads. */
   stop(): Promise<void>

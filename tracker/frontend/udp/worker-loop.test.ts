@@ -71,8 +71,8 @@ function socketInMemory() {
 }
 
 /**
- * Creates a worker on that socket. `clock` holds the successive times that it reads, and the last one
- * repeats.
+ * Creates a worker loop on an in-memory socket. `clock` holds the successive times that it reads, and the
+ * last one repeats.
  */
 function createWorker(replica = new LocalReplica(16 << 20)) {
   const producer = producerBuffers(256, 256)
@@ -132,7 +132,7 @@ const summarize = (responses: readonly (UdpResponse | InvalidResponse)[]): strin
 const connectionIdOf = (responses: readonly (UdpResponse | InvalidResponse)[]): bigint =>
   responses.flatMap((response) => (response.kind === 'connect' ? [response.connectionId] : []))[0]!
 
-test('if the lease expires while queued requests are handled, each gets one response and each change is made once', () => {
+test('if the read lease expires while queued requests are handled, each gets one response and each change is made once', () => {
   const { replica, control, loop, clock, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
 
@@ -156,7 +156,7 @@ test('if the lease expires while queued requests are handled, each gets one resp
   assert.equal(replica.changes, 2)
 })
 
-test('retries a refresh while its swarm is being written, and commits it as a change after a timeout', () => {
+test('retries a re-announce while its swarm is being modified, and sends it through the Raft log after a timeout', () => {
   const { replica, loop, clock, responses, exchange, counts } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
   exchange(startedAnnounce(id, 2))
@@ -165,7 +165,7 @@ test('retries a refresh while its swarm is being written, and commits it as a ch
   assert.deepEqual(summarize(responses()), ['announce 2'])
 
   const { torrents } = new Store(replica.buffers)
-  // Toggle the seqlock of the first torrent.
+  // Toggle the first torrent's seqlock, which marks its swarm as being modified or as readable again.
   const writing = (): void => void torrents[T_SEQUENCE]!++
   writing()
   assert.deepEqual(summarize(exchange(regularAnnounce(id, 2))), [])
@@ -191,7 +191,7 @@ test('retries a refresh while its swarm is being written, and commits it as a ch
   assert.equal(replica.changes, 2)
 })
 
-test('a postponed refresh does not undo a later stopped announce', () => {
+test('a postponed re-announce does not undo a later stopped announce', () => {
   const { replica, loop, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
   exchange(startedAnnounce(id, 2))
@@ -242,7 +242,7 @@ test('applies the current settings to requests that waited for the replica to ca
   assert.deepEqual(summarize(responses()), ['error 2'])
 })
 
-test('responds exactly once to a connect whose lease expires before sending', () => {
+test('responds exactly once to a connect request if the read lease expires before the response is sent', () => {
   const { control, loop, clock, responses, exchange } = createWorker()
   const id = connectionIdOf(exchange(connectRequest(1)))
   control.setLeaseUntil(1000)
@@ -256,7 +256,7 @@ test('responds exactly once to a connect whose lease expires before sending', ()
   assert.deepEqual(summarize(responses()).sort(), ['scrape 2', 'scrape 4'])
 })
 
-test('serves connects from before bootstrap as soon as the key is known, even without a lease', () => {
+test('serves connect requests queued before bootstrap once the connection ID key is known, even without a lease', () => {
   const replica = new LocalReplica(16 << 20)
   const words = replica.store.control
   const keys = [...words.subarray(C_ID_KEYS, C_ID_KEYS + ID_KEY_WORDS)]
@@ -273,7 +273,7 @@ test('serves connects from before bootstrap as soon as the key is known, even wi
   assert.deepEqual(summarize(exchange(scrapeRequest(connectionIdOf(now), 5))), ['scrape 5'])
 })
 
-test('an ID issued by a long-partitioned replica is valid there after it rejoins', () => {
+test('a connection ID issued by a long-partitioned replica is still valid on that replica after it rejoins', () => {
   const { replica, control, clock, exchange } = createWorker()
   const old = connectionIdOf(exchange(connectRequest(1)))
   control.setLeaseUntil(0)

@@ -1,4 +1,4 @@
-// One iteration of a UDP worker's loop. It turns commit outcomes into responses, turns received datagrams
+// One iteration of a UDP worker's loop. It responds to committed announces, turns received datagrams
 // into responses or pending changes, and then publishes all changes at once. worker.ts calls it until there
 // is nothing left to do and then sleeps. Without a lease only connect requests are served, and the lease is
 // checked again before each batch is sent. protocol/packet.ts handles the individual datagrams.
@@ -42,13 +42,13 @@ const IDLE_SKIP_ITERATIONS = 8
 const MIN_BUSY_BATCH = 16
 /** Maximum sleep between iterations, in milliseconds. */
 export const MAX_SLEEP_MS = 250
-/** Sleep while requests or outcomes wait for a lease, in milliseconds. */
+/** Sleep between iterations while requests wait for this replica to get a read lease, in milliseconds. */
 const NO_LEASE_SLEEP_MS = 5
-/** Sleep while a response waits for the writer, which may need this core to finish, in milliseconds. */
+/** Sleep before a retry while the replica thread is modifying a requested swarm, in milliseconds. */
 const RETRY_SLEEP_MS = 1
 /**
- * Maximum number of announces postponed because their swarm is being written, and their maximum delay in
- * milliseconds. Beyond either limit they are committed as changes.
+ * Maximum number of announces postponed because their swarm is being modified, and their maximum delay in
+ * milliseconds. Beyond either limit they go through the Raft log.
  */
 const MAX_POSTPONED_REQUESTS = 64
 const MAX_POSTPONE_MS = 20
@@ -67,7 +67,7 @@ export type WorkerLoopOptions = {
   readonly coalescer: WakeupCoalescer
   /** Drops or defers datagrams by their sender. */
   readonly senderFilter?: SenderFilter
-  /** Admission check for peers that the sidecar announces. Needed only with a port for proxies. */
+  /** Admission check for peers found by Local Service Discovery. Needed only with a port for proxies. */
   readonly localPeers?: LocalPeers
   readonly requestTimeoutMs: number
   /** Maximum number of requests queued per socket while there is no leader. */
@@ -76,14 +76,14 @@ export type WorkerLoopOptions = {
   readonly now: () => number
 }
 
-/** A socket with its queues. */
+/** A UDP socket with its queues of waiting, postponed and deferred requests. */
 class SocketState {
   readonly number: number
   readonly socket: UdpSocket
   readonly waiting: RequestQueue
   /**
-   * Announces postponed because their swarm was being written. Most of them change nothing and need not be
-   * logged.
+   * Announces postponed because the replica thread was modifying their swarm. Most of them change nothing, so
+   * a retry saves a Raft log entry.
    */
   readonly postponed: RequestQueue
   readonly backlog = new Backlog()
@@ -94,7 +94,7 @@ class SocketState {
   /** For each outbox slot, the index of the datagram that it responds to, or -1 for a deferred response. */
   readonly origin: Int32Array
   skipIterations = 0
-  /** True if the waiting requests may include connects. */
+  /** True if the requests that wait for a leader may include BEP 15 connect requests. */
   hasWaitingConnects = false
 
   constructor(number: number, socket: UdpSocket, maxWaiting: number, isOnlySocket: boolean) {
@@ -114,14 +114,16 @@ export class WorkerLoop {
   private readonly socketStates: readonly SocketState[]
   private nowMs = 0
   private housekeepingMs = -Infinity
-  /** True if a lease was held in the previous iteration. */
+  /** True if this replica had a read lease in the previous iteration. */
   private hadLease = false
   private publishedTail: number
   /** How long the caller may sleep after `run` has returned false, in milliseconds. */
   sleepMs = MAX_SLEEP_MS
   /** Number of datagrams received in the last `run`. */
   received = 0
-  /** True if a retry found its swarm still being written. The writer then needs a core, possibly this one. */
+  /**
+   * True if a retry found the replica thread still modifying its swarm. The worker should then yield the CPU.
+   */
   writerBlocked = false
 
   constructor(options: WorkerLoopOptions) {
@@ -139,7 +141,7 @@ export class WorkerLoop {
     this.nowMs = now
     const state = control.state
     const serving = control.canServeReads(now)
-    // Without a lease the table may have been arbitrarily stale, so reload the settings when the lease
+    // Without a read lease the replicated settings may have been stale, so reload them when the lease
     // returns.
     if (now - this.housekeepingMs >= HOUSEKEEPING_MS || (serving && !this.hadLease)) this.housekeep(now)
     this.hadLease = serving
@@ -181,7 +183,7 @@ export class WorkerLoop {
     )
   }
 
-  /** Builds the responses for changes whose outcome has arrived. */
+  /** Builds the responses to announces for which the replica thread has reported a commit or a failure. */
   private processOutcomes(): boolean {
     const { outcomes, packets, pending } = this.options
     let busy = false
@@ -218,7 +220,7 @@ export class WorkerLoop {
     return true
   }
 
-  /** Receives a batch from one socket, and handles it or queues it until there is a lease. */
+  /** Receives a batch from one socket, and handles it or queues it until there is a read lease. */
   private receive(socketState: SocketState, serving: boolean): boolean {
     if (socketState.skipIterations > 0) {
       socketState.skipIterations--
@@ -347,15 +349,16 @@ export class WorkerLoop {
       if (outbox.count === outbox.slots) this.send(socketState, socket.inbox)
       const responsesBefore = outbox.count
       this.handleDatagram(socketState, postponed.inbox, slot, arrivedMs)
-      // If the lease expires before sending, drop this response like a deferred one.
+      // Mark the response as having no request to queue again, so that it is dropped if the read lease
+      // expires.
       if (outbox.count > responsesBefore) socketState.origin[responsesBefore] = -1
     }
     packets.isRetry = false
   }
 
   /**
-   * Handles a batch without a lease: serves connects and queues all other requests. A lost connect delays
-   * some clients by minutes, and a connection ID reveals no state that needs a lease.
+   * Handles a batch while this replica has no read lease: serves connects and queues all other requests. A
+   * lost connect delays some clients by minutes, and a connection ID reveals no state that needs a lease.
    */
   private handleWithoutLease(socketState: SocketState, inbox: Inbox, n: number): void {
     const { packets } = this.options
@@ -367,7 +370,7 @@ export class WorkerLoop {
     this.sendConnects(socketState)
   }
 
-  /** Sends the outbox, which must contain only connect responses, without a lease. */
+  /** Sends the outbox without checking the read lease. It must contain only connect responses. */
   private sendConnects(socketState: SocketState): void {
     if (socketState.socket.outbox.count === 0) return
     this.options.packets.noteUnleasedConnects()
@@ -383,8 +386,8 @@ export class WorkerLoop {
   }
 
   /**
-   * Maintains the queue while there is still no lease. Drops expired requests, and serves queued connects
-   * once the connection ID key is known.
+   * Maintains the queue of waiting requests while there is no read lease. Drops expired requests, and serves
+   * queued connects once the connection ID key is known.
    */
   private maintainWaiting(socketState: SocketState): void {
     this.dropExpired(socketState)
@@ -410,13 +413,13 @@ export class WorkerLoop {
     }
   }
 
-  /** Handles the queued requests in order of arrival once a lease is held again. */
+  /** Handles the queued requests in order of arrival once this replica has a read lease again. */
   private handleWaiting(socketState: SocketState): boolean {
     this.dropExpired(socketState)
     const { waiting, socket } = socketState
     while (waiting.count > 0) {
       if (socket.outbox.count > 0) this.send(socketState, socket.inbox)
-      // Stop at the end of the ring, so that the batch is contiguous.
+      // Stop where the circular queue wraps around, so that the batch is contiguous.
       const first = waiting.slot(0)
       const n = Math.min(waiting.count, socket.outbox.slots, waiting.inbox.slots - first)
       this.handleBatch(socketState, waiting.inbox, first, n)
@@ -433,9 +436,9 @@ export class WorkerLoop {
   }
 
   /**
-   * Sends the outbox and returns true if the lease is still held. Otherwise sends only connect responses and
-   * queues the other requests again from `inbox`, which is null if they are still queued. Deferred responses
-   * are then dropped, because their records are already freed.
+   * Sends the outbox and returns true if the read lease is still held. Otherwise sends only connect responses
+   * and queues the other requests again from `inbox`, which is null if they are still queued. Deferred
+   * responses are then dropped, because their records are already freed.
    */
   private send(socketState: SocketState, inbox: Inbox | null): boolean {
     const { control, counts, packets } = this.options
@@ -475,7 +478,10 @@ export class WorkerLoop {
     if (sent < n) counts[SEND_DROPPED]! += n - sent - (socket.sendErrors - errors)
   }
 
-  /** Publishes the rings. Wakes the replica thread if there are changes or the refresh ring is half full. */
+  /**
+   * Makes the queued changes and refreshes visible to the replica thread. Wakes it if there are changes or
+   * the refresh ring is half full.
+   */
   private publishRings(): void {
     const { ring, refreshes, control } = this.options
     refreshes.publish()

@@ -48,7 +48,7 @@ export type UdpWorkerConfig = {
   readonly producer: ProducerBuffers
   readonly counters: SharedArrayBuffer
   readonly talkers: SharedArrayBuffer
-  /** A nonzero word 0 tells the worker to drain and exit. */
+  /** A shared flag. Once its first word is nonzero, the worker completes its pending requests and exits. */
   readonly stop: SharedArrayBuffer
 }
 

@@ -96,7 +96,7 @@ function shutdownSignal(config: UdpWorkerConfig): () => boolean {
   return () => Atomics.load(stop, 0) !== 0 || control.state === STOPPING
 }
 
-/** Runs the loop with batched system calls. Blocks this thread until shutdown. */
+/** Runs the worker loop with batched system calls. Blocks this thread until shutdown. */
 async function runBatched(config: UdpWorkerConfig): Promise<void> {
   const { openUdp, Poller, sleepMicroseconds: sleep } = await import('./socket/mmsg.ts')
   const { setSchedulerSlice } = await import('../../native/scheduler.ts')
@@ -126,8 +126,8 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
     const now = monotonicMs()
     const microseconds = loop.received > 0 ? coalescer.nextDelayMicroseconds(now) : 0
     if (microseconds > 0) {
-      // This also delays the responses to committed changes. In return, the replica thread need not wake
-      // this worker.
+      // Sleeping to collect more datagrams also delays the responses to committed announces. In return, the
+      // replica thread need not wake this worker.
       sleep(microseconds)
       coalescer.recordSleep(monotonicMs() - now)
       continue
@@ -147,7 +147,7 @@ async function runBatched(config: UdpWorkerConfig): Promise<void> {
   for (const socket of [...all, ...xdp.polled]) socket.close()
 }
 
-/** Runs the loop with node:dgram in the event loop. */
+/** Runs the worker loop until shutdown, using node:dgram sockets and the Node.js event loop. */
 async function runEventLoop(config: UdpWorkerConfig): Promise<void> {
   const { openDgram } = await import('./socket/dgram.ts')
   const { sockets, proxied, all } = await openAll<EventSocket>(config, openDgram)
@@ -196,7 +196,7 @@ if (parentPort !== null) {
     // Name the thread for `top -H` and perf. Linux keeps 15 characters.
     writeFileSync('/proc/thread-self/comm', config.name)
   } catch {
-    // Thread names exist only on Linux.
+    // /proc/thread-self exists only on Linux. Elsewhere the thread stays unnamed.
   }
   try {
     await (config.useDgram ? runEventLoop(config) : runBatched(config))

@@ -1,5 +1,5 @@
 // Per-address rate limiting for the changes of WebSocket peers. It takes effect only under overload, and
-// callers do not apply it to leaves.
+// callers do not apply it to peers that leave a swarm.
 
 import { createRateLimiter, type RateLimiter } from '../../ratelimit/rate-limiter.ts'
 import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
@@ -17,7 +17,7 @@ export class ChangeLimiter {
     this.rateLimiter = createRateLimiter(perSecond, seed)
   }
 
-  /** Updates the per-address peer limit from the table's fill level. Call periodically. */
+  /** Updates the per-address peer limit, which depends on how full the swarm table is. Call periodically. */
   refresh(): void {
     if (this.rateLimiter !== null) this.rateLimiter.maxChangesPerAddress = maxPeersPerAddress(this.store)
   }

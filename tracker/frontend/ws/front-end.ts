@@ -1,5 +1,5 @@
 // The WebSocket front end. It connects the WebTorrent tracker and the agent relay to their sockets, to the
-// replica thread, and to commit outcomes and timers. It does not listen itself: the HTTP front end owns the
+// replica thread, and to timers. It does not listen itself: the HTTP front end owns the
 // port and hands over upgraded connections.
 
 import type { Duplex } from 'node:stream'
@@ -24,8 +24,8 @@ import { WebTracker } from './tracker.ts'
 const SWEEP_INTERVAL_MS = 50
 const REFRESH_INTERVAL_MS = 1000
 /**
- * Fraction of the flood threshold that applies to WebSocket changes, each of which costs as much as eight
- * others.
+ * Fraction of the rate-limiting threshold (`floodThreshold`) that applies to WebSocket announces. Each costs
+ * as much as eight UDP or HTTP announces.
  */
 const CHANGE_RATE_FRACTION = 1 / 8
 
@@ -148,7 +148,7 @@ class FrontEnd implements WebFrontEnd {
     return this.sockets.size + this.agents.size + this.registry.size + this.tracker.pending.size > 0
   }
 
-  /** Schedules publishing, so that the changes of one event loop iteration form one batch. */
+  /** Schedules passing the swarm changes of this event loop iteration to the replica thread as one batch. */
   private schedulePublish(): void {
     if (this.publishScheduled || !this.tracker.pending.unpublished) return
     this.publishScheduled = true
@@ -181,8 +181,8 @@ class FrontEnd implements WebFrontEnd {
 
   async stop(): Promise<void> {
     const nowMs = monotonicMs()
-    // Without a leader the departure cannot be committed, so do not wait. The other members will time this
-    // one out.
+    // Without a leader the removal of this replica's peers cannot be committed, so do not wait for it. They
+    // expire instead.
     const until = this.control.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
     this.tracker.stop(nowMs)
     this.agents.stop('this replica is stopping; reconnect to another one')

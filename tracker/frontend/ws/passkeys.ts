@@ -51,7 +51,9 @@ export class WebPasskeys {
     bytes.writeBigUInt64BE(BigInt(uploadedBytes), 40)
   }
 
-  /** Like `Authenticator.checkAfterCommit`, but returns the failure message, or '' if there is none. */
+  /**
+   * Returns the failure message if a passkey rule kept a committed announce from being stored, or '' if not.
+   */
   checkAfterCommit(words: Int32Array, at: number, known: boolean): string {
     const { authenticator } = this
     return AUTH_FAILURE_MESSAGES[

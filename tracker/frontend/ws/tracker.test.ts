@@ -141,7 +141,7 @@ test('delivers each offer to one peer and routes answers back', (t) => {
   assert.deepEqual(w.swarmCounts, [1, 2], 'a WebRTC answer does not change the swarm')
 })
 
-test('does not send an offer to a peer whose own offer was just received', (t) => {
+test('does not forward the offer of a peer to another peer from which it has just received an offer', (t) => {
   const w = new Fixture(t)
   const [ann, bob] = [new FakeClient(), new FakeClient()]
   w.announce(ann, 'ann')
@@ -253,7 +253,7 @@ test('rejects a denied torrent and removes its connected peers', (t) => {
   assert.deepEqual([w.swarmCounts, ann.peers.size, w.counts.restored], [[0, 0], 0, 0])
 })
 
-test('reports rejected and unknown outcomes, and queues a bounded number of messages without a leader', (t) => {
+test('reports a failure if a commit is rejected or its result is unknown, and queues a bounded number of messages without a leader', (t) => {
   const w = new Fixture(t)
   const ann = new FakeClient()
   w.replica.outcome = REFUSED
@@ -303,7 +303,7 @@ test('stores peers again that expired while this replica was partitioned', (t) =
   assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 1])
 })
 
-test('removes thousands of closed peers gradually, and all peers with one change at shutdown', (t) => {
+test('removes thousands of disconnected peers gradually, and all peers with one change at shutdown', (t) => {
   const w = new Fixture(t, { slots: 256 })
   const clients = Array.from({ length: 3000 }, () => new FakeClient())
   for (const [i, client] of clients.entries()) w.announce(client, `-p${i}`)
@@ -342,7 +342,7 @@ test('at the limit on waiting offers, drops the offers of pending announces and 
   assert.deepEqual([w.tracker.waitingRequestCount, w.counts.waitingFull], [102, 4])
 })
 
-test('accounts traffic to a passkey, frees its slot when the socket closes, and removes the peer on revocation', (t) => {
+test('accounts traffic to a passkey, lowers its peer count when the socket closes, and removes the peer on revocation', (t) => {
   const w = new Fixture(t, { clusterVersion: MAX_CLUSTER_VERSION, settings: { passkeys: 'required' } })
   const { store } = w.replica
   const spare = new Uint8Array(64).fill(3)

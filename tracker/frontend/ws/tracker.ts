@@ -1,7 +1,7 @@
 // The WebTorrent tracker protocol: announces, offers, answers and scrapes, from message to response. A change
-// to the swarm table gets its response once its outcome is known. Offers go to other peers of the swarm,
-// either on this replica or through a relay to another. This module has no sockets or timers; the front end
-// calls `drain`, `sweep` and `refreshPeers`.
+// to the swarm table gets its response once it is committed or has failed. Offers go to other peers of the
+// swarm, either on this replica or through a relay to another. This module has no sockets or timers; the
+// front end calls `drain`, `sweep` and `refreshPeers`.
 
 import {
   announceReply,
@@ -49,8 +49,8 @@ const MAX_INTERVAL_SECONDS = 120
 /** Number of extra peers selected beyond the number of offers, because some may be unreachable. */
 const EXTRA_SELECTED_PEERS = 4
 /**
- * Fraction of the change ring that leaves of closed sockets may use. The rest is reserved for connected
- * clients.
+ * Fraction of the queue of uncommitted changes that may be used to remove the peers of closed sockets. The
+ * rest is reserved for connected clients.
  */
 const LEAVE_RING_FRACTION = 0.5
 /** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
@@ -64,7 +64,9 @@ export type WebTrackerOptions = {
   readonly producer: ProducerBuffers
   readonly counts: WebCounts
   readonly registry: PeerRegistry
-  /** The member incarnation that owns these sockets. */
+  /**
+   * This replica's member ID and incarnation (which run of the process this is). It owns these WebSockets.
+   */
   readonly self: { readonly id: number; readonly incarnation: number }
   /** Sends a message for a peer on another member. Delivery is not guaranteed. */
   readonly relay: (to: number, body: Uint8Array) => void
@@ -80,10 +82,12 @@ export type WebTrackerOptions = {
 }
 
 type Announce = Extract<WebRequest, { kind: 'announce' }>
-/** A departed peer. Only its key may be known. */
+/**
+ * A disconnected peer to remove from the swarm table. Sometimes only its key (info_hash, peer_id) is known.
+ */
 type DepartedPeer = Pick<WebPeer, 'key'> & Partial<Pick<WebPeer, 'activeClient' | 'state'>>
 type WaitingRequest = { readonly client: Client; readonly request: WebRequest; readonly sinceMs: number }
-/** A pending change. `client` is null if no response is needed. */
+/** A swarm change that waits to be committed. `client` is null if no response is needed. */
 type Change = PendingCommit & {
   readonly client: Client | null
   readonly key: string
@@ -204,7 +208,7 @@ export class WebTracker {
     }
     if (event === 'stopped') {
       const peer = registry.get(key)
-      // The peer stays if it has another connection.
+      // A stopped peer stays in the swarm if it has another WebSocket connection.
       const hasOtherConnection = peer !== undefined && !registry.unregister(peer, client)
       this.writeRecord(LEAVE, seeder ? SEEDER : 0, key, request)
       if (!hasOtherConnection) this.awaitCommit(client, key, true, NO_OFFERS, nowMs)
@@ -271,7 +275,7 @@ export class WebTracker {
     const change: Change = { client, key, isLeave, offers, sinceMs: nowMs, timedOut: false, tries: 0 }
     if (!control.diskFull && this.pending.add(this.record, change)) {
       counts.pending++
-      // Drop the offers if there is no space. The client's next announce brings new ones.
+      // Drop the WebRTC offers if too many are already waiting. The client's next announce brings new ones.
       if (!this.waitingOffers.add(offers)) {
         counts.undelivered += offers.length
         change.offers = NO_OFFERS
@@ -373,7 +377,9 @@ export class WebTracker {
       if (this.options.registry.unregister(peer, client)) this.departedPeers.push(peer)
   }
 
-  /** Proposes leaves for closed sockets, as far as their share of the ring allows. */
+  /**
+   * Proposes removing the peers of closed sockets from their swarms, within the limit on pending removals.
+   */
   private proposeLeaves(nowMs: number): void {
     const { pending } = this
     const capacity = Math.floor(pending.changes.slots * LEAVE_RING_FRACTION) - pending.size
@@ -393,8 +399,8 @@ export class WebTracker {
   }
 
   /**
-   * Responds to every change whose outcome has arrived. Returns true if some must be retried in the next
-   * iteration.
+   * Responds to every announce that has been committed or has failed. Returns true if some must be retried in
+   * the next iteration.
    */
   drain(): boolean {
     const retries = this.sequencesToRetry
@@ -444,8 +450,8 @@ export class WebTracker {
   }
 
   /**
-   * Processes waiting messages once a lease is held again, and times out those that waited too long. Call
-   * several times per second.
+   * Processes waiting messages once this replica has a read lease again, and times out those that waited too
+   * long. Call several times per second.
    */
   sweep(nowMs: number): void {
     this.nowMs = nowMs

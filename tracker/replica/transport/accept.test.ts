@@ -319,7 +319,7 @@ test('a server that presents a certificate instead of the key is not trusted', a
   }
 })
 
-test('a key file with no keys or with more than 8 keys, is rejected', () => {
+test('a key file with no keys or with more than 8 keys is rejected', () => {
   assert.throws(() => parseKeyFile('\n \n'), /no network key/)
   assert.throws(() => parseKeyFile('k\n'.repeat(9)), /the maximum is 8/)
 })

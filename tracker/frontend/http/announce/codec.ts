@@ -21,7 +21,7 @@ export type FailureKind =
   | 'unknown'
 
 export interface RequestCodec {
-  /** Writes the parsed request into `query`. */
+  /** Copies the fields of the codec's announce request into `query`. */
   readAnnounce(query: AnnounceQuery): void
   readScrape(query: ScrapeQuery): void
   /** Writes the request's credential, if any, into `credential`. Called only when passkeys are enabled. */

@@ -1,5 +1,5 @@
-// Types for deferred HTTP responses: the recipient, and the request state that is kept until the commit
-// outcome is known.
+// Types for deferred HTTP responses: the recipient, and the request state that is kept until it is known
+// whether the announce was committed to the Raft log.
 
 import type { PendingCommit } from '../../../threads/pending.ts'
 import type { ClientAddress } from '../common/address.ts'

@@ -142,7 +142,7 @@ for (const [name, text, refusal] of rejectedQueries)
     assert.equal(parse(text), refusal)
   })
 
-test('resets all fields between announces', () => {
+test('a reused parser keeps no field from the previous announce', () => {
   parse(`${HASH}&${PEER}&port=6881&key=ffffffff&numwant=7&compact=0&no_peer_id=1&uploaded=9&event=stopped`)
   assert.equal(parse(`${HASH}&${PEER}&port=6881`), null)
   const { kind, key, numwant, compact, noPeerId, amounts } = query
@@ -160,7 +160,7 @@ test('decodes a plus in info_hash or peer_id as a space', () => {
   assert.equal(hex(query.hash), '2b'.repeat(20))
 })
 
-test('maps different non-hex keys to different values', () => {
+test('hashes different non-hexadecimal key parameters to different values', () => {
   const keyOf = (text: string) => {
     parse(`${HASH}&${PEER}&port=1&key=${text}`)
     return query.key

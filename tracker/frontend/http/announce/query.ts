@@ -43,7 +43,7 @@ for (let i = 0; i < 16; i++) {
 export const swap32 = (n: number): number =>
   (n << 24) | ((n & 0xff00) << 8) | ((n >>> 8) & 0xff00) | ((n >>> 24) & 0xff)
 
-/** The text before the signature at the end of a signed query. */
+/** The parameter name that precedes the signature at the end of a signed query. */
 const SIGNATURE_PREFIX = '&mac='
 
 /** A parsed announce. The object is reused for each request. */
@@ -63,7 +63,7 @@ export class AnnounceQuery {
   numwant = -1
   compact = true
   noPeerId = false
-  /** downloaded, left and uploaded, as two network-order words each, as in BEP 15. */
+  /** The byte counts `downloaded`, `left` and `uploaded`, each as a big-endian 64-bit number (BEP 15). */
   readonly amounts = new Int32Array(6)
   /** The request's passkey or signature. */
   readonly credential = new PresentedCredential()
@@ -177,7 +177,7 @@ export class AnnounceQuery {
       case 0x6c: // l
         if (text.startsWith('left=', at)) {
           const left = parseAmount(text, at + 5, next, this.amounts, 2)
-          // Treat an empty or non-numeric value as absent.
+          // Treat an empty or non-numeric `left` parameter as absent.
           if (left >= 0) this.left = left
         }
         break
@@ -227,8 +227,8 @@ export class ScrapeQuery {
   }
 
   /**
-   * Like `AnnounceQuery.parse`. A query without info_hash requests a full scrape and returns
-   * `NO_FULL_SCRAPE`.
+   * Parses the scrape query in text[from..end). Returns null on success or the error. A query without
+   * info_hash requests a full scrape and returns `NO_FULL_SCRAPE`.
    */
   parse(text: string, from: number, end: number): QueryError | null {
     this.count = 0
@@ -262,7 +262,7 @@ export class ScrapeQuery {
 const isSigned = (text: string, end: number): boolean =>
   text.startsWith(SIGNATURE_PREFIX, end - SIGNATURE_LENGTH - SIGNATURE_PREFIX.length)
 
-/** Set by `endOfParameter` to true if the parameter contains a percent sign. */
+/** True if the query parameter that `endOfParameter` last scanned contains a percent sign. */
 let sawPercent = false
 
 function endOfParameter(text: string, from: number, end: number): number {

@@ -28,7 +28,7 @@ const peer6 = fc.record({ address: fc.ipV6().map((text) => formatIPv6(parseIPv6(
 const counts = fc.record({ seeders: fc.nat(), leechers: fc.nat(), completed: fc.nat() })
 const peerId = fc.option(fc.uint8Array({ minLength: 20, maxLength: 20 }))
 
-test('compact and dictionary announce responses match the codec', () => {
+test('compact and dictionary announce responses match the encoder in wire/', () => {
   fc.assert(
     fc.property(
       counts,
@@ -79,7 +79,7 @@ test('compact and dictionary announce responses match the codec', () => {
   )
 })
 
-test('failure responses match the codec', () => {
+test('failure responses match the encoder in wire/', () => {
   assert.equal(
     failureResponse('info_hash not allowed', 1800, 60),
     latin1(
@@ -97,7 +97,7 @@ test('failure responses match the codec', () => {
   )
 })
 
-test('scrape responses are sorted by info_hash and match the codec', () => {
+test('scrape responses are sorted by info_hash and match the encoder in wire/', () => {
   fc.assert(
     fc.property(
       fc.array(fc.tuple(fc.uint8Array({ minLength: 20, maxLength: 20 }), counts), { maxLength: 20 }),
@@ -116,7 +116,7 @@ test('scrape responses are sorted by info_hash and match the codec', () => {
   )
 })
 
-test('sets Content-Length, Retry-After and Connection', () => {
+test('an HTTP response has Content-Length, and Retry-After and Connection where needed', () => {
   assert.match(
     httpResponse(200, 'd1:xi1ee', false),
     /^HTTP\/1\.1 200 OK\r\n(.*\r\n)*Content-Length: 8\r\n\r\nd1:xi1ee$/,

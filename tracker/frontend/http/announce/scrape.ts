@@ -30,7 +30,9 @@ export function scrapeRequestedTorrents(announcer: Announcer, scrape: ScrapeQuer
   return files
 }
 
-/** Like `scrapeRequestedTorrents`, for every torrent. Returns null above MAX_FULL_SCRAPE_TORRENTS. */
+/**
+ * Returns the counts of all torrents by info_hash, or null if there are more than MAX_FULL_SCRAPE_TORRENTS.
+ */
 export function scrapeAllTorrents(announcer: Announcer, store: Store): Map<string, Counts> | null {
   if (store.torrentCount > MAX_FULL_SCRAPE_TORRENTS) return null
   const { torrents } = store

@@ -1,7 +1,7 @@
 // Announce and scrape logic of the HTTP front end, from query to response body. A request that changes
-// nothing gets an immediate response. A change waits until the outcome ring reports whether it was committed.
-// While there is no read lease, all requests wait in a bounded queue. This module has no sockets or timers;
-// the server calls `drain` and `sweep`.
+// nothing gets an immediate response. A change waits until the replica thread reports whether it was
+// committed. While this replica has no read lease, all requests wait in a bounded queue. This module has no
+// sockets or timers; the server calls `drain` and `sweep`.
 
 import {
   createRateLimiter,
@@ -112,7 +112,7 @@ export class HttpTracker {
   readonly pending: PendingChanges<PendingHttpChange>
   private readonly query = new AnnounceQuery()
   private readonly scrape = new ScrapeQuery()
-  /** Change record of the current request. It is copied to the ring only if the request changes state. */
+  /** Change record of the current request. It is sent to the replica thread only if it changes the swarm. */
   private readonly changeRecord = new Int32Array(new SharedArrayBuffer(RECORD_WORDS * 4))
   private readonly peers16 = new Uint16Array(PEER_BUFFER_BYTES / 2)
   private readonly peers = Buffer.from(this.peers16.buffer)
@@ -336,8 +336,8 @@ export class HttpTracker {
   }
 
   /**
-   * Returns the peer IDs for the handles of the current response. If a peer has just left, its slot may give
-   * the ID of its successor, and the client then drops that peer.
+   * Returns the IDs of the peers selected for the current response. If a peer has just left, its slot may
+   * give the ID of the peer that replaced it, and the client then drops that peer.
    */
   private peerIds(count: number): (string | null)[] {
     const ids: (string | null)[] = []
@@ -388,7 +388,7 @@ export class HttpTracker {
     this.stopping = true
   }
 
-  /** Responds to every pending change whose outcome has arrived. */
+  /** Responds to every waiting announce for which the replica thread has reported a commit or a failure. */
   drain(): void {
     const retries = this.sequencesToRetry
     this.sequencesToRetry = []
@@ -446,14 +446,14 @@ export class HttpTracker {
     return true
   }
 
-  /** True if some responses must be retried in the next iteration. */
+  /** True if a swarm changed while a response was built from it, so that `drain` must be called again. */
   get hasRetries(): boolean {
     return this.sequencesToRetry.length > 0
   }
 
   /**
-   * Processes waiting requests once a lease is held again, and times out requests that waited too long. Call
-   * several times per second.
+   * Processes waiting requests once this replica has a read lease again, and times out requests that waited
+   * too long. Call several times per second.
    */
   sweep(nowMs: number): void {
     const { control, counts, requestTimeoutMs } = this.options

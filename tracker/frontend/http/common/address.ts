@@ -105,6 +105,6 @@ function bareAddress(hop: string): string {
   return v4 ?? hop
 }
 
-/** Returns the address class: PUBLIC, PRIVATE or BOGON. */
+/** Classifies a client's IP address as PUBLIC, PRIVATE or BOGON (not usable as a peer address). */
 export const addressClassOf = ({ v6, words }: ClientAddress): number =>
   v6 ? addressClass6(words[0]!, words[1]!, words[2]!, words[3]!) : addressClass4(words[0]!)

@@ -1,7 +1,7 @@
 // Error for an HTTP or health port that cannot be opened. Where it helps, the message names the flag that
 // changes the port.
 
-/** `code` is the errno name, such as EADDRINUSE. */
+/** A TCP port could not be opened for listening. `code` is the errno name, such as EADDRINUSE. */
 export class ListenError extends Error {
   override name = 'ListenError'
   readonly code: string

@@ -8,7 +8,7 @@ export const MAX_CALL_BYTES = 16 * 1024
 /** Request header fields in order, with lowercase names. */
 export type HeaderFields = readonly (readonly [string, string])[]
 
-/** A request without its body. */
+/** The request line and header fields of an HTTP request. */
 export type RequestHead = {
   readonly httpVersion: '1.1' | '2.0'
   readonly method: string
@@ -44,7 +44,7 @@ export type HttpResponse = {
 export type CallRequest = {
   readonly httpVersion: string
   readonly method: string
-  /** The path without the query. */
+  /** The URL path of the RPC, without the query. */
   readonly path: string
   readonly fields: HeaderFields
   readonly body: Bytes
@@ -94,6 +94,9 @@ export type RpcHandler = {
   /** True if `path` belongs to the API. */
   matches(path: string): boolean
   handle(request: CallRequest): Promise<CallResponse>
-  /** Prepares the handler. Called once, before the server listens. */
+  /**
+   * Runs slow first-use initialization, so that no client has to wait for it. Called once, before the server
+   * listens.
+   */
   warmUp(): Promise<void>
 }

@@ -4,31 +4,31 @@
 
 import type { ClientAddress } from './address.ts'
 
-/** Work budget of one iteration over all connections. It takes about 10 ms. */
+/** Work budget of all connections per event loop iteration, about 10 ms. An announce costs 1 unit. */
 const WORK_UNITS_PER_ITERATION = 1024
-/** Work budget of one address per iteration. */
+/** Work budget of one client address per event loop iteration. An announce costs 1 unit. */
 const WORK_UNITS_PER_ADDRESS = 256
-/** Work budget of one connection per iteration. */
+/** Work budget of one connection per event loop iteration. An announce costs 1 unit. */
 export const CONNECTION_WORK_UNITS = 64
-/** Cost of rendering a page, where an announce costs 1. */
+/** Scheduling cost of rendering a page, where an announce costs 1. */
 export const PAGE_WORK_UNITS = 16
-/** Cost of a request that does not take the fast path. */
+/** Scheduling cost of a request that does not take the fast path, where a fast-path announce costs 1. */
 export const SLOW_PATH_WORK_UNITS = 8
-/** Cost of a WebSocket message. */
+/** Scheduling cost of a WebSocket message, where an HTTP announce costs 1. */
 export const MESSAGE_WORK_UNITS = 4
 
 /**
- * Returns the cost of a request and its response from their sizes, so that a large scrape costs more than one
- * announce.
+ * Returns the scheduling cost of a request and its response from their sizes, so that a large scrape costs
+ * more than one announce.
  */
 export const workUnitsOf = (requestBytes: number, responseBytes: number): number =>
   1 + (requestBytes >>> 9) + (responseBytes >>> 10)
 
 /** Connection count and work budget of one client address (a /64 for IPv6). */
 export class AddressQuota {
-  /** Number of open connections. */
+  /** Number of open connections from this client address. */
   openConnections = 0
-  /** Maximum number of open connections. */
+  /** Maximum number of open connections from this client address. */
   readonly maxConnections: number
   private readonly units: number
   private usedUnits = 0
@@ -39,7 +39,7 @@ export class AddressQuota {
     this.units = units
   }
 
-  /** Returns the units left in iteration number `iteration`. */
+  /** Returns the work units that this address has left in the given event loop iteration. */
   unitsLeft(iteration: number): number {
     if (this.iteration !== iteration) {
       this.iteration = iteration
@@ -70,18 +70,18 @@ export class IterationBudget {
   private iteration = 0
   private usedUnits = 0
 
-  /** Starts a new iteration. */
+  /** Resets the work budget for a new event loop iteration. */
   next(): void {
     this.iteration = (this.iteration + 1) | 0
     this.usedUnits = 0
   }
 
-  /** True if the iteration's total budget is not used up. */
+  /** True if this event loop iteration's total work budget is not used up. */
   get hasRoom(): boolean {
     return this.usedUnits < WORK_UNITS_PER_ITERATION
   }
 
-  /** True if neither the total budget nor the address's budget is used up. */
+  /** True if both the server and the client address have work budget left in this event loop iteration. */
   hasRoomFor(quota: AddressQuota): boolean {
     return this.usedUnits < WORK_UNITS_PER_ITERATION && quota.unitsLeft(this.iteration) > 0
   }
@@ -98,14 +98,14 @@ export class AddressQuotas {
   /** The quota shared by trusted proxies. It is unlimited, because a proxy represents many clients. */
   private readonly proxyQuota = new AddressQuota(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY)
 
-  /** The argument is the connection limit of one address. */
+  /** `maxConnections` is the connection limit of one client address. */
   constructor(maxConnections: number) {
     this.maxConnections = maxConnections
   }
 
   /**
-   * Returns the quota of an address. It is retained only while `acquire` has been called more often than
-   * `release`.
+   * Returns the connection and work quota of a client address. A quota is stored only while the address has
+   * open connections.
    */
   get(client: ClientAddress, trusted: boolean): AddressQuota {
     if (trusted) return this.proxyQuota

@@ -21,16 +21,19 @@ export type HealthMessage =
 
 export type Health = {
   readonly port: number
-  /** Resolves if the thread ends unexpectedly. */
+  /** Resolves with the error if the health thread ends unexpectedly. */
   readonly failed: Promise<Error>
   close(): Promise<void>
 }
 
-/** Heap limits in MiB. They are small because the thread serves only a few requests per minute. */
+/**
+ * Heap limits of the health thread, in MiB. They are small because the thread serves only a few requests per
+ * minute.
+ */
 const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 1, maxOldGenerationSizeMb: 32 }
 
 /**
- * Starts the health thread. `probes` is called for each probe and once per second. Rejects with an
+ * Starts the health thread. `probes` is called for each probe and once per second. Rejects with a
  * ListenError if the port cannot be opened.
  */
 export async function startHealth(options: HealthOptions, probes: () => Probes): Promise<Health> {

@@ -1,6 +1,6 @@
 // Renders the start page and the statistics page as self-contained, responsive HTML with all values escaped.
-// The HTML never contains info_hashes. Only the swarm list needs the script (page.js), which fetches it with
-// a token.
+// The HTML never contains info_hashes. Only the swarm list needs the script (start-page.js), which fetches it
+// with a token.
 
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -100,8 +100,8 @@ const SORT_OPTIONS = [
 ] as const
 
 /**
- * The swarm list, which the script reveals. The token input is not a password field, because browsers would
- * offer to save it.
+ * HTML of the swarm list, which is hidden until start-page.js runs. The token input is not a password field,
+ * because browsers would offer to save it.
  */
 const SWARMS_SECTION_HTML = `<section id="swarms" aria-labelledby="swarms-title" hidden>
 <h2 id="swarms-title">Swarms</h2>
@@ -173,7 +173,7 @@ const GROUP_TITLES: { readonly [group: string]: string } = {
   webSocket: 'WebSocket since startup',
 }
 
-/** Renders all values of /stats generically, so new ones need no change here. */
+/** Renders the statistics page. It lists every value in `stats`, so a new statistic needs no change here. */
 export function statsPage(version: string, ready: Probe, stats: Stats): string {
   const plain: [string, unknown][] = []
   const groups: string[] = []

@@ -15,7 +15,7 @@ export type PageSources = {
   readonly stats: () => object | Promise<object>
   /** Returns the text for /metrics. */
   readonly metricsText: () => Promise<string>
-  /** Readiness: the replica has caught up at least once and held a lease within the last few seconds. */
+  /** Readiness: the replica has caught up at least once and held a read lease within the last few seconds. */
   readonly ready: () => Probe
   /** Liveness: all threads are running. */
   readonly live: () => Probe
@@ -27,7 +27,7 @@ export type Page = {
   readonly body: string | Buffer
   /** Header fields in addition to the defaults for pages. */
   readonly fields?: { readonly [name: string]: string }
-  /** If true, the default header fields are omitted. */
+  /** If true, the response omits the default header fields (PAGE_HEADERS). */
   readonly omitDefaultFields?: true
 }
 
@@ -99,7 +99,7 @@ export async function renderPage(
   }
 }
 
-/** Wraps `make` so that concurrent callers share one invocation. */
+/** Wraps `compute` so that concurrent callers share one invocation. */
 export function singleFlight<T>(compute: () => Promise<T>): () => Promise<T> {
   let pending: Promise<T> | null = null
   return () => {

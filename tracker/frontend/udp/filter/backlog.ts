@@ -13,13 +13,13 @@ import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
  */
 const CAPACITY_WORDS = 1 << 20
 /**
- * Each doubling of a sender's score denies it this many words. At a score of one million, it may use half of
- * the ring.
+ * Each doubling of a sender's recent request count reduces the backlog space that it may use by this many
+ * words. At one million requests, it may use half of the backlog.
  */
 const WORDS_PER_DOUBLING = CAPACITY_WORDS / 40
 
 export class Backlog {
-  /** Allocated on first use. */
+  /** Storage of the ring of deferred datagrams. It is allocated on first use. */
   private words = new Int32Array(0)
   private head = 0
   private usedWords = 0
@@ -27,8 +27,8 @@ export class Backlog {
   count = 0
 
   /**
-   * Queues datagram `i` from a sender with the given score, which is at least 1. Returns false if there is no
-   * space for that score.
+   * Queues datagram `i` of the inbox. `score` is its sender's recent request count, at least 1. Returns false
+   * if the backlog is too full for a sender with that count.
    */
   push(inbox: Inbox, i: number, score: number, nowMs: number): boolean {
     if (this.usedWords > CAPACITY_WORDS - (32 - Math.clz32(score)) * WORDS_PER_DOUBLING) return false
@@ -57,7 +57,7 @@ export class Backlog {
     this.copyOut(inbox.control, i * controlWords, controlWords)
     this.copyOut(inbox.routes, i * routeWords, routeWords)
     this.copyOut(inbox.words, i * inbox.strideWords, (lengths[i * 16 + 14]! + 3) >> 2)
-    // Restart at the front, which is likely to be in the cache.
+    // Once the ring is empty, restart at its front, which is likely to be in the CPU cache.
     if (--this.count === 0) this.head = 0
     return waitedMs
   }

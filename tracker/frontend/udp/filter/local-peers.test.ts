@@ -103,7 +103,7 @@ test('returns a discovered private address only to private clients', () => {
   assert.equal(w.seen(1, '5.6.7.8'), '0 seeders, 1 leechers: ')
 })
 
-test('ignores discovered peers while lsd is off and for private or unknown torrents', () => {
+test('ignores discovered peers while the lsd setting is off and for private or unknown torrents', () => {
   const off = setUp(false)
   off.publish(1, false)
   assert.equal(off.announceDiscovered(LAN_PEER, 1), 0)
@@ -127,7 +127,7 @@ test('accepts discovered peers for an allow-listed torrent unless it is publishe
   assert.equal(w.seen(3), `0 seeders, 1 leechers: ${LAN_PEER}`)
 })
 
-test("a peer's own announce takes precedence over earlier and later discovery", () => {
+test("a peer's own announce takes precedence over Local Service Discovery of that peer, before or after", () => {
   const w = setUp()
   w.publish(1, false)
   w.announce(LAN_PEER, 1, { event: EVENT_STARTED, left: 0n })
@@ -143,7 +143,7 @@ test("a peer's own announce takes precedence over earlier and later discovery", 
   assert.equal(w.seen(1).split(':')[0], '2 seeders, 0 leechers')
 })
 
-test('ignores scrapes addressed to the BEP 14 group', () => {
+test('ignores scrapes addressed to the Local Service Discovery multicast group', () => {
   const w = setUp()
   const connectionId = connectionIdOf(
     w.exchange(withProxyV2Header(connectRequest(1), { client: LAN_PEER, ...LSD })),

@@ -14,7 +14,7 @@ import { ANNOUNCE, EVENT_STOPPED, looksLikeConnect } from '../protocol/constants
 import { wasSentTo } from '../protocol/proxied.ts'
 import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
 
-/** Word 2 of an IPv4-mapped IPv6 address. */
+/** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
 const IPV4_MAPPED_WORD = -65536
 const LSD_GROUP_4_WORDS = new Int32Array(mappedAddress(LSD_GROUP_4)!.buffer)
 const LSD_GROUP_6_WORDS = new Int32Array(mappedAddress(LSD_GROUP_6)!.buffer)
@@ -29,7 +29,7 @@ export class LocalPeers {
     this.announcer = new Announcer(store, 1)
   }
 
-  /** True if datagram `i` is on behalf of a discovered peer and must be rejected. */
+  /** True if datagram `i` was sent for a peer found by Local Service Discovery and must be rejected. */
   shouldReject(inbox: Inbox, i: number): boolean {
     if (
       !wasSentTo(inbox, i, LSD_GROUP_4_WORDS, LSD_PORT) &&

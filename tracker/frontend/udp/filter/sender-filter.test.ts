@@ -84,7 +84,7 @@ for (const family of [4, 6] as const) {
     ['a few addresses', times(100, (i) => address(20, i % 10))],
     ['one network', times(100, (i) => address(20, 0, i))],
   ] as const)
-    test(`defers a flood from ${label} behind other clients and drops nothing while it fits (IPv${family})`, () => {
+    test(`defers a flood from ${label} behind other clients and drops nothing while the backlog has room (IPv${family})`, () => {
       const { turn: iterate, rest: drainBacklog, counts } = setUp(family)
       const served = iterate(flood)
       const honest = times(28, (i) => address(10, i))

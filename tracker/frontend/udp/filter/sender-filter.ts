@@ -14,30 +14,36 @@ import { ADDRESS_WORDS, type Inbox } from '../socket/slots.ts'
 import type { Backlog } from './backlog.ts'
 
 /**
- * A batch of at least QUEUEING_BATCH_SIZE datagrams indicates queueing. Senders are then tracked for
- * TRACK_SENDERS_MS milliseconds.
+ * A batch of at least QUEUEING_BATCH_SIZE datagrams indicates queueing. Requests are then counted per sender
+ * for TRACK_SENDERS_MS milliseconds.
  */
 const QUEUEING_BATCH_SIZE = 16
 const TRACK_SENDERS_MS = 20_000
-/** Interval at which a sender's count (its score) is halved, in milliseconds. */
+/** Interval at which each sender's request count (its score) is halved, in milliseconds. */
 const EPOCH_MS = 500
-/** Senders up to this score are served at once. A datagram costs 1, plus 1 per 256 bytes. */
+/**
+ * Senders with a recent request count up to this are never deferred. A datagram counts 1, plus 1 per 256
+ * bytes.
+ */
 const MAX_LIGHT_SCORE = 3
 /**
- * Cost of heavy senders' datagrams served per iteration: HEAVY_QUOTA if the socket is drained,
- * HEAVY_QUOTA_UNDER_LOAD if more are queued in it.
+ * Number of small datagrams from heavy senders that are served per iteration: HEAVY_QUOTA if the socket is
+ * drained, HEAVY_QUOTA_UNDER_LOAD if more are queued in it.
  */
 const HEAVY_QUOTA = 32
 const HEAVY_QUOTA_UNDER_LOAD = 4
 /**
- * Maximum time in the backlog, in milliseconds. Within it, a score above MAX_LIGHT_SCORE has not decayed to
- * 0.
+ * A deferred datagram is dropped after this many milliseconds. That is before its sender's request count can
+ * decay to 0.
  */
 const MAX_WAIT_MS = 2 * EPOCH_MS
-/** Lengths that mark a slot as dropped or deferred. The packet handler skips such slots. */
+/**
+ * Negative datagram lengths that mark an inbox slot as dropped or deferred. The packet handler skips such
+ * slots.
+ */
 const DROPPED = -1
 const DEFERRED = -2
-/** Word 2 of an IPv4-mapped IPv6 address. */
+/** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
 const IPV4_MAPPED_WORD = -65536
 
 const costOf = (bytes: number): number => 1 + (bytes >> 8)
@@ -69,7 +75,7 @@ export class SenderFilter {
     this.talkers = new TopTalkers(talkers)
   }
 
-  /** Reloads the denied networks and ages the top-talker counts. Call periodically. */
+  /** Reloads the denied networks and decays the statistics on the busiest senders. Call periodically. */
   refresh(nowMs: number): void {
     this.talkers.update(nowMs)
     this.denied.refresh()
@@ -122,8 +128,8 @@ export class SenderFilter {
       const cost = costOf(lengths[i * 16 + 14]!)
       const v6 = this.readAddress(inbox, i)
       const score = this.senders.charge(this.addressWord0, this.addressWord1, v6, cost)
-      // Keep the order: this sender may have a deferred announce that would undo this one, even if its score
-      // has since decayed.
+      // Defer a `stopped` or `completed` announce if its sender may have an older deferred announce, which
+      // would otherwise be served later and undo it.
       const overtakes = score > cost && backlog.count > 0 && isNonStartEventAnnounce(inbox, i)
       if (score <= MAX_LIGHT_SCORE && !overtakes) continue
       if (left > 0 && backlog.count === 0) {
@@ -137,7 +143,7 @@ export class SenderFilter {
     return left
   }
 
-  /** Samples one datagram of the batch for the top-talker statistics. */
+  /** Samples one datagram of the batch for the statistics on the busiest senders and torrents. */
   private sample(inbox: Inbox, n: number): void {
     const weight = this.talkers.sampleWeight(n)
     if (weight === 0) return

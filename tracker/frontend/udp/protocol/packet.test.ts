@@ -98,7 +98,7 @@ test('treats an IPv4-mapped client as the same IPv4 peer and sends it 6-byte pee
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
 })
 
-test('ignores the `ip` field', () => {
+test('ignores the `ip` field of an announce and uses the source address', () => {
   const { peers } = setUpTracker()
   peers('5.6.7.8', { ip: 0x01010101, port: 1 })
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:1'])
@@ -122,7 +122,7 @@ test('treats unknown events and `paused` as regular announces', () => {
   assert.equal(counterValue(bench, 'errors'), 0)
 })
 
-test('responds to a refresh at once, without a change and with one refresh word per time bucket', () => {
+test('responds to an unchanged re-announce without a commit, and renews the peer once per expiry time bucket', () => {
   const { peers, bench, replica, commit } = setUpTracker()
   peers('5.6.7.8')
   replica.advance(1000)
@@ -138,7 +138,7 @@ test('responds to a refresh at once, without a change and with one refresh word 
   assert.equal(counterValue(bench, 'refreshes'), 3)
 })
 
-test('commits every announce with an event, because the local table may be behind', () => {
+test('sends every announce with an event through the Raft log, because the local table may be stale', () => {
   const { exchange, bench, replica } = setUpTracker()
   const stopped = exchange('5.6.7.8', { event: 3 })
   assert.ok(stopped?.kind === 'announce' && stopped.leechers === 0)
@@ -153,7 +153,7 @@ test('commits every announce with an event, because the local table may be behin
   assert.equal(replica.store.counter('completions'), 1)
 })
 
-test('a client that sends a new key with every announce, like aria2, refreshes without a change', () => {
+test('a client that sends a new key with every announce, like aria2, re-announces without needing a commit', () => {
   const { exchange, peers, bench, replica, commit } = setUpTracker()
   for (let key = 1; key <= 50; key++) {
     const response = exchange('5.6.7.8', { key, event: key === 1 ? 2 : 0 })
@@ -218,7 +218,7 @@ test('rejects and counts bogon addresses, and private addresses where they are d
     assert.deepEqual([counterValue(bench, 'refusedAddress'), counterValue(bench, 'malformed')], [refused, 0])
 })
 
-test('jitters the interval between 90 and 100 %', () => {
+test('returns a random announce interval between 90 and 100 % of the configured one', () => {
   const { bench, exchange } = setUpTracker()
   bench.begin(0, 1000)
   const seen = new Set<number>()
@@ -247,7 +247,7 @@ test('gives rate-limited clients a short, jittered interval', () => {
   assert.ok(seen.size > 20, `${seen.size} distinct intervals`)
 })
 
-test('sends an error for a rejected change and nothing for an unknown or timed-out one, and frees each slot', () => {
+test('sends an error if a commit is rejected and nothing if its result is unknown or late, and frees each pending slot', () => {
   const { bench, bytes, decode } = setUpTracker({}, { pendingCount: 4 })
   const from = '5.6.7.8'
   const sendChange = (port: number) => bench.handle(bytes(from, { port }), addressBytes(from), 1)

@@ -59,7 +59,7 @@ const { COMPLETED, IPV6, LEAVE, PUT, peerTag, SEEDER, STARTED } = change
 const { ANNOUNCE, CONNECT, ERROR, EVENT_COMPLETED, EVENT_STARTED, EVENT_STOPPED } = bep15
 const { looksLikeConnect, MAGIC_HI, MAGIC_LO, SCRAPE, swapBytes32 } = bep15
 
-/** Address family masks, as Announcer takes them. */
+/** Bit masks that tell the Announcer which address family of peers to return. */
 const IPV4_ONLY = 1
 const IPV6_ONLY = 2
 
@@ -106,12 +106,16 @@ export class PacketHandler {
   private currentPasskeyMode = PASSKEYS_OFF
   /** True if change records include peer_id, key and transfer totals. */
   private recordsDetails = false
-  /** Set by `handle` if the swarm was being written. The caller should retry the datagram shortly. */
+  /**
+   * Set by `handle` if the replica thread was modifying the requested swarm. The caller should retry the
+   * datagram shortly.
+   */
   postponed = false
-  /** Set by the caller for a retry, so that the datagram is not counted twice. */
+  /** Set by the caller when it retries a postponed datagram, so that the metrics do not count it twice. */
   isRetry = false
   /**
-   * Set by the caller for the last retry. If the swarm is still busy, the announce is committed as a change.
+   * Set by the caller for the last retry of a postponed announce. If the swarm is still being modified, the
+   * announce goes through the Raft log.
    */
   isLastRetry = false
   declare readonly prefetcher: UdpPrefetcher
@@ -145,8 +149,8 @@ export class PacketHandler {
   }
 
   /**
-   * Sets the time and the interval. `storeFull` rejects all changes because nothing can be stored. Call once
-   * per batch.
+   * Sets the current time and the announce interval. `storeFull` rejects all changes because nothing can be
+   * stored. Call once per batch.
    */
   begin(nowMs: number, intervalSeconds: number, graceWindows: number, storeFull: boolean): void {
     this.nowMs = nowMs
@@ -184,7 +188,7 @@ export class PacketHandler {
     return this.ids.hasKey
   }
 
-  /** Records that connect requests are being served without a lease. */
+  /** Records that connection IDs are being issued while this replica has no read lease. */
   noteUnleasedConnects(): void {
     this.ids.markProvisional()
   }
@@ -287,8 +291,8 @@ export class PacketHandler {
     else if (event === EVENT_STARTED) word0 |= STARTED
     if (v6) word0 |= IPV6
 
-    // Build the record directly in the ring's next slot. If it is not a change, the next request overwrites
-    // it.
+    // Build the change record directly in the next slot of the ring to the replica thread. If the announce
+    // changes nothing, the next request overwrites it.
     const ring = this.ring.words
     const at = this.ring.at(this.ring.tail)
     ring[at + 1] = a0 | 0
@@ -352,7 +356,7 @@ export class PacketHandler {
     )
   }
 
-  /** Writes the other three words of an IPv6 address. For IPv4 they are never read. */
+  /** Writes the last three words of an IPv6 address into a change record. For IPv4 they are never read. */
   private writeIpv6Tail(ring: Int32Array, at: number, a1: number, a2: number, a3: number): void {
     ring[at + 2] = a1
     ring[at + 3] = a2
@@ -365,7 +369,9 @@ export class PacketHandler {
     else this.counts[REFRESHES_DROPPED]!++
   }
 
-  /** Queues the record in the ring as a change and defers the response until it is committed. */
+  /**
+   * Queues the announce's change record for the replica thread and defers the response until it is committed.
+   */
   private awaitCommit(
     inbox: Inbox,
     i: number,
@@ -435,7 +441,10 @@ export class PacketHandler {
     return 8 + 12 * n
   }
 
-  /** Writes an error response. Errors are sent only to senders with a valid connection ID. */
+  /**
+   * Writes the error response for a rejected client address. Errors are sent only to senders with a valid
+   * connection ID.
+   */
   private writeAddressError(outbox: Outbox, transaction: number, reason: string): number {
     return this.writeError(outbox, transaction, encodeMessage(reason), REJECTED_ADDRESS)
   }
@@ -455,9 +464,9 @@ export class PacketHandler {
   }
 
   /**
-   * Completes a pending request whose outcome has arrived. Writes its response to the outbox's next slot and
-   * returns the length, or 0 for no response. Frees the slot, unless the swarm could not be read; it is then
-   * queued in `pending.retrySlots` for a retry.
+   * Completes a pending announce whose commit result has arrived. Writes its response to the outbox's next
+   * slot and returns the length, or 0 for no response. Frees the slot, unless the swarm could not be read; it
+   * is then queued in `pending.retrySlots` for a retry.
    */
   completePending(slot: number, outcome: number, outbox: Outbox): number {
     const { pending, counts } = this
@@ -481,7 +490,7 @@ export class PacketHandler {
 
   /**
    * Builds the response from the table after the change was applied. The record is still in the ring. Returns
-   * 0 if the swarm was being written.
+   * 0 if the replica thread was modifying the swarm.
    */
   private respondAfterCommit(slot: number, transaction: number, outbox: Outbox): number {
     const { pending } = this

@@ -1,5 +1,5 @@
-// Tests pending requests against a map, with outcomes in any order, wrapping sequence numbers and slot reuse.
-// Also tests the queue of requests that wait for a leader.
+// Tests pending requests against a map, with completions in any order, wrapping sequence numbers and slot
+// reuse. Also tests the queue of requests that wait for a leader.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,7 +10,7 @@ import { RequestQueue } from './request-queue.ts'
 
 const inbox = new Inbox(4, 1)
 
-test('finds each pending request by sequence number until its outcome and never afterwards', () => {
+test('finds each pending request by sequence number until it is completed, and never afterwards', () => {
   const steps = fc.array(fc.tuple(fc.boolean(), fc.nat(7)), { maxLength: 200 })
   fc.assert(
     fc.property(steps, fc.constantFrom(0, -3, 2 ** 31 - 5), (list, first) => {
@@ -39,7 +39,7 @@ test('finds each pending request by sequence number until its outcome and never 
   )
 })
 
-test('the waiting queue is bounded and preserves order and content', () => {
+test('the queue of requests that wait for a leader is bounded and preserves order and content', () => {
   const box = new Inbox(6, 2)
   const waiting = new RequestQueue(6, 3)
   const put = (n: number) => {

@@ -7,7 +7,7 @@ import { ENDPOINT_WORDS, type Inbox, saveEndpoint } from '../socket/slots.ts'
 
 export class PendingCommits {
   declare readonly endpoints: Int32Array
-  /** Words per saved endpoint, including the proxy route if the sockets have one. */
+  /** 32-bit words saved per announce to address its response, including any route back through a proxy. */
   declare readonly endpointWords: number
   declare readonly transactions: Int32Array
   /** Number of peers requested. */
@@ -20,16 +20,20 @@ export class PendingCommits {
   declare private readonly occupied: Uint8Array
   declare private readonly mask: number
   /**
-   * Capacity, which is one less than the ring's. The next request is written into the ring before it is known
-   * to be a change.
+   * Maximum number of pending announces. It is one less than the size of the change ring, whose next slot is
+   * scratch space for the current request.
    */
   declare readonly capacity: number
   /**
-   * Slots whose change was applied but whose swarm could not be read. They are retried in the next iteration.
+   * Slots of committed announces whose swarm was being modified. Their responses are built in the next
+   * iteration.
    */
   declare readonly retrySlots: Int32Array
   retryCount = 0
-  /** `oldest` is the oldest sequence number without an outcome, and `next` is the next one to assign. */
+  /**
+   * `oldest` is the sequence number of the oldest announce that is still pending, and `next` is the next one
+   * to assign.
+   */
   declare private oldest: number
   declare private next: number
 
@@ -54,7 +58,7 @@ export class PendingCommits {
     this.next = first
   }
 
-  /** Number of occupied slots, counted from the oldest unresolved change. */
+  /** Number of slots in use, from the oldest announce that is still pending to the newest. */
   get count(): number {
     return (this.next - this.oldest) | 0
   }
@@ -85,13 +89,13 @@ export class PendingCommits {
     this.next = (sequence + 1) | 0
   }
 
-  /** Returns the slot of `sequence` if it is still pending, and -1 for a duplicate or unknown outcome. */
+  /** Returns the slot of the announce with this sequence number, or -1 if it is not pending. */
   slot(sequence: number): number {
     const slot = sequence & this.mask
     return (sequence - this.oldest) >>> 0 < this.count && this.occupied[slot] === 1 ? slot : -1
   }
 
-  /** Marks a slot as resolved. It can be reused once all older slots are resolved too. */
+  /** Frees the slot of a completed announce. It can be reused once all older slots are free too. */
   free(slot: number): void {
     this.occupied[slot] = 0
     while (this.oldest !== this.next && this.occupied[this.oldest & this.mask] === 0)

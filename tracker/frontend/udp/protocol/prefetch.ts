@@ -20,7 +20,9 @@ export class UdpPrefetcher {
   declare private readonly announcer: Announcer
   declare private readonly ring: ChangeRing
   declare private readonly reader: Prefetcher
-  /** By inbox or ring slot, the random number drawn for its peer selection, or 0 if it was not prefetched. */
+  /**
+   * For each announce in the batch, the random number that selects its peers, or 0 if it was not prefetched.
+   */
   private readonly randomDraws = new Int32Array(MAX_PREFETCH_BATCH)
 
   constructor(options: { store: Store; announcer: Announcer; ring: ChangeRing }) {
@@ -30,8 +32,8 @@ export class UdpPrefetcher {
   }
 
   /**
-   * Prefetches for `n` datagrams from slot `first`. Skips announces with an event, which go to the log
-   * without reading the table.
+   * Loads the swarm data for `n` datagrams from slot `first` into the CPU cache. Skips announces with an
+   * event, which go to the log without reading the table.
    */
   prefetchDatagrams({ words, strideWords, lengths, from, family }: Inbox, first: number, n: number): void {
     if (n < MIN_BATCH) return
@@ -52,7 +54,9 @@ export class UdpPrefetcher {
     this.reader.prefetchForResponses()
   }
 
-  /** Prefetches for `n` changes from sequence number `first`, up to the maximum batch size. */
+  /**
+   * Loads the swarm data for up to `n` committed announces from sequence number `first` into the CPU cache.
+   */
   prefetchChanges(first: number, n: number): void {
     if (n < MIN_BATCH) return
     const { words } = this.ring
@@ -77,7 +81,10 @@ export class UdpPrefetcher {
     return randomDraw
   }
 
-  /** Passes the prefetch hints of this slot to the announcer. Call right before processing it. */
+  /**
+   * Gives the announcer the torrent and random number that were prefetched for the announce in `slot`. Call
+   * right before processing that announce.
+   */
   applyHints(slot: number): void {
     const { announcer, randomDraws } = this
     const randomDraw = randomDraws[slot & SLOT_MASK]!

@@ -55,8 +55,8 @@ async function proxy(host: string, port: number) {
   socket.bind(0, host)
   await once(socket, 'listening')
   /**
-   * Forwards a client's request with an SPP or PROXY v2 header. The response has an SPP header only if the
-   * request had one.
+   * Forwards a client's request with a Simple Proxy Protocol (SPP) or PROXY v2 header. The response has an
+   * SPP header only if the request had one.
    */
   const exchange = async (client: string, withSpp: boolean, request: Uint8Array): Promise<UdpResponse> => {
     const out = new Uint8Array(1600)
@@ -104,7 +104,7 @@ async function proxy(host: string, port: number) {
   return { exchange, announce, close: () => socket.close() }
 }
 
-/** Registers the tests. */
+/** Registers the proxy port tests for one UDP socket implementation. */
 export function proxiedCases(name: string, useDgram: boolean): void {
   for (const host of ['127.0.0.1', '::1'])
     test(`${name}: stores clients behind a proxy at ${host} with their own addresses, for both header formats`, async () => {
@@ -118,7 +118,7 @@ export function proxiedCases(name: string, useDgram: boolean): void {
           assert.deepEqual(second.kind === 'announce' && second.peers.map((peer) => peer.port), [1001 + i])
           assert.equal(second.kind === 'announce' && second.peers[0]!.address, client)
         }
-      // The largest possible scrape must still fit after the header.
+      // The largest possible scrape must still fit into a receive slot together with the proxy header.
       const connected = await p.exchange(
         '5.6.7.8',
         true,

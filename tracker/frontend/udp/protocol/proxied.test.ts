@@ -41,21 +41,21 @@ test("binds a connection ID to the client's address, not the proxy's", () => {
   assert.equal(w.count('badConnectionId'), 1)
 })
 
-test('adds an SPP header to immediate and deferred responses to SPP requests', () => {
+test('adds a Simple Proxy Protocol (SPP) header to immediate and deferred responses to SPP requests', () => {
   const w = createWorker()
   const first = w.exchange(withSppHeader(connectRequest(1), { client: '2001:db8::7', to: '2001:db8::1' }))
   assert.deepEqual(describeSppResponses(first), ['v6:7000 via v6:5556: connect 1'])
   const id = connectionIdOf(w.exchange(withSppHeader(connectRequest(2))))
   w.exchange(withSppHeader(startedAnnounce(id, 3)))
   assert.deepEqual(describeSppResponses(w.commit()), ['5.6.7.7:7000 via 198.51.100.1:5556: announce 3'])
-  // So does the response to a PROXY v2 request with an arrival time.
+  // The response to a PROXY v2 request with an arrival time also gets a Simple Proxy Protocol header.
   assert.deepEqual(
     describeSppResponses(w.exchange(withProxyV2Header(scrapeRequest(id, 4), { arrivedMs: 9999 }))),
     ['5.6.7.7:7000 via 198.51.100.1:5556: scrape 4'],
   )
 })
 
-test('treats a LOCAL request as coming from the proxy itself', () => {
+test('treats a request with the PROXY v2 LOCAL command as coming from the proxy itself', () => {
   const w = createWorker()
   const id = connectionIdOf(w.exchange(withLocalHeader(connectRequest(1))))
   assert.deepEqual(describeResponses(w.exchange(withLocalHeader(scrapeRequest(id, 2)))), ['scrape 2'])
@@ -65,7 +65,7 @@ test('treats a LOCAL request as coming from the proxy itself', () => {
   )
 })
 
-test('drops datagrams from untrusted senders and datagrams without a header', () => {
+test('drops datagrams from untrusted senders and datagrams without a proxy header', () => {
   const w = createWorker()
   assert.deepEqual(
     w.exchange(connectRequest(1), new Uint8Array(0), withSppHeader(connectRequest(1)).subarray(0, 37)),
@@ -157,7 +157,7 @@ test('without a leader, queues multicast requests and drops them once another me
   assert.deepEqual([w.count('multicastNotLeader'), w.count('waitingNow')], [2, 0])
 })
 
-test('drops multicast requests that are older than the maximum wait', () => {
+test('drops multicast requests that are older than the request timeout', () => {
   const w = createWorker()
   assert.deepEqual(w.exchange(multicastRequest(connectRequest(1), 10_000 - 3501)), [])
   assert.equal(w.count('waitingTimedOut'), 1)
@@ -191,7 +191,7 @@ test('drops the response to a multicast announce that commits after leadership e
   w.control.setTenure(10_400, Number.POSITIVE_INFINITY)
   assert.deepEqual(w.commit(), [])
   assert.equal(w.count('leaseLost'), 2)
-  // The slots were freed, and the next announce gets a response.
+  // The pending slots of the dropped responses were freed, so the next announce gets a response.
   w.exchange(multicastRequest(startedAnnounce(id, 4), 10_450))
   assert.deepEqual(describeSppResponses(w.commit()), [`5.6.7.7:7000 via ${GROUP}:5556: announce 4`])
   assert.equal(w.replica.changes, 3)

@@ -29,21 +29,24 @@ import type { UdpSocket } from '../socket/socket.ts'
 const ROUTE_DESTINATION = 12
 const ROUTE_PORT = 16
 const WITH_SPP_HEADER = 0x10000
-/** Word 2 of an IPv4-mapped IPv6 address. */
+/** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
 const IPV4_MAPPED_WORD = -65536
 
 export type ProxiedPortOptions = {
-  /** The real socket, as `openProxied` opens it. */
+  /** The bound UDP socket that proxies send to. */
   readonly socket: UdpSocket
   readonly listener: ProxiedListener
   readonly counts: Counts
-  /** Maximum response size in bytes, excluding the header. */
+  /** Maximum response size in bytes, excluding the proxy header. */
   readonly maxResponseBytes: number
   /** Returns monotonic time in milliseconds. */
   readonly now: () => number
 }
 
-/** One of the two virtual sockets. It is always IPv6, with IPv4 clients as mapped addresses. */
+/**
+ * A view of the proxy port that has either its unicast or its multicast requests. It is always IPv6, with
+ * IPv4 clients as mapped addresses.
+ */
 class VirtualSocket implements UdpSocket {
   readonly family = 6
   readonly port: number
@@ -95,7 +98,7 @@ class VirtualSocket implements UdpSocket {
 export class ProxiedPort {
   readonly socket: UdpSocket
   /**
-   * The virtual socket for direct requests. Receiving on it reads the real socket for both, so it must be
+   * The virtual socket for unicast requests. Receiving on it also fills the multicast socket, so it must be
    * polled first.
    */
   readonly direct: UdpSocket
@@ -115,8 +118,8 @@ export class ProxiedPort {
   }
 
   /**
-   * Reads from the real socket and sorts the datagrams into both inboxes, whose previous content must have
-   * been consumed.
+   * Reads from the real socket and sorts the datagrams into the unicast and multicast inboxes, whose previous
+   * content must have been consumed.
    */
   receive(): void {
     // The multicast inbox still has unprocessed datagrams, so there may be no space for more.

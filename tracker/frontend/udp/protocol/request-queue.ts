@@ -29,7 +29,7 @@ export class RequestQueue {
     return true
   }
 
-  /** Returns the slot of the n-th oldest request. */
+  /** Returns the inbox slot of the n-th oldest queued request, counting from 0. */
   slot(n: number): number {
     return (this.head + n) % this.inbox.slots
   }

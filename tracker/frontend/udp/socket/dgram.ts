@@ -44,7 +44,7 @@ export async function openDgram(options: UdpSocketOptions): Promise<EventSocket>
     socket.setRecvBufferSize(options.receiveBufferBytes)
     socket.setSendBufferSize(options.sendBufferBytes)
   } catch {
-    // The size exceeds the system limit. Keep the default, which the socket then reports.
+    // The requested buffer size exceeds the system limit. Keep the default, which the socket then reports.
   }
   return new DatagramSocket(socket, family, options)
 }
@@ -72,8 +72,8 @@ class DatagramSocket implements EventSocket {
     this.receiveBufferBytes = socket.getRecvBufferSize() >> (process.platform === 'linux' ? 1 : 0)
     this.inbox = new Inbox(family, options.batch, undefined, options)
     this.outbox = new Outbox(family, options.batch, options.maxResponseBytes)
-    // These errors concern single datagrams (ICMP, no route). A fatal one ends the worker at its next use of
-    // the socket.
+    // Errors on a bound socket usually concern single datagrams (ICMP, no route). A fatal one ends the worker
+    // at its next use of the socket.
     socket.on('error', () => {
       this.sendErrors++
     })

@@ -184,12 +184,12 @@ export class BatchSocket implements UdpSocket {
     this.sendHeads = addressOf(sendHeads)
     scratch[1] = 4
     getsockopt(fd, SOL_SOCKET, SO_RCVBUF, scratchAddress, scratchAddress + 4)
-    this.receiveBufferBytes = scratch[0]! >> 1 // the kernel reports double the size
+    this.receiveBufferBytes = scratch[0]! >> 1 // Linux reports twice the buffer size that was set
   }
 
   receive(): number {
-    // Every datagram on a wildcard socket has a control message of the same size, so the headers need no
-    // reset.
+    // Every datagram on a wildcard socket has a control message of the same size, so the lengths in the
+    // mmsghdr structs need no reset between calls.
     const n = recvmmsg(this.fd, this.receiveHeads, this.inbox.slots, MSG_DONTWAIT, 0) as number
     if (n >= 0) return n
     const code = errno()
@@ -215,7 +215,7 @@ export class BatchSocket implements UdpSocket {
         if (this.waitUntilWritable()) continue
         break
       }
-      // The error is specific to the next datagram, so skip it.
+      // Any other error concerns only the first unsent datagram, so count it and skip that datagram.
       this.sendErrors++
       sent++
     }

@@ -33,7 +33,7 @@ test("an address is in a network exactly if it has the network's prefix", () => 
     )
 })
 
-test('trusts loopback only on a loopback listener, and other networks only if configured', () => {
+test('trusts proxies on loopback only if the port is bound to loopback, and other networks only if configured', () => {
   assert.ok(has(trustedProxiesFor('127.0.0.1', []), '127.0.0.9'))
   assert.ok(has(trustedProxiesFor('::1', []), '::1'))
   assert.ok(!has(trustedProxiesFor('127.0.0.1', []), '10.0.0.1'))

@@ -12,7 +12,7 @@ export type ProxiedListener = {
   readonly host: string
   /** 0 picks a free port. */
   readonly port: number
-  /** Networks whose proxy headers are trusted. A loopback listener also trusts loopback. */
+  /** Networks whose proxy headers are trusted. If `host` is a loopback address, loopback is trusted too. */
   readonly trusted: readonly string[]
   /** True if the port was not explicitly configured. It is then skipped if it cannot be opened. */
   readonly optional: boolean

@@ -38,7 +38,7 @@ export const ROUTE_WORDS = 20
 export type InboxOptions = {
   /** Maximum datagram size. Longer datagrams are truncated. */
   readonly receiveBytes?: number
-  /** Words of route data per datagram: 0 or ROUTE_WORDS. */
+  /** 32-bit words of proxy routing data per datagram: ROUTE_WORDS on the proxy port, otherwise 0. */
   readonly routeWords?: number
 }
 
@@ -76,17 +76,19 @@ export class Inbox {
   declare readonly bytes: Uint8Array
   declare readonly words: Int32Array
   declare readonly halves: Uint16Array
-  /** Address slots with the sender of each datagram. */
+  /** The sender of each datagram, as one sockaddr per slot. */
   declare readonly from: Int32Array
-  /** Control slots with the local address that each datagram was sent to, or zeros if unknown. */
+  /**
+   * One PKTINFO control message per datagram, with the local address that it was sent to. Zeros if unknown.
+   */
   declare readonly control: Int32Array
   declare readonly controlWords: number
-  /** The length of datagram i is at index i * 16 + 14. */
+  /** An array of struct mmsghdr. The length of datagram i is at index i * 16 + 14. */
   declare readonly lengths: Int32Array
   declare readonly receiveBytes: number
   declare readonly routeWords: number
   declare readonly routes: Int32Array
-  /** `routes` viewed as float64 values. */
+  /** The proxy routing data (`routes`) viewed as float64 values, for reading and writing arrival times. */
   declare readonly routeTimes: Float64Array
 
   constructor(
@@ -112,7 +114,7 @@ export class Inbox {
     this.lengths = int32View(alignedBytes(slots * 64, align))
   }
 
-  /** Returns the arrival time from the route of datagram `i`, in monotonic milliseconds. */
+  /** Returns the time at which proxied datagram `i` arrived, in monotonic milliseconds. */
   arrivedMs(i: number): number {
     return this.routeTimes[(i * ROUTE_WORDS + ROUTE_ARRIVED) >> 1]!
   }
@@ -126,12 +128,12 @@ export class Outbox {
   declare readonly bytes: Uint8Array
   declare readonly words: Int32Array
   declare readonly halves: Uint16Array
-  /** Address slots with the recipient of each response. */
+  /** The recipient of each response, as one sockaddr per slot. */
   declare readonly to: Int32Array
-  /** Control slots with the source address of each response. */
+  /** One PKTINFO control message per response, which sets its source address. */
   declare readonly control: Int32Array
   declare readonly controlWords: number
-  /** The length of response o is at index o * 4 + 2. */
+  /** An array of struct iovec. The length of response o is at index o * 4 + 2. */
   declare readonly lengths: Int32Array
   declare readonly routeWords: number
   declare readonly routes: Int32Array
@@ -202,12 +204,12 @@ export class Outbox {
       control[t + 2] = source[f + 2]!
       control[t + 3] = source[f + 3]!
     }
-    // Only for fe80::/10. For other addresses it would force the response out through the request's
-    // interface.
+    // Set the outgoing interface only for link-local addresses (fe80::/10). For others it would force the
+    // response out through the request's interface.
     control[t + 4] = (first & 0xc0ff) === 0x80fe ? from : 0
   }
 
-  /** Like `reply`, but to an endpoint that `saveEndpoint` stored. */
+  /** Queues the response in the next slot, addressed to the client that `saveEndpoint` stored at `at`. */
   replyTo(endpoints: Int32Array, at: number, length: number): void {
     const o = this.count++
     this.lengths[o * 4 + 2] = length

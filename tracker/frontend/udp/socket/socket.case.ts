@@ -49,9 +49,9 @@ export type SocketTraits = {
   readonly useDgram: boolean
   /** True if a wildcard socket responds from the address that the request was sent to. */
   readonly respondsFromRequestAddress: boolean
-  /** Defaults to loopback addresses. */
+  /** The server and client addresses to test with. Defaults to loopback addresses. */
   readonly addresses?: TestAddresses
-  /** Defaults to `startUdpWorkers`. */
+  /** The function that starts the workers under test. Defaults to `startUdpWorkers`. */
   readonly start?: typeof startUdpWorkers
 }
 
@@ -131,7 +131,7 @@ function peersOf(response: UdpResponse): string[] {
 
 const countsOf = (response: UdpResponse) => (response as UdpScrapeResponse).counts
 
-/** Registers the tests. */
+/** Registers the shared end-to-end tests for one UDP socket implementation. */
 export function socketCases(name: string, traits: SocketTraits): void {
   const {
     server,
@@ -146,7 +146,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     for (const w of [...fixtures]) await tearDown(w)
   })
 
-  test(`${name}: serves an IPv4 swarm from started to stopped`, async () => {
+  test(`${name}: serves IPv4 announces and scrapes as peers start, complete and stop`, async () => {
     const w = await setUp(traits, [server])
     const a = await openClient(w)
     const b = await openClient(w)
@@ -241,7 +241,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await tearDown(w)
   })
 
-  test(`${name}: handles 74 info_hashes, 1 KB of options and datagrams larger than a slot`, async () => {
+  test(`${name}: handles a scrape of 74 info_hashes, 1 KB of BEP 41 options and datagrams over 1,500 bytes`, async () => {
     const w = await setUp(traits, [server], { details: true })
     const c = await openClient(w)
     const hashes = Array.from({ length: 74 }, (_, i) => hashFromNumber(1000 + i))
@@ -282,7 +282,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await tearDown(w)
   })
 
-  test(`${name}: withholds responses while the lease is expired`, async () => {
+  test(`${name}: withholds responses while the read lease is expired`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 60_000 } })
     const c = await openClient(w)
     w.replica.control.setLeaseUntil(0)
@@ -290,7 +290,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     const scrape = c.scrape([hashFromNumber(8)]).finally(() => {
       hasResponse = true
     })
-    // An iteration that began under the lease may have built the response. It must still be withheld.
+    // The worker may have built the response before the read lease expired. It must still not send it.
     while (w.workers.counters().waited < 1) await new Promise(setImmediate)
     assert.equal(hasResponse, false)
     w.replica.control.setLeaseUntil(Infinity)
@@ -310,7 +310,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await tearDown(w)
   })
 
-  test(`${name}: sends an error for a rejected change and nothing for an unknown outcome or a full queue`, async () => {
+  test(`${name}: sends an error if a commit is rejected, and nothing if its result is unknown or the queue is full`, async () => {
     const w = await setUp(traits, [server], { pendingCount: 4, limits: { requestTimeoutMs: 300_000 } })
     const c = await openClient(w)
     w.replica.outcome = REFUSED
@@ -337,7 +337,7 @@ export function socketCases(name: string, traits: SocketTraits): void {
     await tearDown(w)
   })
 
-  test(`${name}: an outcome after the timeout frees the slot and sends no response`, async () => {
+  test(`${name}: an announce that commits after the request timeout is stored but gets no response`, async () => {
     const w = await setUp(traits, [server], { limits: { requestTimeoutMs: 1 } })
     const c = await openClient(w)
     w.replica.paused = true

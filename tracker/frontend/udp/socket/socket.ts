@@ -16,7 +16,9 @@ export type UdpSocketOptions = {
    * among them.
    */
   readonly reusePort: boolean
-  /** Requested size in bytes. The kernel may grant less (net.core.rmem_max). */
+  /**
+   * Requested size of the socket's receive buffer, in bytes. The kernel may grant less (net.core.rmem_max).
+   */
   readonly receiveBufferBytes: number
   readonly sendBufferBytes: number
   /** Maximum number of datagrams per system call, in each direction. */
@@ -42,7 +44,7 @@ export type UdpSocket = {
   /** True if more datagrams are queued, although the last `receive` did not return a full batch. */
   readonly hasMoreQueued?: boolean
   readonly port: number
-  /** The size that the kernel granted, in bytes. */
+  /** The receive buffer size that the kernel granted, in bytes. */
   readonly receiveBufferBytes: number
   readonly inbox: Inbox
   readonly outbox: Outbox

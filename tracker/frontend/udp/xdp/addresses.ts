@@ -22,7 +22,8 @@ export class XdpAddressMap {
   }
 
   /**
-   * Updates the map with the addresses that were added or removed. Throws if the kernel rejects an update.
+   * Updates the XDP program's map with the interface addresses that were added or removed. Throws if the
+   * kernel rejects an update.
    */
   sync(): void {
     const { installed, hosts } = this

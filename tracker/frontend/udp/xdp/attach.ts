@@ -28,7 +28,7 @@ import {
 const AF_XDP = 44
 const SOCK_RAW = 3
 const SOCK_CLOEXEC = 0o2000000
-/** XDP_FLAGS_DRV_MODE and XDP_FLAGS_SKB_MODE. */
+/** Kernel flags that attach an XDP program in native (driver) mode and in generic mode. */
 const [XDP_FLAGS_DRV_MODE, XDP_FLAGS_SKB_MODE] = [4, 2]
 /** Maximum number of local listening addresses. */
 const MAX_ADDRESSES = 4096
@@ -56,7 +56,7 @@ export class XdpUnavailableError extends Error {
   override name = 'XdpUnavailableError'
 }
 
-/** Attaches the program to an interface. Throws an XdpUnavailableError with the cause and the remedy. */
+/** Attaches the XDP program to an interface. Throws an XdpUnavailableError with the cause and the remedy. */
 export function attach(name: string, port: number): XdpAttachment {
   const opened: number[] = []
   const track = (fd: number): number => {
@@ -103,7 +103,7 @@ export const descriptorsOf = (attachment: XdpAttachment): number[] => [
   ...attachment.sockets,
 ]
 
-/** Detaches the program and closes its maps. Workers close the sockets that they have taken over. */
+/** Detaches the XDP program and closes its maps. Workers close the sockets that they have taken over. */
 export function detach(attachment: XdpAttachment): void {
   for (const fd of programDescriptors(attachment)) close(fd)
 }
@@ -131,7 +131,8 @@ function createXdpSocket(): number {
 }
 
 function attachInBestMode(program: number, index: number, name: string): { link: number; driver: boolean } {
-  // In native mode the program would run on the bond's ports, but the sockets are bound to the bond's queues.
+  // Use generic mode on a bonded interface. In native mode the program would run on its member interfaces,
+  // but the sockets are bound to the bond's own queues.
   if (existsSync(`/sys/class/net/${name}/bonding`))
     return { link: attachXdp(program, index, XDP_FLAGS_SKB_MODE), driver: false }
   try {

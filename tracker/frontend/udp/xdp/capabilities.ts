@@ -7,8 +7,8 @@ import { allocatePinned, close, fcntl, prctl, prlimit, syscall4 } from '../../..
 import { attach, descriptorsOf, type XdpAttachment } from './attach.ts'
 
 /**
- * Environment variable that passes the attachment across execve. It has no SKEP_ prefix because it is not an
- * option.
+ * Environment variable that passes the attached XDP program's file descriptors across execve. It has no SKEP_
+ * prefix because it is not an option.
  */
 const ATTACHMENT_VARIABLE = 'XDP_PLACE'
 const F_SETFD = 2
@@ -52,8 +52,8 @@ export function switchUser(attaches: boolean): void {
 }
 
 /**
- * Returns the attachment inherited across execve, or null if there is none. Throws the earlier error if
- * attaching failed.
+ * Returns the XDP program's file descriptors that were inherited across execve, or null if there are none.
+ * Throws the earlier error if attaching failed.
  */
 export function inheritedAttachment(environment: NodeJS.ProcessEnv): XdpAttachment | null {
   const text = environment[ATTACHMENT_VARIABLE]
@@ -66,8 +66,9 @@ export function inheritedAttachment(environment: NodeJS.ProcessEnv): XdpAttachme
 }
 
 /**
- * Attaches the program, drops the capabilities even if that failed, and re-executes the process. Returns only
- * if `signal` was aborted meanwhile. If execve fails, detaches the program and throws.
+ * Attaches the XDP program, drops the Linux capabilities that this needs even if that failed, and re-executes
+ * the process. Returns only if `signal` was aborted meanwhile. If execve fails, detaches the program and
+ * throws.
  */
 export async function attachAndReexec(name: string, port: number, signal: AbortSignal): Promise<void> {
   let attachment: XdpAttachment | string
@@ -92,7 +93,9 @@ export async function attachAndReexec(name: string, port: number, signal: AbortS
   }
 }
 
-/** Raises the memlock limit as far as possible, because the UMEM is locked memory. */
+/**
+ * Raises the memlock limit as far as possible, because the AF_XDP packet buffers (UMEM) are locked memory.
+ */
 function raiseMemlockLimit(): void {
   const { words, address } = allocatePinned()
   // struct rlimit has the soft and the hard limit. All bits set means unlimited.
@@ -104,8 +107,8 @@ function raiseMemlockLimit(): void {
 }
 
 /**
- * Removes the capabilities from all sets of this thread. no_new_privs keeps root from regaining them in
- * execve.
+ * Removes the Linux capabilities that AF_XDP needs from all capability sets of this thread. no_new_privs
+ * keeps root from regaining them in execve.
  */
 function dropCapabilities(): void {
   updateCapabilitySets((sets) => {

@@ -49,7 +49,7 @@ async function setUp(t: TestContext) {
     assert.equal(received + xdpHandle.dropped(), before.all + 1)
     return received > before.announceDiscovered
   }
-  /** Changes the list, triggers a sync and returns the senders that are then dropped. */
+  /** Changes the deny list, updates the XDP map and returns the senders that are then dropped. */
   const change = async (operation: AccessOperation, networks: readonly string[]): Promise<string[]> => {
     assert.ok(changeNetworks(store, operation, 0, Buffer.concat(networks.map((text) => parseNetwork(text)!))))
     await atServer!(async () => t.mock.timers.tick(1000))
@@ -93,7 +93,7 @@ test('drops connects from denied networks too, but not traffic to other ports', 
   }
 })
 
-test('replaces a full list with another full list', { skip }, async (t) => {
+test('the XDP map can switch from one deny list of maximum size to another', { skip }, async (t) => {
   const { change } = await setUp(t)
   const many = (first: number): string[] =>
     Array.from({ length: MAX_DENIED_NETWORKS - 1 }, (_, i) => `${first}.${i >> 8}.${i & 0xff}.0/24`)

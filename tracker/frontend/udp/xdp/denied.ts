@@ -13,7 +13,7 @@ const IPV4_MAPPED_PREFIX_HEX = '00000000000000000000ffff'
 export class XdpDenyList {
   private readonly attachment: XdpAttachment
   private readonly store: Store
-  /** The rows that are in the map, in hex. */
+  /** The denied networks that are in the XDP program's map, each as prefix length and address in hex. */
   private installed = new Set<string>()
   private sequence = 0
   private readonly dropCounters = new BigUint64Array(DROPS_BYTES / 8)
@@ -23,12 +23,15 @@ export class XdpDenyList {
     this.store = store
   }
 
-  /** Updates the map if the list has changed. Throws if the kernel rejects an update. */
+  /**
+   * Updates the XDP program's map if the list of denied networks has changed. Throws if the kernel rejects an
+   * update.
+   */
   sync(): void {
     const sequence = networksSequence(this.store)
     if (sequence === this.sequence || (sequence & 1) === 1) return
     const current = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
-    // Delete first, because the map is no larger than a full list.
+    // Delete old networks before adding new ones, because the BPF map has room for only one full deny list.
     for (const row of this.installed)
       if (!current.has(row)) deleteEntry(this.attachment.denied, mapKeyOf(row))
     const value = new Uint32Array([1])

@@ -23,7 +23,7 @@ type Datagram = {
   destinationPort: number
   body: Uint8Array
   tag?: number[]
-  /** Replaces the correct checksum. */
+  /** A UDP checksum to write into the frame instead of the correct one. */
   checksum?: 'none' | 'unfinished' | 'wrong'
 }
 

@@ -11,7 +11,7 @@ import { LinkHeaderTable } from './link-headers.ts'
 
 /** Size of an Ethernet header without a VLAN tag. */
 const ETHERNET_BYTES = 14
-/** Protocol numbers as a little-endian machine reads them from a frame. */
+/** The EtherTypes of IPv4 and IPv6, as a little-endian machine reads them from a frame. */
 const [ETHERTYPE_IPV4, ETHERTYPE_IPV6] = [0x0008, 0xdd86]
 const [TPID_Q, TPID_AD] = [0x0081, 0xa888]
 const UDP_PROTOCOL_FIELD = 17 << 8
@@ -74,8 +74,8 @@ export class FrameCodec {
     const a = halves[h]! | (halves[h + 1]! << 16)
     const b = halves[h + 2]! | (halves[h + 3]! << 16)
     const c = halves[h + 4]! | (halves[h + 5]! << 16)
-    // Store the link number in the unused family field of the address slot, so that it returns with the
-    // response.
+    // Store the number of the frame's Ethernet header (link-headers.ts) in the unused family field of the
+    // sender's address, so that the response can reuse that header.
     const at = type === ETHERTYPE_IPV4 ? i : j
     const inbox = type === ETHERTYPE_IPV4 ? four : six
     inbox.from[at * ADDRESS_WORDS]! |= this.links.internHeader(a, b, c, tag)
@@ -229,7 +229,10 @@ export class FrameCodec {
     return this.checksumSum(w + 2, 32)
   }
 
-  /** Returns the unfolded checksum of `bytes` bytes starting at word `w`. */
+  /**
+   * Returns the sum of 16-bit values for the Internet checksum, before carries are folded, over `bytes` bytes
+   * starting at word `w`.
+   */
   private checksumSum(w: number, bytes: number): number {
     const { words } = this
     const headerSum = w + (bytes >> 2)
@@ -238,7 +241,10 @@ export class FrameCodec {
     return (bytes & 3) === 0 ? sum : sum + sumOfHalves(words[headerSum]! & ((1 << ((bytes & 3) * 8)) - 1))
   }
 
-  /** Copies `bytes` bytes, rounded up to a whole word, and returns their unfolded checksum. */
+  /**
+   * Copies `bytes` bytes, rounded up to a whole word, and returns their Internet checksum before carries are
+   * folded.
+   */
   private copy(source: Int32Array, from: number, target: Int32Array, to: number, bytes: number): number {
     const count = bytes >> 2
     // Adding whole words may overflow. The separate sum of the upper halves recovers the sum of the lower

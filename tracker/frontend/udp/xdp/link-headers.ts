@@ -17,10 +17,10 @@ const MAX_PROBES = 8
 
 export class LinkHeaderTable {
   private readonly words = new Int32Array(SLOTS * LINK_WORDS)
-  /** The current number of each slot. Its upper 4 bits count how often the slot was reused. */
+  /** The 16-bit ID of the header in each slot: the slot index, with a reuse count in the upper 4 bits. */
   private readonly numbers = Uint16Array.from({ length: SLOTS }, (_, slot) => slot)
   private readonly seed: number
-  /** Position among the probed slots of the next eviction. */
+  /** Selects which of the probed slots is evicted when they are all occupied. It rotates through them. */
   private nextEvictionProbe = 0
   private lastUsedSlot = 0
 
@@ -29,7 +29,10 @@ export class LinkHeaderTable {
     this.seed = seed
   }
 
-  /** Returns the 16-bit number of a header, inserting it if needed. */
+  /**
+   * Returns the 16-bit ID of an Ethernet header, inserting it if needed. `a`, `b` and `c` hold its two MAC
+   * addresses.
+   */
   internHeader(a: number, b: number, c: number, tag: number): number {
     if (this.has(this.lastUsedSlot, a, b, c, tag)) return this.numbers[this.lastUsedSlot]!
     let hash = this.seed

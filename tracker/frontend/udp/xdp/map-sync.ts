@@ -7,7 +7,7 @@ import { XdpAddressMap } from './addresses.ts'
 import { detach, type XdpAttachment } from './attach.ts'
 import { XdpDenyList } from './denied.ts'
 
-/** Interval between updates, in milliseconds. */
+/** Interval between updates of the XDP program's maps, in milliseconds. */
 const SYNC_INTERVAL_MS = 1000
 
 export type XdpHandle = {
@@ -15,7 +15,7 @@ export type XdpHandle = {
    * Returns the number of datagrams from denied networks that the program dropped before any worker saw them.
    */
   dropped(): number
-  /** Stops the updates and detaches the program. */
+  /** Stops updating the BPF maps and detaches the XDP program. */
   detach(): void
 }
 

@@ -32,11 +32,11 @@ export type BpfMapDescriptors = {
   readonly addresses: number
   /** The denied networks, as an LPM trie. */
   readonly denied: number
-  /** An array whose single value holds the drop counters. */
+  /** A BPF array map whose single value holds each queue's count of dropped datagrams. */
   readonly drops: number
 }
 
-/** Stack offsets of the two map keys. */
+/** Offsets on the BPF stack of the lookup keys for the destination address and the sender's network. */
 const DESTINATION_KEY_OFFSET = -ADDRESS_BYTES
 const NETWORK_KEY_OFFSET = DESTINATION_KEY_OFFSET - NETWORK_KEY_BYTES
 const [VERSION_OFFSET, SOURCE_ADDRESS_OFFSET] = [NETWORK_KEY_OFFSET + 4, NETWORK_KEY_OFFSET + 8]
@@ -69,12 +69,12 @@ const [BYTE, HALF, WORD, DOUBLE] = [0x10, 0x08, 0x00, 0x18]
  * frame pointer.
  */
 const [R0, R1, R2, R3, R4, CONTEXT, PACKET, END, TYPE, STACK] = [0, 1, 2, 3, 4, 6, 7, 8, 9, 10]
-/** The request's action reuses the register of the EtherType. */
+/** The BPF register for the BEP 15 action field. It reuses the one that held the EtherType. */
 const REQUEST_ACTION = TYPE
 const [AND, SHIFT_LEFT, ADD_REGISTER, ATOMIC_ADD] = [0x57, 0x67, 0x0f, 0xdb]
-/** 32-bit conditional jumps. */
+/** BPF opcodes of the 32-bit conditional jumps. */
 const [EQUAL, UNEQUAL, ANY_BIT] = [0x16, 0x56, 0x46]
-/** 64-bit jump-if-equal, for testing the pointer from a map lookup. */
+/** BPF opcode of the 64-bit jump-if-equal, for testing the pointer from a map lookup. */
 const EQUAL_64 = 0x15
 
 /** A minimal BPF assembler with jumps to labels. */
@@ -87,18 +87,18 @@ class Assembler {
     this.instructions.push({ code, registers: target | (source << 4), to, value })
     return this
   }
-  /** target = size bytes at [source + at]. */
+  /** Emits a load into register `target` from the address in register `source` plus offset `at`. */
   load(size: number, target: number, source: number, at: number): this {
     return this.emit(0x61 | size, target, source, at, 0)
   }
-  /** [target + at] = source. */
+  /** Emits a store of register `source` to the address in register `target` plus offset `at`. */
   store(size: number, target: number, at: number, source: number): this {
     return this.emit(0x63 | size, target, source, at, 0)
   }
   copy(target: number, source: number): this {
     return this.emit(0xbf, target, source, 0, 0)
   }
-  /** Sets a 32-bit immediate and clears the upper half. */
+  /** Emits an instruction that sets register `target` to a 32-bit value and clears its upper half. */
   set(target: number, value: number): this {
     return this.emit(0xb4, target, 0, 0, value)
   }

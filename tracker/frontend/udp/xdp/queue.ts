@@ -30,7 +30,8 @@ const FRAME_BYTES = 2048
 /** Approximate size that the kernel charges to a socket buffer for a small datagram. */
 const SOCKET_BYTES_PER_DATAGRAM = 768
 /**
- * Both must be powers of two. They total 6 MiB per queue, so one queue fits into the default memlock limit.
+ * Numbers of receive and send frames. Both must be powers of two. The frames total 6 MiB per queue, so one
+ * queue fits into the default memlock limit.
  */
 const RECEIVE_FRAMES = 2048
 const SEND_FRAMES = 1024
@@ -67,7 +68,7 @@ class Ring {
   readonly entries: number
   readonly mask: number
   readonly mapped: MappedMemory
-  /** Our position in the ring. The kernel's position is read each time it is needed. */
+  /** This process's position in the ring. The kernel's position is read each time it is needed. */
   at = 0
 
   /**
@@ -179,7 +180,7 @@ export class XdpQueue {
   /** Reads a batch from the RX ring and sorts it into both inboxes. */
   receive(): void {
     const [four, six] = this.virtualSockets
-    // The IPv6 inbox has not been consumed yet.
+    // Read nothing while the IPv6 inbox still holds unprocessed datagrams, because it may have no room.
     if (six.count > 0) return
     const { rx, frames } = this
     const { words, entries, mask } = rx
@@ -281,7 +282,7 @@ export class XdpQueue {
   }
 }
 
-/** The queue's virtual socket for one IP version. */
+/** Presents the IPv4 or the IPv6 datagrams of an AF_XDP queue as a UDP socket. */
 class FamilySocket implements UdpSocket {
   readonly fd: number
   readonly family: 4 | 6

@@ -46,7 +46,7 @@ else {
     assert.deepEqual({ received, deniedNetwork, batches }, { received: 1, deniedNetwork: 1, batches: 0 })
   })
 
-  test('does not replace an attached program, and explains why attaching failed', async () => {
+  test('does not replace an XDP program that is already attached, and explains why attaching failed', async () => {
     await atServer(async () => {
       const first = attach(SERVER_INTERFACE, 1)
       assert.throws(

@@ -10,9 +10,12 @@ const MAX_PEERS = 262_144
 const MAX_TORRENTS_PER_CLIENT = 1024
 /** Maximum number of connections per peer. */
 const MAX_CLIENTS_PER_PEER = 4
-/** Maximum number of recent signaling partners remembered per peer. */
+/** Maximum number of recent senders of WebRTC offers and answers that are remembered per peer. */
 const MAX_RECENT_PARTNERS = 32
-/** How long a signaling partner is remembered, in milliseconds. Clients abandon an offer after 50 s. */
+/**
+ * How long the sender of a WebRTC offer or answer is remembered, in milliseconds. Clients abandon an offer
+ * after 50 s.
+ */
 const PARTNER_TTL_MS = 50_000
 
 /** A client address as words in network order. IPv4 uses one word. */
@@ -41,7 +44,7 @@ export type WebPeer = {
   readonly key: string
   /** The peer's connections, oldest first. */
   clients: Client[]
-  /** The connection that announced last. */
+  /** The peer's connection that announced most recently. WebRTC offers are sent to it. */
   activeClient: Client
   state: AnnouncedState
   /** The peer_ids from which it recently received an offer or answer, newest last. */

@@ -78,7 +78,7 @@ class Fixture {
   }
 }
 
-test('accepts text and binary messages, and closes with 1009 on an oversized one', async (t) => {
+test('accepts text and binary messages, and closes with code 1009 (Message Too Big) on an oversized one', async (t) => {
   const w = new Fixture()
   await w.open(t)
   const socket = await w.client()
@@ -176,7 +176,7 @@ test("defers messages beyond the iteration's work budget and keeps their order",
   socket.terminate()
 })
 
-test('closes all clients with 1001 and the reason on shutdown', async (t) => {
+test('closes all clients with code 1001 (Going Away) and a reason on shutdown', async (t) => {
   const w = new Fixture()
   await w.open(t)
   const socket = await w.client()

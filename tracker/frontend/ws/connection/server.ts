@@ -22,7 +22,10 @@ const UNREAD_TIMEOUT_MS = 30_000
 const PING_INTERVAL_MS = 30_000
 /** Idle timeout for a client without torrents, in milliseconds. */
 const IDLE_TIMEOUT_MS = 60_000
-/** Maximum number of messages per client between two sweeps. Reading then pauses until the next sweep. */
+/**
+ * Maximum number of messages per client between two periodic `sweep` calls. Reading then pauses until the
+ * next.
+ */
 const MAX_MESSAGES_PER_SWEEP = 64
 /**
  * Maximum number of bytes of unprocessed messages over all clients. A client that exceeds it is disconnected.
@@ -48,9 +51,9 @@ export type Handshake = {
 /** The work budget of a client address per event loop iteration. */
 export type ConnectionShare = {
   readonly from: Origin
-  /** True if some budget is left in this iteration. */
+  /** True if the client's address has work budget left in this event loop iteration. */
   hasRoom(): boolean
-  /** Charges the size of a message and of the responses to it. */
+  /** Charges the address's work budget for the size of a message and of the responses to it. */
   use(requestBytes: number, responseBytes: number): void
   /** Schedules a call of `runTimeSlice` in the next iteration. */
   defer(task: { runTimeSlice(): void }): void
@@ -124,7 +127,7 @@ export class WebSockets {
       client.onClosed()
       this.options.closed(client)
     })
-    // The socket was paused when it was handed over.
+    // The HTTP server paused the socket before handing it over, so resume reading.
     webSocket.resume()
   }
 
@@ -227,7 +230,10 @@ class WebSocketClient implements Client {
     this.updateFlow()
   }
 
-  /** Pauses or resumes reading, depending on whether the client has used up its share. */
+  /**
+   * Pauses reading while the client is over its message rate or has queued messages, and resumes it
+   * otherwise.
+   */
   private updateFlow(): void {
     const pause = this.messagesSinceSweep >= MAX_MESSAGES_PER_SWEEP || this.queued.length > 0
     if (pause === this.paused) return

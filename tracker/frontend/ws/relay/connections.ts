@@ -12,7 +12,7 @@ import {
 } from '@skep/wire/agent/agent-relay.ts'
 import { CLOSE } from '@skep/wire/agent/control-socket.ts'
 
-/** Maximum number of concurrent calls per agent. */
+/** Maximum number of concurrent web UI connections (calls) per agent. */
 const MAX_CALLS_PER_AGENT = 64
 /**
  * WebSocket close code 1012, Service Restart (IANA registry, RFC 6455 section 7.4). The client should
@@ -28,7 +28,7 @@ export type Caller = {
   close(code: number, reason: string): void
 }
 
-/** An agent, as seen by one caller. */
+/** The agent's end of one relayed connection from a web UI. */
 export type Callee = {
   deliver(bytes: Uint8Array): void
   /** Signals that the caller has disconnected. */
@@ -37,8 +37,8 @@ export type Callee = {
 
 /**
  * Splits a call's first message into the agent identifier and the payload, or returns null if it is
- * malformed. The identifier is a `TO` byte followed by a public key or pairing code, with one character per
- * byte.
+ * malformed. The identifier is a `TARGET_KIND` byte followed by a public key or pairing code, with one
+ * character per byte.
  */
 export const parseCallTarget = (
   message: Uint8Array,
@@ -73,7 +73,10 @@ export class ConnectedAgents {
     agent.disconnect()
   }
 
-  /** Starts a call. Returns null if the agent is not connected to this replica. */
+  /**
+   * Opens a relayed connection from a web UI to an agent. Returns null if the agent is not connected to this
+   * replica.
+   */
   call(identifier: string, first: Uint8Array, caller: Caller): Callee | null {
     const agent = this.agents.get(identifier) ?? this.findByPairingCode(identifier)
     return agent?.call(Uint8Array.of(identifier.charCodeAt(0), ...first), caller) ?? null
@@ -88,7 +91,9 @@ export class ConnectedAgents {
 
 export class ConnectedAgent {
   readonly identifier: string
-  /** The agent's pairing code, as a call identifier. '' if it is not in pairing mode. */
+  /**
+   * The agent's pairing code, prefixed with its `TARGET_KIND` byte. '' if the agent is not in pairing mode.
+   */
   pairingCode = ''
   readonly onReplaced: () => void
   private readonly send: (frame: Uint8Array) => void

@@ -15,15 +15,18 @@ import { type Callee, type Caller, type ConnectedAgents, parseCallTarget } from 
  */
 const RELAY_PREFIX = Buffer.from('skep: calls of pages', 'latin1')
 const HEAD_BYTES = RELAY_PREFIX.length + 5
-/** Looks up an agent. The body is the agent's identifier and the first message. */
+/**
+ * Message type that asks a replica to connect to an agent if it has it. The body is the agent's identifier
+ * and the first message.
+ */
 const LOOKUP = 1
-/** The agent is not connected to this replica. */
+/** Message type that replies to a lookup if the agent is not connected to the replying replica. */
 const NOT_FOUND = 2
 const TO_UI = 3
 const TO_AGENT = 4
 const END_UI = 5
 const END_AGENT = 6
-/** Timeout for a lookup, in milliseconds. */
+/** How long to wait for another replica to report that it has the agent, in milliseconds. */
 const LOOKUP_TIMEOUT_MS = 3000
 /** Maximum number of concurrent lookups and calls from this replica's web UI clients. */
 const MAX_CALLS = 1000
@@ -34,10 +37,10 @@ export const isAgentRelayMessage = (body: Uint8Array): boolean =>
 
 type OutgoingCall = {
   readonly caller: Caller
-  /** Members that have not replied yet. */
+  /** Cluster members that have not yet replied whether the agent is connected to them. */
   readonly pendingMembers: Set<number>
   readonly startedMs: number
-  /** The member that has the agent, or 0 if not known yet. */
+  /** ID of the cluster member that the agent is connected to, or 0 if not known yet. */
   agentMember: number
 }
 
@@ -56,7 +59,10 @@ export class AgentCalls {
     this.relay = relay
   }
 
-  /** Starts a call with the web UI's first message. `caller` receives the result later. */
+  /**
+   * Asks all reachable replicas for the agent named in the web UI's first message. `caller` receives the
+   * result later.
+   */
   call(message: Uint8Array, caller: Caller, nowMs: number): Callee {
     const noAgent = { deliver() {}, close() {} }
     if (this.reachable.size === 0 || this.outgoing.size >= MAX_CALLS) {

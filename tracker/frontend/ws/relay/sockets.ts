@@ -112,7 +112,7 @@ export class AgentSockets {
       webSocket.once('close', () => this.clients.delete(client))
       if (webSocket.protocol === AGENT_PROTOCOL) this.acceptAgent(client, handshake, share)
       else this.acceptWebUi(client, headers, share)
-      // The socket was paused when it was handed over.
+      // The HTTP server paused the socket before handing it over, so resume reading.
       webSocket.resume()
     })
   }
