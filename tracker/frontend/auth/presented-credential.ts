@@ -42,7 +42,7 @@ export class PresentedCredential {
   nonce = ''
   /** The decoded passkey: a 4-byte number followed by the MAC. */
   private readonly bytes = new Uint8Array(4 + MAC_BYTES)
-  private readonly codes = new Uint8Array(PASSKEY_LENGTH)
+  private readonly passkeyCharCodes = new Uint8Array(PASSKEY_LENGTH)
   private readonly macBytes = new Uint8Array(this.mac.buffer)
 
   clear(): void {
@@ -53,8 +53,9 @@ export class PresentedCredential {
   parsePasskeyText(text: string, from: number, end: number): void {
     this.kind = MALFORMED_CREDENTIAL
     if (end - from !== PASSKEY_LENGTH) return
-    for (let i = 0; i < PASSKEY_LENGTH; i++) this.codes[i] = Math.min(255, text.charCodeAt(from + i))
-    this.parsePasskey(this.codes, 0, PASSKEY_LENGTH)
+    for (let i = 0; i < PASSKEY_LENGTH; i++)
+      this.passkeyCharCodes[i] = Math.min(255, text.charCodeAt(from + i))
+    this.parsePasskey(this.passkeyCharCodes, 0, PASSKEY_LENGTH)
   }
 
   private parsePasskey(codes: Uint8Array, from: number, end: number): void {

@@ -35,8 +35,8 @@ const KEY_SHARE_DIVISOR = 4
 export class SignatureVerifier {
   private readonly store: Store
   private readonly lookup: CredentialLookup
-  private secrets = new Map<number, Buffer>()
-  private revision = -1
+  private secretsByKeyNumber = new Map<number, Buffer>()
+  private cachedSecretsRevision = -1
   /** Maps each nonce to the Unix time after which it can be dropped, in order of arrival. */
   private readonly nonces = new Map<string, number>()
   /** Number of remembered nonces for each client key, by the key's record number. */
@@ -66,14 +66,15 @@ export class SignatureVerifier {
 
   private secretOf(number: number): Buffer | null {
     const revision = credentialsRevision(this.store)
-    if (revision !== this.revision || this.secrets.size >= MAX_CACHED_SECRETS) this.secrets = new Map()
-    this.revision = revision
-    const cached = this.secrets.get(number)
+    if (revision !== this.cachedSecretsRevision || this.secretsByKeyNumber.size >= MAX_CACHED_SECRETS)
+      this.secretsByKeyNumber = new Map()
+    this.cachedSecretsRevision = revision
+    const cached = this.secretsByKeyNumber.get(number)
     if (cached !== undefined) return cached
     const { clientSecret: secret } = credentialKeys(this.store)
     if (secret === null) return null
     const derived = keySecret(secret, number)
-    this.secrets.set(number, derived)
+    this.secretsByKeyNumber.set(number, derived)
     return derived
   }
 

@@ -24,7 +24,7 @@ import { MAX_UNSENT_BYTES } from './listeners.ts'
 import { isWebSocket } from './websocket-upgrade.ts'
 
 /** Responses to pipelined requests are flushed when they reach this many bytes. */
-const BATCH_BYTES = 32 * 1024
+const RESPONSE_FLUSH_BYTES = 32 * 1024
 /**
  * Maximum number of bytes read and discarded after the last response. Draining avoids a TCP reset that could
  * discard the response.
@@ -58,16 +58,16 @@ export class Http1Connection implements Responder, ConnectionSource {
   /** True once at least one response has been sent. */
   private hasResponded = false
   /** True while a response is pending. */
-  private busy = false
+  private responsePending = false
   /** True while the connection waits for its next time slice. */
-  private queued = false
+  private waitingForTimeSlice = false
   /** True while the client is not reading its responses. Reading is paused until it does. */
   private backpressured = false
   /** True once the last response has been written. */
   private closing = false
   /** True once the client has closed its sending side. It may still read. */
   private clientEnded = false
-  private paused = false
+  private readingPaused = false
   /** Unprocessed input: pipelined requests or an incomplete one. */
   private input = ''
   /** Time at which the incomplete request started to arrive, or 0 if there is none. */
@@ -108,7 +108,7 @@ export class Http1Connection implements Responder, ConnectionSource {
       return
     }
     const text = chunk.toString('latin1', 0, chunk.length)
-    if (this.busy || this.backpressured || this.queued) {
+    if (this.responsePending || this.backpressured || this.waitingForTimeSlice) {
       this.setBuffered(this.input + text)
       this.pause()
     } else this.processInput(this.input === '' ? text : this.input + text)
@@ -119,7 +119,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     // A half-closed client still gets its pending response. During a streaming response, a half-close counts
     // as a disconnect, because the response would never end.
     if (this.streaming) this.socket.destroy()
-    else this.updateFlow()
+    else this.updateReadFlow()
   }
 
   private readonly onDrain = (): void => {
@@ -156,7 +156,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     let at = 0
     while (at < text.length) {
       if (units <= 0 || !budget.hasRoomFor(quota)) {
-        this.queued = true
+        this.waitingForTimeSlice = true
         owner.defer(this)
         break
       }
@@ -178,7 +178,7 @@ export class Http1Connection implements Responder, ConnectionSource {
       const client = this.trusted ? owner.networks.client(fastPath.forwardedFor) : this.client
       this.closeAfterResponse = fastPath.close
       at = fastPath.next
-      this.busy = !tracker.request(
+      this.responsePending = !tracker.request(
         fastPath.kind,
         fastPath.query,
         fastPath.queryFrom,
@@ -187,19 +187,21 @@ export class Http1Connection implements Responder, ConnectionSource {
         this,
         now,
       )
-      const response = this.busy ? '' : httpResponse(tracker.status, tracker.body, this.closeAfterResponse)
+      const response = this.responsePending
+        ? ''
+        : httpResponse(tracker.status, tracker.body, this.closeAfterResponse)
       const cost = workUnitsOf(at - from, response.length)
       units -= cost
       budget.charge(quota, cost)
       out += response
       this.requestStartMs = 0
-      if (this.busy) break
+      if (this.responsePending) break
       this.hasResponded = true
       if (this.closeAfterResponse) {
         this.finishConnection(out)
         return
       }
-      if (out.length < BATCH_BYTES) continue
+      if (out.length < RESPONSE_FLUSH_BYTES) continue
       this.write(out)
       out = ''
       if (this.backpressured) break
@@ -207,7 +209,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     if (at < text.length) this.setBuffered(at === 0 ? text : text.slice(at))
     if (out !== '') this.write(out)
     owner.scheduleFlush()
-    this.updateFlow()
+    this.updateReadFlow()
   }
 
   /**
@@ -217,7 +219,7 @@ export class Http1Connection implements Responder, ConnectionSource {
   private detectOtherProtocol(text: string): boolean {
     const { owner } = this
     if (text.charCodeAt(0) === TLS_HANDSHAKE_BYTE && owner.tls !== 'off' && !this.secure) {
-      this.queued = true
+      this.waitingForTimeSlice = true
       this.setBuffered(text)
       owner.scheduleHandshake(this.quota, () => {
         if (this.disconnected) return
@@ -291,7 +293,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     exchange: Http1Exchange,
     pending: HttpResponse | Promise<HttpResponse>,
   ): Promise<void> {
-    this.busy = true
+    this.responsePending = true
     this.requestStartMs = 0
     const response = await pending
     this.streaming = !(response.body instanceof Uint8Array)
@@ -321,7 +323,7 @@ export class Http1Connection implements Responder, ConnectionSource {
   /** Completes the pending request. `response` is the part of its response that has not been written yet. */
   private completeRequest(response: string): void {
     if (this.disconnected) return
-    this.busy = false
+    this.responsePending = false
     this.hasResponded = true
     this.lastActiveMs = monotonicMs()
     if (this.closeAfterResponse) {
@@ -339,14 +341,14 @@ export class Http1Connection implements Responder, ConnectionSource {
       this.owner.defer(this)
       return
     }
-    this.queued = false
+    this.waitingForTimeSlice = false
     this.processBufferedInput()
   }
 
   /** Processes the buffered requests, unless the connection is waiting or closing. */
   private processBufferedInput(): void {
-    if (this.busy || this.backpressured || this.queued || this.closing) return
-    if (this.input === '') this.updateFlow()
+    if (this.responsePending || this.backpressured || this.waitingForTimeSlice || this.closing) return
+    if (this.input === '') this.updateReadFlow()
     else this.processInput(this.input)
   }
 
@@ -354,16 +356,16 @@ export class Http1Connection implements Responder, ConnectionSource {
    * Called when no buffered input can be processed. Pauses or resumes reading, or closes the connection if
    * the client is done.
    */
-  private updateFlow(): void {
+  private updateReadFlow(): void {
     if (this.closing || this.disconnected) return
-    if (this.busy || this.backpressured || this.queued) {
+    if (this.responsePending || this.backpressured || this.waitingForTimeSlice) {
       if (this.input !== '') this.pause()
       return
     }
     const idle = this.input === '' && this.exchange === null
     this.requestStartMs = idle ? 0 : this.requestStartMs || this.lastActiveMs
-    if (this.paused) {
-      this.paused = false
+    if (this.readingPaused) {
+      this.readingPaused = false
       this.socket.resume()
     }
     if (!this.clientEnded) return
@@ -379,8 +381,8 @@ export class Http1Connection implements Responder, ConnectionSource {
   }
 
   private pause(): void {
-    if (this.paused) return
-    this.paused = true
+    if (this.readingPaused) return
+    this.readingPaused = true
     this.socket.pause()
   }
 
@@ -406,7 +408,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     this.hasResponded = true
     this.socket.end(out, 'latin1')
     this.setBuffered('')
-    if (this.paused) this.socket.resume()
+    if (this.readingPaused) this.socket.resume()
     this.owner.scheduleFlush()
   }
 
@@ -435,7 +437,7 @@ export class Http1Connection implements Responder, ConnectionSource {
     const { owner, socket } = this
     const idleMs = nowMs - this.lastActiveMs
     const unread = this.backpressured || socket.writableLength > 0
-    if ((this.busy || this.queued) && !this.backpressured) return
+    if ((this.responsePending || this.waitingForTimeSlice) && !this.backpressured) return
     if (
       this.requestStartMs !== 0 &&
       nowMs - this.requestStartMs > FIRST_REQUEST_TIMEOUT_MS &&

@@ -63,7 +63,7 @@ export class Http2Connection {
   private readonly openExchanges = new Set<Exchange>()
   /** Complete requests that wait for their time slice, in order. */
   private waitingExchanges: Exchange[] = []
-  private queued = false
+  private waitingForTimeSlice = false
   private hasResponded = false
   private lastActiveMs: number
   private closingSinceMs = 0
@@ -144,16 +144,16 @@ export class Http2Connection {
     if (exchange.complete) return
     exchange.complete = true
     this.waitingExchanges.push(exchange)
-    if (!this.queued) this.runTimeSlice()
+    if (!this.waitingForTimeSlice) this.runTimeSlice()
   }
 
   /** Serves as many waiting requests as the current time slice allows. */
   runTimeSlice(): void {
-    this.queued = false
+    this.waitingForTimeSlice = false
     const { owner, quota } = this
     while (this.waitingExchanges.length > 0) {
       if (!owner.budget.hasRoomFor(quota)) {
-        this.queued = true
+        this.waitingForTimeSlice = true
         owner.defer(this)
         break
       }

@@ -158,7 +158,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   /** Connections that wait for their next time slice, in order. */
   private deferredTasks: Schedulable[] = []
   private bufferedBytes = 0
-  private rejectingCount = 0
+  private connectionsBeingRejected = 0
   private fail!: (error: Error) => void
   private sweeper: Sweeper | undefined
   private lastSweepMs = 0
@@ -258,7 +258,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private readProxyHeader(socket: Socket, client: ClientAddress): void {
     const quota = this.quotas.get(client, true)
     this.quotas.acquire(quota, client)
-    const waiting = this.trackSetup(socket, client, quota)
+    const waiting = this.trackConnectionInSetup(socket, client, quota)
     socket.on('error', () => socket.destroy())
     readProxyPreamble(socket, (preamble) => {
       this.onClosed(waiting)
@@ -273,7 +273,11 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   /** Tracks a connection that has no protocol handler yet, and closes it after a timeout. */
-  private trackSetup(socket: Socket, client: ClientAddress, quota: AddressQuota): TrackedConnection {
+  private trackConnectionInSetup(
+    socket: Socket,
+    client: ClientAddress,
+    quota: AddressQuota,
+  ): TrackedConnection {
     const since = monotonicMs()
     const close = (): void => void socket.destroy()
     const sweep = (nowMs: number): void => {
@@ -318,12 +322,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private rejectOverLimit(socket: Socket): void {
     this.counts.connectionsOverIpLimit++
     socket.on('error', () => {})
-    if (this.rejectingCount >= MAX_REJECTING_CONNECTIONS) {
+    if (this.connectionsBeingRejected >= MAX_REJECTING_CONNECTIONS) {
       socket.destroy()
       return
     }
-    this.rejectingCount++
-    socket.once('close', () => this.rejectingCount--)
+    this.connectionsBeingRejected++
+    socket.once('close', () => this.connectionsBeingRejected--)
     this.tracker.failOverIpLimit()
     this.sendFailureAndClose(socket)
   }
@@ -359,7 +363,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * Performs the TLS handshake. The connection keeps the current certificate even if that is replaced later.
    */
   private upgradeToTls({ client, quota, trusted }: ConnectionSource, socket: Socket, hello: string): void {
-    const handshaking = this.trackSetup(socket, client, quota)
+    const handshaking = this.trackConnectionInSetup(socket, client, quota)
     this.counts.tls++
     this.tlsAcceptor!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
       if (secured === null) {
@@ -400,12 +404,12 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     else {
       this.counts.webSockets++
       const request = { ...head, passkey: webSocketPasskey(head) }
-      const share = this.shareOf(forwardedQuota ?? quota, forwarded ?? client)
+      const share = this.webSocketWorkBudgetOf(forwardedQuota ?? quota, forwarded ?? client)
       this.options.webSockets!(socket, request, Buffer.from(rest, 'latin1'), share)
     }
   }
 
-  private shareOf(quota: AddressQuota, from: ClientAddress): WebSocketShare {
+  private webSocketWorkBudgetOf(quota: AddressQuota, from: ClientAddress): WebSocketShare {
     const { budget } = this
     return {
       from,

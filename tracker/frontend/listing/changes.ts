@@ -49,7 +49,7 @@ export class ChangeScanner {
     this.top = top
     const { sequences } = this
     for (let number = 0, k = T_SEQUENCE; number < top; number++, k += TORRENT_RECORD_WORDS)
-      if (torrents[k] !== sequences[number]) this.rescan(number)
+      if (torrents[k] !== sequences[number]) this.rescanTorrent(number)
   }
 
   private grow(top: number): void {
@@ -66,7 +66,7 @@ export class ChangeScanner {
     Object.assign(this, { sequences, changedInScan, lastValues })
   }
 
-  private rescan(number: number): void {
+  private rescanTorrent(number: number): void {
     const { row, lastValues } = this
     const exists = row.read(number * TORRENT_RECORD_WORDS)
     if (row.busy) return

@@ -36,7 +36,7 @@ export class Paginator {
   private readonly store: Store
   private readonly row: SwarmRow
   private readonly lists = new Map<string, Uint32Array>()
-  private readonly name: string
+  private readonly processId: string
   private listCount = 0
 
   /**
@@ -44,7 +44,7 @@ export class Paginator {
    */
   constructor(store: Store, name: string) {
     this.store = store
-    this.name = name
+    this.processId = name
     this.row = new SwarmRow(store)
   }
 
@@ -54,7 +54,7 @@ export class Paginator {
    */
   page<T>(query: ListQuery, size: number, token: string, convertRow: (row: SwarmRow) => T): PageOf<T> {
     const queryHash = queryHashOf(query)
-    const cursor = token === '' ? null : this.expandKey(parseToken(token, queryHash), query)
+    const cursor = token === '' ? null : this.restoreTruncatedName(parseToken(token, queryHash), query)
     const cached = cursor === null ? undefined : this.lists.get(cursor.list)
     const wasShown =
       cursor === null
@@ -76,13 +76,14 @@ export class Paginator {
       if (rows.length === size) last = { number, ...truncateKey(String(sortKeyOf(row, query.order))) }
     }
     if (at >= total) return { rows, next: '', total }
-    const list = cursor !== null && cached !== undefined ? cursor.list : `${this.name}-${++this.listCount}`
+    const list =
+      cursor !== null && cached !== undefined ? cursor.list : `${this.processId}-${++this.listCount}`
     this.cacheList(list, numbers)
     return { rows, next: encodePageToken({ list, at, ...last }, queryHash), total }
   }
 
   /** Restores a name that was truncated in the token, if its torrent still has that name. */
-  private expandKey(cursor: Cursor, { order }: ListQuery): Cursor {
+  private restoreTruncatedName(cursor: Cursor, { order }: ListQuery): Cursor {
     const { row } = this
     if (cursor.isTruncated && order !== 'name') throw new InvalidPageTokenError()
     if (!cursor.isTruncated || !row.read(cursor.number * TORRENT_RECORD_WORDS)) return cursor

@@ -45,7 +45,7 @@ class ListingThread implements Listing {
    * client disconnects.
    */
   private readonly pending = new Map<number, EventCallback>()
-  private running: RunningWorker | null = null
+  private runningWorker: RunningWorker | null = null
   private stopped = false
   private callCount = 0
 
@@ -58,8 +58,8 @@ class ListingThread implements Listing {
     if (this.stopped) return errorCallResponse(503, 'unavailable', 'tracker is stopping')
     if (this.pending.size >= MAX_CALLS)
       return errorCallResponse(503, 'unavailable', 'too many concurrent listing requests; try again')
-    this.running ??= this.spawn()
-    const { worker } = this.running
+    this.runningWorker ??= this.spawn()
+    const { worker } = this.runningWorker
     const id = ++this.callCount
     const onDisconnect = (): void => {
       worker.postMessage({ kind: 'disconnected', id } satisfies ListingCommand)
@@ -122,7 +122,7 @@ class ListingThread implements Listing {
     const ended = new Promise<void>((resolve) => {
       worker.on('error', this.onEnd)
       worker.on('exit', () => {
-        this.running = null
+        this.runningWorker = null
         for (const callback of [...this.pending.values()]) callback(null)
         resolve()
       })
@@ -132,15 +132,15 @@ class ListingThread implements Listing {
 
   async finish(): Promise<void> {
     this.stopped = true
-    this.running?.worker.postMessage({ kind: 'finish' } satisfies ListingCommand)
+    this.runningWorker?.worker.postMessage({ kind: 'finish' } satisfies ListingCommand)
     for (const until = monotonicMs() + FINISH_TIMEOUT_MS; this.pending.size > 0 && monotonicMs() < until; )
       await sleep(FINISH_TIMEOUT_MS / 100)
   }
 
   async stop(): Promise<void> {
     this.stopped = true
-    this.running?.worker.postMessage({ kind: 'stop' } satisfies ListingCommand)
-    await this.running?.ended
+    this.runningWorker?.worker.postMessage({ kind: 'stop' } satisfies ListingCommand)
+    await this.runningWorker?.ended
   }
 }
 

@@ -46,7 +46,14 @@ async function handleCall({
     call.stream = (body as AsyncIterable<Uint8Array<ArrayBuffer>>)[Symbol.asyncIterator]()
     call.trailer = trailer
   }
-  post({ kind: 'response', id, status, header: [...header], body: unaryBody, trailer: fieldsOf(trailer) })
+  postToMainThread({
+    kind: 'response',
+    id,
+    status,
+    header: [...header],
+    body: unaryBody,
+    trailer: fieldsOf(trailer),
+  })
 }
 
 async function sendNextChunk(id: number): Promise<void> {
@@ -55,7 +62,7 @@ async function sendNextChunk(id: number): Promise<void> {
   const { value, done } = await call.stream.next()
   if (done === true) calls.delete(id)
   const trailer = done === true ? fieldsOf(call.trailer) : null
-  post({ kind: 'chunk', id, bytes: done === true ? null : value, trailer })
+  postToMainThread({ kind: 'chunk', id, bytes: done === true ? null : value, trailer })
 }
 
 function cancelCall(id: number): void {
@@ -67,7 +74,7 @@ function cancelCall(id: number): void {
 
 const fieldsOf = (headers: Headers | null) => (headers === null ? null : [...headers])
 
-function post(event: ListingEvent): void {
+function postToMainThread(event: ListingEvent): void {
   parentPort!.postMessage(event)
 }
 

@@ -142,7 +142,7 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
   private readonly peers: PeersPage | null
   private readonly convertRow: RowConverter<T>
   private readonly lastSent: LastSent[]
-  private started = false
+  private hasSentInitialState = false
 
   /** `peers` is the range of each swarm's peers to send, or null for none. */
   constructor(store: Store, hashes: readonly Hash[], peers: PeersPage | null, convertRow: RowConverter<T>) {
@@ -173,8 +173,8 @@ export class SelectedSwarmsWatch<T> implements Watch<T> {
       if (this.peers !== null) update.peers.push({ infoHash, ...pageOf(row, this.peers) })
       this.lastSent[i] = { sequence: row.sequence, fingerprint }
     })
-    const reset = !this.started
-    this.started = true
+    const reset = !this.hasSentInitialState
+    this.hasSentInitialState = true
     if (!reset && update.swarms.length + update.gone.length + update.peers.length === 0) return null
     return { reset, more: false, ...update }
   }

@@ -41,7 +41,7 @@ export class Watchers {
   private readonly streamsByAddress = new Map<string, number>()
   private streamCount = 0
   /** The table scanner shared by the streams that watch all swarms. Null while there are none. */
-  private changes: ChangeScanner | null = null
+  private changeScanner: ChangeScanner | null = null
   private allSwarmsWatchCount = 0
   private nextScanMs = 0
   private readonly shutdown = new AbortController()
@@ -74,7 +74,7 @@ export class Watchers {
     } finally {
       this.streamCount--
       this.allSwarmsWatchCount -= all ? 1 : 0
-      if (this.allSwarmsWatchCount === 0) this.changes = null
+      if (this.allSwarmsWatchCount === 0) this.changeScanner = null
       const left = streamsByAddress.get(client)! - 1
       if (left === 0) streamsByAddress.delete(client)
       else streamsByAddress.set(client, left)
@@ -93,19 +93,19 @@ export class Watchers {
     const convertRow = (row: Parameters<typeof listedSwarmOf>[0]): Listed => listedSwarmOf(row, store.timeMs)
     if (infoHashes.length > 0)
       return new SelectedSwarmsWatch(store, infoHashes as Uint8Array<ArrayBuffer>[], peers, convertRow)
-    if (this.changes === null) {
-      this.changes = new ChangeScanner(store)
+    if (this.changeScanner === null) {
+      this.changeScanner = new ChangeScanner(store)
       this.nextScanMs = 0
       this.scan()
     }
-    return new AllSwarmsWatch(store, this.changes, new SwarmFilter(filter), convertRow)
+    return new AllSwarmsWatch(store, this.changeScanner, new SwarmFilter(filter), convertRow)
   }
 
   /** Scans the table, unless the pause after the previous scan is still running. */
   private scan(): void {
     const before = monotonicMs()
-    if (this.changes === null || before < this.nextScanMs) return
-    this.changes.scan()
+    if (this.changeScanner === null || before < this.nextScanMs) return
+    this.changeScanner.scan()
     const after = monotonicMs()
     this.nextScanMs = after + Math.max(MIN_PERIOD_MS / 2, (after - before) * SCAN_PAUSE_FACTOR)
   }

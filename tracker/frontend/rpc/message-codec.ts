@@ -53,7 +53,7 @@ export class MessageCodec implements RequestCodec, Responder {
   private announceMessage: AnnounceMessage = {}
   private scrapeMessage: ScrapeMessage = {}
   private failure: ConnectError | null = null
-  private done: () => void = () => {}
+  private deferredResponseCallback: () => void = () => {}
 
   /** For an announce, pass `fields` and no `infoHashes`. For a scrape, pass null and the `infoHashes`. */
   constructor(
@@ -68,11 +68,11 @@ export class MessageCodec implements RequestCodec, Responder {
 
   /** Registers the callback for a deferred response. */
   onDeferredResponse(done: () => void): void {
-    this.done = done
+    this.deferredResponseCallback = done
   }
 
   respond(): void {
-    this.done()
+    this.deferredResponseCallback()
   }
 
   readAnnounce(query: AnnounceQuery): void {

@@ -65,7 +65,7 @@ export class Publisher {
     counts.publishes++
     assertMayPublish(permission, store.settings.publish)
     if (store.clusterVersion < PUBLICATIONS_MIN_VERSION) throw clusterVersionError(store.clusterVersion)
-    const announced = await announce(seederOf(request))
+    const announced = await announce(seederAnnounceOf(request))
     const byToken = permission === 'write'
     const before = this.currentPublication(request.infoHash)
     if (before !== null && (!byToken || sameMetadata(before, request)))
@@ -78,7 +78,7 @@ export class Publisher {
         Code.ResourceExhausted,
       )
     }
-    await this.write(request, byToken)
+    await this.commitMetadata(request, byToken)
     const now = this.currentPublication(request.infoHash)
     if (now === null) {
       assertMayPublish(permission, store.settings.publish)
@@ -90,7 +90,7 @@ export class Publisher {
     return this.buildResponse(announced, now, !sameMetadata(now, request))
   }
 
-  private async write(request: PublishRequest, byToken: boolean): Promise<void> {
+  private async commitMetadata(request: PublishRequest, byToken: boolean): Promise<void> {
     const { publish, requestTimeoutMs, store } = this.options
     const { name, sizeBytes, pieceLengthBytes, filesCount } = request
     const metadata = { name, sizeBytes, pieceLengthBytes, filesCount, private: request.private, byToken }
@@ -132,7 +132,7 @@ const clusterVersionError = (level: number): ConnectError =>
     Code.FailedPrecondition,
   )
 
-function seederOf({ infoHash, peerId, port, key }: PublishRequest): RpcAnnounce {
+function seederAnnounceOf({ infoHash, peerId, port, key }: PublishRequest): RpcAnnounce {
   const none = { numwant: 0, left: 0n, downloaded: 0n, uploaded: 0n }
   return { infoHash, peerId, fields: { port, key, ...none, event: 'started' } }
 }

@@ -67,7 +67,7 @@ export class RpcDispatcher {
       header,
       signal,
       url: `http://tracker${path}`,
-      body: once(body),
+      body: singleChunkStream(body),
       contextValues: context,
     })
     const [responseHeader, trailer] = [rest.header ?? new Headers(), rest.trailer ?? null]
@@ -102,7 +102,7 @@ function isMessage(schema: DescMessage, body: Uint8Array): boolean {
   }
 }
 
-async function* once(body: Uint8Array<ArrayBuffer>): AsyncGenerator<Uint8Array<ArrayBuffer>> {
+async function* singleChunkStream(body: Uint8Array<ArrayBuffer>): AsyncGenerator<Uint8Array<ArrayBuffer>> {
   yield body
 }
 

@@ -131,7 +131,7 @@ class TrackerService implements RpcHandler {
         this.options.counts.lists++
         const response = await this.options.list(request)
         return isStream(response)
-          ? { ...response, body: this.whileMayRead(request, response.body) }
+          ? { ...response, body: this.streamWhileAuthorized(request, response.body) }
           : response
       }
       const context = createContextValues().set(CLIENT_ADDRESS, request.client).set(PERMISSION, permission)
@@ -143,7 +143,7 @@ class TrackerService implements RpcHandler {
   }
 
   /** Ends a stream once its token is no longer valid, which happens when network keys are rotated. */
-  private async *whileMayRead(
+  private async *streamWhileAuthorized(
     request: CallRequest,
     body: StreamCallResponse['body'],
   ): StreamCallResponse['body'] {

@@ -113,9 +113,9 @@ export class WorkerLoop {
   private readonly options: WorkerLoopOptions
   private readonly socketStates: readonly SocketState[]
   private nowMs = 0
-  private housekeepingMs = -Infinity
+  private lastHousekeepingMs = -Infinity
   /** True if this replica had a read lease in the previous iteration. */
-  private hadLease = false
+  private hadReadLease = false
   private publishedTail: number
   /** How long the caller may sleep after `run` has returned false, in milliseconds. */
   sleepMs = MAX_SLEEP_MS
@@ -143,14 +143,15 @@ export class WorkerLoop {
     const serving = control.canServeReads(now)
     // Without a read lease the replicated settings may have been stale, so reload them when the lease
     // returns.
-    if (now - this.housekeepingMs >= HOUSEKEEPING_MS || (serving && !this.hadLease)) this.housekeep(now)
-    this.hadLease = serving
+    if (now - this.lastHousekeepingMs >= HOUSEKEEPING_MS || (serving && !this.hadReadLease))
+      this.reloadSettingsAndCounters(now)
+    this.hadReadLease = serving
     packets.begin(now, control.intervalSeconds, control.idGraceWindows, control.diskFull)
     let busy = false
     this.received = 0
     this.writerBlocked = false
     this.sleepMs = state === STOPPING ? NO_LEASE_SLEEP_MS : MAX_SLEEP_MS
-    if (control.canSendCommitted(now)) busy = this.processOutcomes()
+    if (control.canSendCommitted(now)) busy = this.processCommitResults()
     else if (this.options.outcomes.available()) this.sleepMs = NO_LEASE_SLEEP_MS
     let waiting = 0
     let retries = pending.retryCount
@@ -184,13 +185,13 @@ export class WorkerLoop {
   }
 
   /** Builds the responses to announces for which the replica thread has reported a commit or a failure. */
-  private processOutcomes(): boolean {
+  private processCommitResults(): boolean {
     const { outcomes, packets, pending } = this.options
     let busy = false
     const retries = pending.retryCount
     pending.retryCount = 0
     // `retrySlots` is refilled from the front during this loop, but never ahead of the read position.
-    for (let j = 0; j < retries; j++) busy = this.processOutcome(pending.retrySlots[j]!, APPLIED) || busy
+    for (let j = 0; j < retries; j++) busy = this.processCommitResult(pending.retrySlots[j]!, APPLIED) || busy
     this.writerBlocked = pending.retryCount > 0
     while (outcomes.next()) {
       busy = true
@@ -198,13 +199,13 @@ export class WorkerLoop {
       for (let j = 0; j < count; j++) {
         if (j % MAX_PREFETCH_BATCH === 0) packets.prefetcher.prefetchChanges(first + j, count - j)
         const slot = pending.slot((first + j) | 0)
-        if (slot >= 0) this.processOutcome(slot, outcome)
+        if (slot >= 0) this.processCommitResult(slot, outcome)
       }
     }
     return busy
   }
 
-  private processOutcome(slot: number, outcome: number): boolean {
+  private processCommitResult(slot: number, outcome: number): boolean {
     const { counts, pending, packets } = this.options
     const socketState = this.socketStates[pending.sockets[slot]!]!
     const { outbox } = socketState.socket
@@ -343,7 +344,7 @@ export class WorkerLoop {
       const arrivedMs = postponed.oldestMs
       postponed.shift(1)
       if (!serving) {
-        this.enqueue(socketState, postponed.inbox, slot)
+        this.queueUntilLease(socketState, postponed.inbox, slot)
         continue
       }
       if (outbox.count === outbox.slots) this.send(socketState, socket.inbox)
@@ -365,7 +366,7 @@ export class WorkerLoop {
     if (socketState.socket.outbox.count > 0) this.send(socketState, inbox)
     for (let i = 0; i < n; i++) {
       if (packets.isConnect(inbox, i)) this.handleDatagram(socketState, inbox, i)
-      else this.enqueue(socketState, inbox, i)
+      else this.queueUntilLease(socketState, inbox, i)
     }
     this.sendConnects(socketState)
   }
@@ -377,7 +378,7 @@ export class WorkerLoop {
     this.transmit(socketState.socket)
   }
 
-  private enqueue(socketState: SocketState, inbox: Inbox, i: number): void {
+  private queueUntilLease(socketState: SocketState, inbox: Inbox, i: number): void {
     const { counts } = this.options
     if (!looksLikeRequest(inbox, i)) return
     const queued = socketState.waiting.push(inbox, i, this.nowMs)
@@ -463,7 +464,7 @@ export class WorkerLoop {
       if (i < 0) counts[LEASE_LOST]!++
       else if (inbox === null) continue
       else if (packets.isConnect(inbox, i)) this.handleDatagram(socketState, inbox, i)
-      else this.enqueue(socketState, inbox, i)
+      else this.queueUntilLease(socketState, inbox, i)
     }
     this.sendConnects(socketState)
     return false
@@ -493,9 +494,9 @@ export class WorkerLoop {
       control.wakeReplica()
   }
 
-  private housekeep(now: number): void {
+  private reloadSettingsAndCounters(now: number): void {
     const { counts, packets, sockets } = this.options
-    this.housekeepingMs = now
+    this.lastHousekeepingMs = now
     packets.readSettings()
     this.options.senderFilter?.refresh(now)
     let drops = 0

@@ -71,7 +71,7 @@ class FrontEnd implements WebFrontEnd {
   private readonly control: Control
   private readonly tracker: WebTracker
   private readonly sockets: WebSockets
-  private readonly authenticator: AgentAdmission
+  private readonly agentAdmission: AgentAdmission
   private readonly agents: AgentSockets
   private readonly relays: MessagePort
   private readonly requestTimeoutMs: number
@@ -109,12 +109,12 @@ class FrontEnd implements WebFrontEnd {
       },
       closed: (client) => this.tracker.onClientClosed(client),
     })
-    this.authenticator = new AgentAdmission(new Store(options.store), options.relayAgents)
+    this.agentAdmission = new AgentAdmission(new Store(options.store), options.relayAgents)
     this.agents = new AgentSockets({
       counts,
       now: monotonicMs,
-      rejectionReason: (request) => this.authenticator.rejectionReason(request),
-      captureValidityCheck: () => this.authenticator.captureValidityCheck(),
+      rejectionReason: (request) => this.agentAdmission.rejectionReason(request),
+      captureValidityCheck: () => this.agentAdmission.captureValidityCheck(),
       relay: (to, body) => relays.postMessage({ to, body } satisfies OutgoingRelay),
     })
     relays.on('message', (message: RelayEvent) => {

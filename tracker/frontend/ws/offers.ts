@@ -15,17 +15,17 @@ const totalSdpLength = (offers: readonly Offer[]): number =>
   offers.reduce((sum, { sdp }) => sum + sdp.length, 0)
 
 export class WaitingOffers {
-  private characters = 0
+  private waitingSdpLength = 0
 
   /** Reserves space for the offers. Returns false if they do not fit. */
   add(offers: readonly Offer[]): boolean {
     const more = totalSdpLength(offers)
-    if (this.characters + more > MAX_WAITING_CHARACTERS) return false
-    this.characters += more
+    if (this.waitingSdpLength + more > MAX_WAITING_CHARACTERS) return false
+    this.waitingSdpLength += more
     return true
   }
 
   remove(offers: readonly Offer[]): void {
-    this.characters -= totalSdpLength(offers)
+    this.waitingSdpLength -= totalSdpLength(offers)
   }
 }

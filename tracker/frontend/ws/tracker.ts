@@ -52,7 +52,7 @@ const EXTRA_SELECTED_PEERS = 4
  * Fraction of the queue of uncommitted changes that may be used to remove the peers of closed sockets. The
  * rest is reserved for connected clients.
  */
-const LEAVE_RING_FRACTION = 0.5
+const MAX_PENDING_REMOVAL_FRACTION = 0.5
 /** Number of `refreshPeers` calls, one per second, that it takes to visit all local peers. */
 const REFRESH_CALLS_PER_ROUND = 16
 /** Maximum number of attempts to read a consistent response after a commit while the swarm keeps changing. */
@@ -106,12 +106,12 @@ export class WebTracker {
   /** The current change record, and the bytes of its peer's key. */
   private readonly record = new Int32Array(RECORD_WORDS)
   private readonly keyBytes = Buffer.alloc(40)
-  private waiting: WaitingRequest[] = []
+  private requestsAwaitingLeader: WaitingRequest[] = []
   /** Peers whose sockets have closed and that may still be in the table. */
   private departedPeers: DepartedPeer[] = []
   private sequencesToRetry: number[] = []
   private reachableMembers: ReadonlySet<number> = new Set()
-  private heartbeatMs = Number.NEGATIVE_INFINITY
+  private lastRefreshQueuedMs = Number.NEGATIVE_INFINITY
   private readonly waitingOffers = new WaitingOffers()
   private nowMs = 0
   private stopping = false
@@ -126,7 +126,7 @@ export class WebTracker {
   }
 
   get waitingRequestCount(): number {
-    return this.waiting.length
+    return this.requestsAwaitingLeader.length
   }
 
   handleMessage(client: Client, text: string, nowMs: number): void {
@@ -149,12 +149,12 @@ export class WebTracker {
     const { control, counts, maxWaiting } = this.options
     if (this.stopping || control.state === STOPPING) this.fail(client, request, 'tracker is stopping')
     else if (control.canServeReads(nowMs)) this.serve(client, request, nowMs)
-    else if (this.waiting.length >= maxWaiting || !this.waitingOffers.add(offersOf(request))) {
+    else if (this.requestsAwaitingLeader.length >= maxWaiting || !this.waitingOffers.add(offersOf(request))) {
       counts.waitingFull++
       this.fail(client, request, 'tracker has no leader now')
     } else {
       counts.waited++
-      this.waiting.push({ client, request, sinceMs: nowMs })
+      this.requestsAwaitingLeader.push({ client, request, sinceMs: nowMs })
     }
   }
 
@@ -285,7 +285,7 @@ export class WebTracker {
     if (client === null) return false
     if (control.diskFull) counts.refusedFullDisk++
     else counts.pendingFull++
-    this.failKey(client, key, control.diskFull ? CANNOT_STORE : 'tracker is busy')
+    this.failAnnounce(client, key, control.diskFull ? CANNOT_STORE : 'tracker is busy')
     if (isLeave) this.departedPeers.push({ key })
     return false
   }
@@ -380,9 +380,9 @@ export class WebTracker {
   /**
    * Proposes removing the peers of closed sockets from their swarms, within the limit on pending removals.
    */
-  private proposeLeaves(nowMs: number): void {
+  private proposePeerRemovals(nowMs: number): void {
     const { pending } = this
-    const capacity = Math.floor(pending.changes.slots * LEAVE_RING_FRACTION) - pending.size
+    const capacity = Math.floor(pending.changes.slots * MAX_PENDING_REMOVAL_FRACTION) - pending.size
     if (this.departedPeers.length === 0 || capacity <= 0) return
     const left: DepartedPeer[] = []
     for (const [i, departed] of this.departedPeers.entries()) {
@@ -405,12 +405,12 @@ export class WebTracker {
   drain(): boolean {
     const retries = this.sequencesToRetry
     this.sequencesToRetry = []
-    for (const sequence of retries) this.onOutcome(sequence, APPLIED)
-    this.pending.drain(this.onOutcome)
+    for (const sequence of retries) this.onCommitResult(sequence, APPLIED)
+    this.pending.drain(this.onCommitResult)
     return this.sequencesToRetry.length > 0
   }
 
-  private readonly onOutcome = (sequence: number, outcome: number): void => {
+  private readonly onCommitResult = (sequence: number, outcome: number): void => {
     const change = this.pending.get(sequence)
     if (change === null) return
     const { client, key, isLeave, timedOut } = change
@@ -421,7 +421,7 @@ export class WebTracker {
     } else if (client !== null && !timedOut) {
       if (outcome === REFUSED) counts.refusedFullDisk++
       else if (outcome !== APPLIED) counts.pendingUnknown++
-      this.failKey(client, key, outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT)
+      this.failAnnounce(client, key, outcome === REFUSED ? CANNOT_STORE : COMMIT_TIMED_OUT)
     }
     this.waitingOffers.remove(change.offers)
     this.pending.release(sequence)
@@ -434,18 +434,18 @@ export class WebTracker {
     const want = offers.length === 0 ? 0 : offers.length + EXTRA_SELECTED_PEERS
     if (!change.isLeave && announcer.isDenied(changes.words, changes.at(sequence))) {
       this.options.counts.refusedAccess++
-      this.failKey(client, key, 'info_hash not allowed')
+      this.failAnnounce(client, key, 'info_hash not allowed')
     } else if (announcer.buildWebResponse(changes.words, changes.at(sequence), want)) {
       const reason = this.passkeys.checkAfterCommit(changes.words, changes.at(sequence), announcer.isKnown)
       if (reason === '') this.reply(client, key, offers)
       else {
         this.rejectClient(client, key)
-        this.failKey(client, key, reason)
+        this.failAnnounce(client, key, reason)
       }
     } else if (++change.tries < MAX_RESPONSE_TRIES) {
       this.sequencesToRetry.push(sequence)
       return false
-    } else this.failKey(client, key, 'tracker is busy')
+    } else this.failAnnounce(client, key, 'tracker is busy')
     return true
   }
 
@@ -458,13 +458,16 @@ export class WebTracker {
     this.passkeys.refresh()
     this.changeLimiter.refresh()
     const { control, counts, requestTimeoutMs } = this.options
-    if (this.waiting.length > 0 && control.canServeReads(nowMs))
-      for (const { client, request } of this.waiting.splice(0)) {
+    if (this.requestsAwaitingLeader.length > 0 && control.canServeReads(nowMs))
+      for (const { client, request } of this.requestsAwaitingLeader.splice(0)) {
         this.waitingOffers.remove(offersOf(request))
         if (!client.isClosed) this.serve(client, request, nowMs)
       }
-    while (this.waiting[0] !== undefined && nowMs - this.waiting[0].sinceMs > requestTimeoutMs) {
-      const { client, request } = this.waiting.shift()!
+    while (
+      this.requestsAwaitingLeader[0] !== undefined &&
+      nowMs - this.requestsAwaitingLeader[0].sinceMs > requestTimeoutMs
+    ) {
+      const { client, request } = this.requestsAwaitingLeader.shift()!
       this.waitingOffers.remove(offersOf(request))
       counts.waitingTimedOut++
       this.fail(client, request, 'tracker has no leader now')
@@ -475,9 +478,9 @@ export class WebTracker {
       change.offers = NO_OFFERS
       if (client === null) return
       counts.pendingTimedOut++
-      this.failKey(client, key, COMMIT_TIMED_OUT)
+      this.failAnnounce(client, key, COMMIT_TIMED_OUT)
     })
-    this.proposeLeaves(nowMs)
+    this.proposePeerRemovals(nowMs)
   }
 
   /**
@@ -497,7 +500,7 @@ export class WebTracker {
         continue
       }
       this.writeRecord(PUT, state.seeder ? SEEDER : 0, key, state)
-      const heartbeatDue = nowMs - this.heartbeatMs >= REFRESH_CALLS_PER_ROUND * 500
+      const heartbeatDue = nowMs - this.lastRefreshQueuedMs >= REFRESH_CALLS_PER_ROUND * 500
       const refreshWord = this.announcer.refreshWordOf(this.record, heartbeatDue ? 0 : refreshAfterMs)
       if (refreshWord === null) this.restorePeer(peer, nowMs)
       else if (refreshWord !== 0) this.queueRefresh(refreshWord, nowMs)
@@ -517,13 +520,13 @@ export class WebTracker {
       return
     }
     this.refreshes.push(word)
-    this.heartbeatMs = nowMs
+    this.lastRefreshQueuedMs = nowMs
   }
 
   /** Rejects new messages from now on, and removes all local peers with a single change. */
   stop(nowMs: number): void {
     this.stopping = true
-    for (const { client, request } of this.waiting.splice(0))
+    for (const { client, request } of this.requestsAwaitingLeader.splice(0))
       this.fail(client, request, 'tracker is stopping')
     this.departedPeers = []
     if (this.options.registry.size === 0) return
@@ -541,7 +544,7 @@ export class WebTracker {
     client.send(failureReply(reason, request.kind === 'scrape' ? 'scrape' : 'announce', infoHash))
   }
 
-  private failKey(client: Client, key: string, reason: string): void {
+  private failAnnounce(client: Client, key: string, reason: string): void {
     client.send(failureReply(reason, 'announce', key.slice(0, 20)))
   }
 }

@@ -4,11 +4,11 @@
 import type { Intervals } from './responses.ts'
 
 export class IntervalJitter {
-  private random: number
+  private randomState: number
   private readonly intervals: Intervals = { interval: 0, min: 0 }
 
   constructor(seed: number) {
-    this.random = seed | 1
+    this.randomState = seed | 1
   }
 
   /**
@@ -16,11 +16,11 @@ export class IntervalJitter {
    * and `minInterval` is the configured `min interval`. The returned object is reused by the next call.
    */
   next(seconds: number, maxSeconds: number, minInterval: number): Intervals {
-    let x = this.random
+    let x = this.randomState
     x ^= x << 13
     x ^= x >>> 17
     x ^= x << 5
-    this.random = x
+    this.randomState = x
     const { intervals } = this
     const base = Math.min(maxSeconds, seconds)
     intervals.interval = base - Math.floor(((x >>> 0) / 4294967296) * 0.1 * base)

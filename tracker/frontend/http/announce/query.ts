@@ -74,7 +74,7 @@ export class AnnounceQuery {
   private hashes = 0
   private peerIdCount = 0
   /** 0 if the client is a seeder. 1 if it is not, or if `left` is missing or not a number. */
-  private left = 1
+  private leftIsNonzero = 1
   private isCompletedEvent = false
   private isStartedEvent = false
   private isStoppedEvent = false
@@ -129,7 +129,7 @@ export class AnnounceQuery {
     this.amounts.fill(0)
     this.hashes = 0
     this.peerIdCount = 0
-    this.left = 1
+    this.leftIsNonzero = 1
     this.isCompletedEvent = false
     this.isStartedEvent = false
     this.isStoppedEvent = false
@@ -152,7 +152,7 @@ export class AnnounceQuery {
     if (this.port < 0 || this.port > 65535) return BAD_PORT
     this.kind =
       (this.isStoppedEvent ? LEAVE : PUT) |
-      (this.left === 0 ? SEEDER : 0) |
+      (this.leftIsNonzero === 0 ? SEEDER : 0) |
       (this.isCompletedEvent ? COMPLETED : 0) |
       (this.isStartedEvent ? STARTED : 0)
     return null
@@ -178,7 +178,7 @@ export class AnnounceQuery {
         if (text.startsWith('left=', at)) {
           const left = parseAmount(text, at + 5, next, this.amounts, 2)
           // Treat an empty or non-numeric `left` parameter as absent.
-          if (left >= 0) this.left = left
+          if (left >= 0) this.leftIsNonzero = left
         }
         break
       case 0x64: // d

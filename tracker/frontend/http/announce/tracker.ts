@@ -123,7 +123,7 @@ export class HttpTracker {
   /** Codec of the current request, or null for a BEP 3 query. */
   private codec: RequestCodec | null = null
   private stopping = false
-  private waiting: WaitingRequest[] = []
+  private requestsAwaitingLeader: WaitingRequest[] = []
   private sequencesToRetry: number[] = []
   private readonly jitter: IntervalJitter
   private readonly denied: DeniedNetworks
@@ -143,7 +143,7 @@ export class HttpTracker {
 
   /** Number of requests that wait for a leader. */
   get waitingRequestCount(): number {
-    return this.waiting.length
+    return this.requestsAwaitingLeader.length
   }
 
   /**
@@ -169,12 +169,18 @@ export class HttpTracker {
       return kind === ANNOUNCE
         ? this.announce(text, from, end, client, responder, nowMs)
         : this.respondToScrape(text, from, end)
-    if (this.waiting.length >= this.options.maxWaiting) {
+    if (this.requestsAwaitingLeader.length >= this.options.maxWaiting) {
       counts.waitingFull++
       return this.respondUnavailable('tracker has no leader now')
     }
     counts.waited++
-    this.waiting.push({ kind, query: text.slice(from, end), client, responder, sinceMs: nowMs })
+    this.requestsAwaitingLeader.push({
+      kind,
+      query: text.slice(from, end),
+      client,
+      responder,
+      sinceMs: nowMs,
+    })
     return false
   }
 
@@ -196,7 +202,7 @@ export class HttpTracker {
       return this.respondWithFailure(NO_FORWARDED_ADDRESS, 60, 'noClientAddress')
     }
     const denied = this.denied.denies(peer.v6, peer.words)
-    this.talkers?.recordAnnounce(peer.v6, peer.words, query.hash, this.actionOf(peer, denied))
+    this.talkers?.recordAnnounce(peer.v6, peer.words, query.hash, this.talkerActionOf(peer, denied))
     if (denied) {
       options.counts.deniedNetwork++
       return this.respondWithFailure('your network is denied here', 60, 'forbidden')
@@ -224,7 +230,8 @@ export class HttpTracker {
     if (decision === CHANGE || decision === BUSY) {
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (query.port === 0) options.counts.portZero++
-      else if (this.mayChange(peer, nowMs)) return this.awaitCommit(peer, responder, numwant, nowMs)
+      else if (this.rateLimitAllowsChange(peer, nowMs))
+        return this.awaitCommit(peer, responder, numwant, nowMs)
       if (!announcer.buildResponse(changeRecord, 0, numwant, IPV4_AND_IPV6, this.peers16, 0, handles))
         return this.respondUnavailable('tracker is busy')
     }
@@ -240,7 +247,7 @@ export class HttpTracker {
     return true
   }
 
-  private actionOf({ v6, words }: ClientAddress, denied: boolean): number {
+  private talkerActionOf({ v6, words }: ClientAddress, denied: boolean): number {
     return denied
       ? DENIED_NETWORK
       : this.rateLimiter?.isLimited(words[0]!, words[1]!, v6) === true
@@ -248,7 +255,7 @@ export class HttpTracker {
         : SERVED
   }
 
-  private mayChange({ v6, words }: ClientAddress, nowMs: number): boolean {
+  private rateLimitAllowsChange({ v6, words }: ClientAddress, nowMs: number): boolean {
     this.rateLimiter?.update(nowMs, this.pending.size)
     if (this.rateLimiter?.admit(words[0]!, words[1]!, v6, this.query.hash[1]!, 1) !== false) return true
     this.options.counts.notStored++
@@ -392,11 +399,11 @@ export class HttpTracker {
   drain(): void {
     const retries = this.sequencesToRetry
     this.sequencesToRetry = []
-    for (const sequence of retries) this.onOutcome(sequence, APPLIED)
-    this.pending.drain(this.onOutcome)
+    for (const sequence of retries) this.onCommitResult(sequence, APPLIED)
+    this.pending.drain(this.onCommitResult)
   }
 
-  private readonly onOutcome = (sequence: number, outcome: number): void => {
+  private readonly onCommitResult = (sequence: number, outcome: number): void => {
     const { pending, options } = this
     const change = pending.get(sequence)
     if (change === null) return
@@ -463,11 +470,11 @@ export class HttpTracker {
     if (this.rateLimiter !== null)
       this.rateLimiter.maxChangesPerAddress = maxPeersPerAddress(this.options.store)
     if (
-      this.waiting.length > 0 &&
+      this.requestsAwaitingLeader.length > 0 &&
       (this.stopping || control.state === STOPPING || control.canServeReads(nowMs))
     ) {
-      const waiting = this.waiting
-      this.waiting = []
+      const waiting = this.requestsAwaitingLeader
+      this.requestsAwaitingLeader = []
       for (const { kind, query, client, responder } of waiting) {
         if (responder.disconnected) counts.clientDisconnected++
         else {
@@ -479,9 +486,12 @@ export class HttpTracker {
       }
     }
     let expired = 0
-    while (expired < this.waiting.length && nowMs - this.waiting[expired]!.sinceMs > requestTimeoutMs)
+    while (
+      expired < this.requestsAwaitingLeader.length &&
+      nowMs - this.requestsAwaitingLeader[expired]!.sinceMs > requestTimeoutMs
+    )
       expired++
-    for (const { responder } of this.waiting.splice(0, expired)) {
+    for (const { responder } of this.requestsAwaitingLeader.splice(0, expired)) {
       counts.waitingTimedOut++
       if (responder.disconnected) continue
       this.codec = responder.codec

@@ -52,7 +52,7 @@ function buildClientAddress(bytes: Uint8Array): ClientAddress {
 
 /** The networks that are trusted to report a client's address, given as addresses or CIDR blocks. */
 export class TrustedNetworks {
-  private readonly list = new BlockList()
+  private readonly subnets = new BlockList()
   readonly any: boolean
 
   /** Throws a RangeError that names the first entry that is not a valid network. */
@@ -67,7 +67,7 @@ export class TrustedNetworks {
         throw new RangeError(
           `${JSON.stringify(entry)} is not an IP address or CIDR block, such as 10.0.0.0/8 or 2001:db8::/32`,
         )
-      this.list.addSubnet(address, prefix, family === 4 ? 'ipv4' : 'ipv6')
+      this.subnets.addSubnet(address, prefix, family === 4 ? 'ipv4' : 'ipv6')
     }
   }
 
@@ -76,7 +76,7 @@ export class TrustedNetworks {
     const mapped = /^::ffff:(\d+\.\d+\.\d+\.\d+)$/i.exec(text)
     const address = mapped ? mapped[1]! : text
     const family = isIP(address)
-    return family !== 0 && this.list.check(address, family === 4 ? 'ipv4' : 'ipv6')
+    return family !== 0 && this.subnets.check(address, family === 4 ? 'ipv4' : 'ipv6')
   }
 
   /**

@@ -30,13 +30,13 @@ export class AddressQuota {
   openConnections = 0
   /** Maximum number of open connections from this client address. */
   readonly maxConnections: number
-  private readonly units: number
+  private readonly workUnitsPerIteration: number
   private usedUnits = 0
   private iteration = -1
 
   constructor(maxConnections: number, units: number) {
     this.maxConnections = maxConnections
-    this.units = units
+    this.workUnitsPerIteration = units
   }
 
   /** Returns the work units that this address has left in the given event loop iteration. */
@@ -45,7 +45,7 @@ export class AddressQuota {
       this.iteration = iteration
       this.usedUnits = 0
     }
-    return this.units - this.usedUnits
+    return this.workUnitsPerIteration - this.usedUnits
   }
 
   charge(units: number): void {

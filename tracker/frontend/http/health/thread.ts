@@ -36,10 +36,10 @@ let statusWaiters: (() => void)[] = []
 function requestStatus(): void {
   if (statusRequestedAtMs !== 0) return
   statusRequestedAtMs = monotonicMs()
-  post({ kind: 'statusRequest' })
+  postToMainThread({ kind: 'statusRequest' })
 }
 
-function post(message: HealthMessage): void {
+function postToMainThread(message: HealthMessage): void {
   parentPort!.postMessage(message)
 }
 
@@ -126,14 +126,14 @@ async function listen(): Promise<void> {
       const code = (error as NodeJS.ErrnoException).code ?? 'unknown'
       const familyMissing = host === '::' && hosts.length > 1
       if (familyMissing && ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(code)) continue
-      post({ kind: 'error', code, host, port: bound })
+      postToMainThread({ kind: 'error', code, host, port: bound })
       return
     }
     servers.push(server)
     bound = (server.address() as AddressInfo).port
   }
   setInterval(requestStatus, POLL_INTERVAL_MS)
-  post({ kind: 'open', port: bound })
+  postToMainThread({ kind: 'open', port: bound })
 }
 
 await listen()

@@ -20,12 +20,12 @@ import type { Backlog } from './backlog.ts'
 const QUEUEING_BATCH_SIZE = 16
 const TRACK_SENDERS_MS = 20_000
 /** Interval at which each sender's request count (its score) is halved, in milliseconds. */
-const EPOCH_MS = 500
+const SCORE_HALF_LIFE_MS = 500
 /**
  * Senders with a recent request count up to this are never deferred. A datagram counts 1, plus 1 per 256
  * bytes.
  */
-const MAX_LIGHT_SCORE = 3
+const MAX_UNDEFERRED_SCORE = 3
 /**
  * Number of small datagrams from heavy senders that are served per iteration: HEAVY_QUOTA if the socket is
  * drained, HEAVY_QUOTA_UNDER_LOAD if more are queued in it.
@@ -36,7 +36,7 @@ const HEAVY_QUOTA_UNDER_LOAD = 4
  * A deferred datagram is dropped after this many milliseconds. That is before its sender's request count can
  * decay to 0.
  */
-const MAX_WAIT_MS = 2 * EPOCH_MS
+const MAX_BACKLOG_WAIT_MS = 2 * SCORE_HALF_LIFE_MS
 /**
  * Negative datagram lengths that mark an inbox slot as dropped or deferred. The packet handler skips such
  * slots.
@@ -46,7 +46,7 @@ const DEFERRED = -2
 /** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
 const IPV4_MAPPED_WORD = -65536
 
-const costOf = (bytes: number): number => 1 + (bytes >> 8)
+const datagramCostOf = (bytes: number): number => 1 + (bytes >> 8)
 
 export type SenderFilterOptions = {
   /** Changes per second above which the busiest senders are rate-limited. 0 disables rate limiting. */
@@ -59,7 +59,7 @@ export class SenderFilter {
   /** The rate limiter for changes. Null disables both rate limiting and deferral. */
   readonly rateLimiter: RateLimiter | null
   private readonly talkers: TopTalkers
-  private readonly senders: SenderCounters
+  private readonly requestCountsBySender: SenderCounters
   private readonly denied: DeniedNetworks
   private readonly counts: Counts
   private lastQueueingMs = Number.NEGATIVE_INFINITY
@@ -71,7 +71,7 @@ export class SenderFilter {
     this.counts = counts
     this.denied = new DeniedNetworks(store)
     this.rateLimiter = createRateLimiter(changesPerSecond, seed | 1)
-    this.senders = new SenderCounters(~seed | 1, EPOCH_MS)
+    this.requestCountsBySender = new SenderCounters(~seed | 1, SCORE_HALF_LIFE_MS)
     this.talkers = new TopTalkers(talkers)
   }
 
@@ -91,15 +91,16 @@ export class SenderFilter {
     if (n >= QUEUEING_BATCH_SIZE && this.rateLimiter !== null) this.lastQueueingMs = nowMs
     let quota = more ? HEAVY_QUOTA_UNDER_LOAD : HEAVY_QUOTA
     if (nowMs - this.lastQueueingMs < TRACK_SENDERS_MS) {
-      this.senders.setTime(nowMs)
+      this.requestCountsBySender.setTime(nowMs)
       quota = this.deferHeavySenders(inbox, n, backlog, quota, nowMs)
     }
-    if (n > 0) this.sample(inbox, n)
+    if (n > 0) this.sampleForTopTalkers(inbox, n)
     const { lengths, slots } = inbox
     let i = 0
     for (; quota > 0 && backlog.count > 0 && i < slots; i++) {
       if (i < n && lengths[i * 16 + 14]! >= 0) continue
-      if (backlog.shift(inbox, i, nowMs) <= MAX_WAIT_MS) quota -= costOf(lengths[i * 16 + 14]!)
+      if (backlog.shift(inbox, i, nowMs) <= MAX_BACKLOG_WAIT_MS)
+        quota -= datagramCostOf(lengths[i * 16 + 14]!)
       else {
         lengths[i * 16 + 14] = DROPPED
         this.counts[BACKLOG_DROPPED]!++
@@ -125,13 +126,13 @@ export class SenderFilter {
     let left = quota
     for (let i = 0; i < n; i++) {
       if (lengths[i * 16 + 14]! < 0) continue
-      const cost = costOf(lengths[i * 16 + 14]!)
+      const cost = datagramCostOf(lengths[i * 16 + 14]!)
       const v6 = this.readAddress(inbox, i)
-      const score = this.senders.charge(this.addressWord0, this.addressWord1, v6, cost)
+      const score = this.requestCountsBySender.charge(this.addressWord0, this.addressWord1, v6, cost)
       // Defer a `stopped` or `completed` announce if its sender may have an older deferred announce, which
       // would otherwise be served later and undo it.
       const overtakes = score > cost && backlog.count > 0 && isNonStartEventAnnounce(inbox, i)
-      if (score <= MAX_LIGHT_SCORE && !overtakes) continue
+      if (score <= MAX_UNDEFERRED_SCORE && !overtakes) continue
       if (left > 0 && backlog.count === 0) {
         left -= cost
         continue
@@ -144,7 +145,7 @@ export class SenderFilter {
   }
 
   /** Samples one datagram of the batch for the statistics on the busiest senders and torrents. */
-  private sample(inbox: Inbox, n: number): void {
+  private sampleForTopTalkers(inbox: Inbox, n: number): void {
     const weight = this.talkers.sampleWeight(n)
     if (weight === 0) return
     const i = this.sampleIndex++ % n

@@ -64,10 +64,10 @@ const IPV4_ONLY = 1
 const IPV6_ONLY = 2
 
 const encodeMessage = (text: string): Uint8Array => new TextEncoder().encode(text)
-const TRUNCATED = encodeMessage('truncated announce or scrape request')
-const UNKNOWN_ACTION = encodeMessage('unknown action')
-const NOT_ALLOWED = encodeMessage('info_hash not allowed')
-const TRY_AGAIN = encodeMessage('tracker cannot store this now, try again')
+const TRUNCATED_MESSAGE = encodeMessage('truncated announce or scrape request')
+const UNKNOWN_ACTION_MESSAGE = encodeMessage('unknown action')
+const NOT_ALLOWED_MESSAGE = encodeMessage('info_hash not allowed')
+const TRY_AGAIN_MESSAGE = encodeMessage('tracker cannot store this now, try again')
 
 export type PacketHandlerOptions = {
   readonly store: Store
@@ -119,7 +119,7 @@ export class PacketHandler {
    */
   isLastRetry = false
   declare readonly prefetcher: UdpPrefetcher
-  declare private random: number
+  declare private jitterRandomState: number
   private nowMs = 0
   private intervalSeconds = 1800
   private storeFull = false
@@ -144,7 +144,7 @@ export class PacketHandler {
     this.prefetcher = new UdpPrefetcher(options)
     this.authenticator = new Authenticator(options.store)
     this.passkeys = new UdpPasskeys(options.store, this.authenticator)
-    this.random = options.seed | 0 || 88172645
+    this.jitterRandomState = options.seed | 0 || 88172645
     this.readSettings()
   }
 
@@ -249,7 +249,7 @@ export class PacketHandler {
     }
     if (action === ANNOUNCE) {
       this.prefetcher.applyHints(i)
-      if (length < ANNOUNCE_BYTES) return this.writeError(outbox, words[w + 3]!, TRUNCATED, MALFORMED)
+      if (length < ANNOUNCE_BYTES) return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, MALFORMED)
       if (this.currentPasskeyMode !== PASSKEYS_OFF) {
         const reason = this.passkeys.authenticate(inbox, i)
         if (reason !== ADMITTED) return this.writeAuthError(outbox, words[w + 3]!, reason)
@@ -257,7 +257,7 @@ export class PacketHandler {
       return this.announce(inbox, i, outbox, socket, a0, a1, a2, a3, v6)
     }
     if (action === SCRAPE) return this.scrape(words, w, length, outbox)
-    return this.writeError(outbox, words[w + 3]!, UNKNOWN_ACTION, BAD_ACTION)
+    return this.writeError(outbox, words[w + 3]!, UNKNOWN_ACTION_MESSAGE, BAD_ACTION)
   }
 
   private announce(
@@ -318,10 +318,10 @@ export class PacketHandler {
     const o = outbox.count * outbox.strideWords
     const decision = this.announcer.announce(ring, at, want, families, outbox.halves, o * 2 + 10)
     if (decision === REFRESH) this.queueRefresh()
-    else if (decision === DENIED) return this.writeError(outbox, transaction, NOT_ALLOWED, DENIALS)
+    else if (decision === DENIED) return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIALS)
     else if (decision !== NONE) {
       if (decision === BUSY && !this.isLastRetry) return this.postpone()
-      if (port !== 0 && this.mayChange(a0, a1, v6, words[w + 5]!))
+      if (port !== 0 && this.rateLimitAllowsChange(a0, a1, v6, words[w + 5]!))
         return this.awaitCommit(inbox, i, outbox, socket, transaction, want, families)
       // Clients with port 0 and rate-limited clients are not stored, but still get peers.
       if (!this.announcer.buildResponse(ring, at, want, families, outbox.halves, o * 2 + 10))
@@ -342,7 +342,7 @@ export class PacketHandler {
     return 0
   }
 
-  private mayChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
+  private rateLimitAllowsChange(a0: number, a1: number, v6: boolean, torrent: number): boolean {
     return this.rateLimiter === null || this.rateLimiter.admit(a0, a1, v6, torrent, this.isRetry ? 0 : 1)
   }
 
@@ -381,7 +381,7 @@ export class PacketHandler {
     want: number,
     families: number,
   ): number {
-    if (this.storeFull) return this.writeError(outbox, transaction, TRY_AGAIN, REJECTED_CHANGES)
+    if (this.storeFull) return this.writeError(outbox, transaction, TRY_AGAIN_MESSAGE, REJECTED_CHANGES)
     if (this.pending.full) {
       this.counts[PENDING_FULL]!++
       return 0
@@ -404,11 +404,11 @@ export class PacketHandler {
     baseInterval = this.intervalSeconds,
   ): number {
     const { announcer } = this
-    let r = this.random
+    let r = this.jitterRandomState
     r ^= r << 13
     r ^= r >>> 17
     r ^= r << 5
-    this.random = r
+    this.jitterRandomState = r
     // Use 90 to 100 % of the interval, so that clients that arrived together do not return together.
     const interval = baseInterval - (((r >>> 16) * ((baseInterval / 10) | 0)) >>> 16)
     const out = outbox.words
@@ -422,7 +422,7 @@ export class PacketHandler {
 
   private scrape(words: Int32Array, w: number, length: number, outbox: Outbox): number {
     let n = ((length - 16) / 20) | 0
-    if (n === 0) return this.writeError(outbox, words[w + 3]!, TRUNCATED, MALFORMED)
+    if (n === 0) return this.writeError(outbox, words[w + 3]!, TRUNCATED_MESSAGE, MALFORMED)
     if (n > this.maxScrapeHashes) n = this.maxScrapeHashes
     this.counts[SCRAPES]!++
     if (this.currentPasskeyMode === PASSKEYS_REQUIRED)
@@ -481,7 +481,8 @@ export class PacketHandler {
         return 0
       }
       counts[COMMITTED]!++
-    } else if (outcome === REFUSED) length = this.writeError(outbox, transaction, TRY_AGAIN, REJECTED_CHANGES)
+    } else if (outcome === REFUSED)
+      length = this.writeError(outbox, transaction, TRY_AGAIN_MESSAGE, REJECTED_CHANGES)
     else counts[UNKNOWN_OUTCOMES]!++
     if (length > 0) outbox.replyTo(pending.endpoints, slot * pending.endpointWords, length)
     pending.free(slot)
@@ -497,7 +498,7 @@ export class PacketHandler {
     const o = outbox.count * outbox.strideWords
     const at = this.ring.at(slot)
     if (this.announcer.isDenied(this.ring.words, at))
-      return this.writeError(outbox, transaction, NOT_ALLOWED, DENIALS)
+      return this.writeError(outbox, transaction, NOT_ALLOWED_MESSAGE, DENIALS)
     this.prefetcher.applyHints(slot)
     const found = this.announcer.buildResponse(
       this.ring.words,

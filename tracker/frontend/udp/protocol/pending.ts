@@ -18,7 +18,7 @@ export class PendingCommits {
   declare readonly sockets: Uint8Array
   declare readonly arrivedMs: Float64Array
   declare private readonly occupied: Uint8Array
-  declare private readonly mask: number
+  declare private readonly slotMask: number
   /**
    * Maximum number of pending announces. It is one less than the size of the change ring, whose next slot is
    * scratch space for the current request.
@@ -31,11 +31,11 @@ export class PendingCommits {
   declare readonly retrySlots: Int32Array
   retryCount = 0
   /**
-   * `oldest` is the sequence number of the oldest announce that is still pending, and `next` is the next one
-   * to assign.
+   * `oldestSequence` is the sequence number of the oldest announce that is still pending, and `nextSequence`
+   * is the next one to assign.
    */
-  declare private oldest: number
-  declare private next: number
+  declare private oldestSequence: number
+  declare private nextSequence: number
 
   /**
    * `slots` is the size of the change ring, a power of two. `first` is the ring's next sequence number.
@@ -52,19 +52,19 @@ export class PendingCommits {
     this.arrivedMs = new Float64Array(slots)
     this.occupied = new Uint8Array(slots)
     this.retrySlots = new Int32Array(slots)
-    this.mask = slots - 1
+    this.slotMask = slots - 1
     this.capacity = slots - 1
-    this.oldest = first
-    this.next = first
+    this.oldestSequence = first
+    this.nextSequence = first
   }
 
   /** Number of slots in use, from the oldest announce that is still pending to the newest. */
   get count(): number {
-    return (this.next - this.oldest) | 0
+    return (this.nextSequence - this.oldestSequence) | 0
   }
 
   get full(): boolean {
-    return ((this.next - this.oldest) | 0) >= this.capacity
+    return ((this.nextSequence - this.oldestSequence) | 0) >= this.capacity
   }
 
   /** Stores datagram `i` under `sequence`, which must be the ring's next sequence number. */
@@ -78,7 +78,7 @@ export class PendingCommits {
     families: number,
     nowMs: number,
   ): void {
-    const slot = sequence & this.mask
+    const slot = sequence & this.slotMask
     saveEndpoint(inbox, i, this.endpoints, slot * this.endpointWords)
     this.transactions[slot] = transaction
     this.wants[slot] = want
@@ -86,19 +86,22 @@ export class PendingCommits {
     this.sockets[slot] = socket
     this.arrivedMs[slot] = nowMs
     this.occupied[slot] = 1
-    this.next = (sequence + 1) | 0
+    this.nextSequence = (sequence + 1) | 0
   }
 
   /** Returns the slot of the announce with this sequence number, or -1 if it is not pending. */
   slot(sequence: number): number {
-    const slot = sequence & this.mask
-    return (sequence - this.oldest) >>> 0 < this.count && this.occupied[slot] === 1 ? slot : -1
+    const slot = sequence & this.slotMask
+    return (sequence - this.oldestSequence) >>> 0 < this.count && this.occupied[slot] === 1 ? slot : -1
   }
 
   /** Frees the slot of a completed announce. It can be reused once all older slots are free too. */
   free(slot: number): void {
     this.occupied[slot] = 0
-    while (this.oldest !== this.next && this.occupied[this.oldest & this.mask] === 0)
-      this.oldest = (this.oldest + 1) | 0
+    while (
+      this.oldestSequence !== this.nextSequence &&
+      this.occupied[this.oldestSequence & this.slotMask] === 0
+    )
+      this.oldestSequence = (this.oldestSequence + 1) | 0
   }
 }

@@ -19,7 +19,7 @@ const SLOT_MASK = MAX_PREFETCH_BATCH - 1
 export class UdpPrefetcher {
   declare private readonly announcer: Announcer
   declare private readonly ring: ChangeRing
-  declare private readonly reader: Prefetcher
+  declare private readonly cachePrefetcher: Prefetcher
   /**
    * For each announce in the batch, the random number that selects its peers, or 0 if it was not prefetched.
    */
@@ -28,7 +28,7 @@ export class UdpPrefetcher {
   constructor(options: { store: Store; announcer: Announcer; ring: ChangeRing }) {
     this.announcer = options.announcer
     this.ring = options.ring
-    this.reader = new Prefetcher(options.store)
+    this.cachePrefetcher = new Prefetcher(options.store)
   }
 
   /**
@@ -42,7 +42,7 @@ export class UdpPrefetcher {
       if (lengths[i * 16 + 14]! < ANNOUNCE_BYTES || words[w + 2] !== ANNOUNCE || words[w + 20] !== 0) continue
       const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER : 0
       const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6
-      this.reader.register(
+      this.cachePrefetcher.register(
         i & SLOT_MASK,
         words,
         w + 4,
@@ -51,7 +51,7 @@ export class UdpPrefetcher {
         this.drawRandomForSlot(i),
       )
     }
-    this.reader.prefetchForResponses()
+    this.cachePrefetcher.prefetchForResponses()
   }
 
   /**
@@ -63,7 +63,7 @@ export class UdpPrefetcher {
     for (let j = 0; j < Math.min(n, MAX_PREFETCH_BATCH); j++) {
       const i = (first + j) | 0
       const at = this.ring.at(i)
-      this.reader.register(
+      this.cachePrefetcher.register(
         i & SLOT_MASK,
         words,
         at + WORD_HASH,
@@ -72,7 +72,7 @@ export class UdpPrefetcher {
         this.drawRandomForSlot(i),
       )
     }
-    this.reader.prefetchForResponses()
+    this.cachePrefetcher.prefetchForResponses()
   }
 
   private drawRandomForSlot(slot: number): number {
@@ -90,6 +90,6 @@ export class UdpPrefetcher {
     const randomDraw = randomDraws[slot & SLOT_MASK]!
     randomDraws[slot & SLOT_MASK] = 0
     announcer.selector.nextRandom = randomDraw
-    announcer.torrentHint = randomDraw === 0 ? -1 : this.reader.torrentHints[slot & SLOT_MASK]!
+    announcer.torrentHint = randomDraw === 0 ? -1 : this.cachePrefetcher.torrentHints[slot & SLOT_MASK]!
   }
 }

@@ -26,8 +26,8 @@ import {
 } from '../socket/slots.ts'
 import type { UdpSocket } from '../socket/socket.ts'
 
-const ROUTE_DESTINATION = 12
-const ROUTE_PORT = 16
+const ROUTE_DESTINATION_OFFSET = 12
+const ROUTE_PORT_OFFSET = 16
 const WITH_SPP_HEADER = 0x10000
 /** The third 32-bit word of an IPv4-mapped IPv6 address (bytes 00 00 ff ff), read as little-endian. */
 const IPV4_MAPPED_WORD = -65536
@@ -169,9 +169,9 @@ export class ProxiedPort {
     to.from[t + 5] = local ? p3 : words[3]!
     const route = j * ROUTE_WORDS
     saveEndpoint(inbox, i, to.routes, route)
-    for (let w = 0; w < 4; w++) to.routes[route + ROUTE_DESTINATION + w] = words[4 + w]!
+    for (let w = 0; w < 4; w++) to.routes[route + ROUTE_DESTINATION_OFFSET + w] = words[4 + w]!
     const withHeader = !local && (header.kind === SPP || header.arrivedMs >= 0)
-    to.routes[route + ROUTE_PORT] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
+    to.routes[route + ROUTE_PORT_OFFSET] = destinationPort | (withHeader ? WITH_SPP_HEADER : 0)
     const hasArrivalTime = header.arrivedMs >= 0 && header.arrivedMs < now
     to.routeTimes[(route + ROUTE_ARRIVED) >> 1] = hasArrivalTime ? header.arrivedMs : now
     copyBytes(
@@ -200,7 +200,7 @@ export class ProxiedPort {
       const out = socket.outbox
       const at = out.count * out.strideWords * 4
       const route = o * ROUTE_WORDS
-      const portWord = outbox.routes[route + ROUTE_PORT]!
+      const portWord = outbox.routes[route + ROUTE_PORT_OFFSET]!
       const a = o * ADDRESS_WORDS * 4
       const head =
         (portWord & WITH_SPP_HEADER) === 0
@@ -212,7 +212,7 @@ export class ProxiedPort {
               a + 8,
               (to[a + 2]! << 8) | to[a + 3]!,
               routes,
-              (route + ROUTE_DESTINATION) * 4,
+              (route + ROUTE_DESTINATION_OFFSET) * 4,
               portWord & 0xffff,
             )
       const length = outbox.lengths[o * 4 + 2]!
@@ -231,8 +231,9 @@ export class ProxiedPort {
  */
 export function wasSentTo(inbox: Inbox, i: number, address: Int32Array, port: number): boolean {
   const route = i * ROUTE_WORDS
-  if ((inbox.routes[route + ROUTE_PORT]! & 0xffff) !== port) return false
-  for (let w = 0; w < 4; w++) if (inbox.routes[route + ROUTE_DESTINATION + w] !== address[w]) return false
+  if ((inbox.routes[route + ROUTE_PORT_OFFSET]! & 0xffff) !== port) return false
+  for (let w = 0; w < 4; w++)
+    if (inbox.routes[route + ROUTE_DESTINATION_OFFSET + w] !== address[w]) return false
   return true
 }
 

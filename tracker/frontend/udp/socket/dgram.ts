@@ -61,7 +61,7 @@ class DatagramSocket implements EventSocket {
   private readonly zones: string[] = []
   private onReadable: () => void = () => {}
   private queuedCount = 0
-  private scheduled = false
+  private onReadableScheduled = false
   private sendsInFlight = 0
   private closing = false
 
@@ -82,14 +82,14 @@ class DatagramSocket implements EventSocket {
 
   listen(onReadable: () => void): void {
     this.onReadable = onReadable
-    if (this.queuedCount > 0) this.schedule()
+    if (this.queuedCount > 0) this.scheduleOnReadable()
   }
 
-  private schedule(): void {
-    if (this.scheduled) return
-    this.scheduled = true
+  private scheduleOnReadable(): void {
+    if (this.onReadableScheduled) return
+    this.onReadableScheduled = true
     setImmediate(() => {
-      this.scheduled = false
+      this.onReadableScheduled = false
       this.onReadable()
     })
   }
@@ -114,7 +114,7 @@ class DatagramSocket implements EventSocket {
       raw.set(parseIPv6(percent < 0 ? address : address.slice(0, percent))!, 8)
       inbox.from[at + 6] = percent < 0 ? 0 : this.zoneIndexOf(address.slice(percent))
     }
-    this.schedule()
+    this.scheduleOnReadable()
   }
 
   private zoneIndexOf(name: string): number {

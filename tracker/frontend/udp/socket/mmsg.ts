@@ -28,13 +28,13 @@ import { AF_INET, AF_INET6, Inbox, Outbox } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
 /** Size of struct mmsghdr in bytes, followed by the 32-bit word offsets of its fields. */
-const HEAD_BYTES = 64
-const HEAD_NAME = 0
-const HEAD_NAME_BYTES = 2
-const HEAD_IOV = 4
-const HEAD_IOV_COUNT = 6
-const HEAD_CONTROL = 8
-const HEAD_CONTROL_BYTES = 10
+const MMSGHDR_BYTES = 64
+const MSG_NAME_OFFSET = 0
+const MSG_NAMELEN_OFFSET = 2
+const MSG_IOV_OFFSET = 4
+const MSG_IOVLEN_OFFSET = 6
+const MSG_CONTROL_OFFSET = 8
+const MSG_CONTROLLEN_OFFSET = 10
 
 const SOCK_DGRAM = 2
 const SOCK_CLOEXEC = 0o2000000
@@ -127,8 +127,8 @@ export class BatchSocket implements UdpSocket {
   readonly inbox: Inbox
   readonly outbox: Outbox
   sendErrors = 0
-  private readonly receiveHeads: number
-  private readonly sendHeads: number
+  private readonly receiveHeadersAddress: number
+  private readonly sendHeadersAddress: number
   /** Keeps the memory that the kernel's pointers refer to alive as long as the socket. */
   readonly memory: readonly ArrayBufferView[]
 
@@ -148,7 +148,7 @@ export class BatchSocket implements UdpSocket {
     this.outbox = new Outbox(family, batch, maxResponseBytes, cacheLinePadding)
     const iov = new Int32Array(new ArrayBuffer(batch * 16))
     const receiveHeads = this.inbox.lengths
-    const sendHeads = new Int32Array(new ArrayBuffer(batch * HEAD_BYTES + 64))
+    const sendHeads = new Int32Array(new ArrayBuffer(batch * MMSGHDR_BYTES + 64))
     this.memory = [iov, sendHeads]
     const { inbox, outbox } = this
     const head = (
@@ -159,14 +159,14 @@ export class BatchSocket implements UdpSocket {
       vector: number,
       control: boolean,
     ) => {
-      const at = (i * HEAD_BYTES) >> 2
-      putAddress(heads, at + HEAD_NAME, addressOf(addresses) + i * 32)
-      heads[at + HEAD_NAME_BYTES] = family === 4 ? 16 : 28
-      putAddress(heads, at + HEAD_IOV, vector)
-      heads[at + HEAD_IOV_COUNT] = 1
+      const at = (i * MMSGHDR_BYTES) >> 2
+      putAddress(heads, at + MSG_NAME_OFFSET, addressOf(addresses) + i * 32)
+      heads[at + MSG_NAMELEN_OFFSET] = family === 4 ? 16 : 28
+      putAddress(heads, at + MSG_IOV_OFFSET, vector)
+      heads[at + MSG_IOVLEN_OFFSET] = 1
       if (!control) return
-      putAddress(heads, at + HEAD_CONTROL, addressOf(box.control) + i * box.controlWords * 4)
-      heads[at + HEAD_CONTROL_BYTES] = box.controlWords * 4
+      putAddress(heads, at + MSG_CONTROL_OFFSET, addressOf(box.control) + i * box.controlWords * 4)
+      heads[at + MSG_CONTROLLEN_OFFSET] = box.controlWords * 4
     }
     for (let i = 0; i < batch; i++) {
       putAddress(iov, i * 4, addressOf(inbox.bytes) + i * inbox.strideWords * 4)
@@ -180,8 +180,8 @@ export class BatchSocket implements UdpSocket {
       outbox.control[at + 2] = family === 4 ? IPPROTO_IP : IPPROTO_IPV6
       outbox.control[at + 3] = family === 4 ? IP_PKTINFO : IPV6_PKTINFO
     }
-    this.receiveHeads = addressOf(receiveHeads)
-    this.sendHeads = addressOf(sendHeads)
+    this.receiveHeadersAddress = addressOf(receiveHeads)
+    this.sendHeadersAddress = addressOf(sendHeads)
     scratch[1] = 4
     getsockopt(fd, SOL_SOCKET, SO_RCVBUF, scratchAddress, scratchAddress + 4)
     this.receiveBufferBytes = scratch[0]! >> 1 // Linux reports twice the buffer size that was set
@@ -190,7 +190,7 @@ export class BatchSocket implements UdpSocket {
   receive(): number {
     // Every datagram on a wildcard socket has a control message of the same size, so the lengths in the
     // mmsghdr structs need no reset between calls.
-    const n = recvmmsg(this.fd, this.receiveHeads, this.inbox.slots, MSG_DONTWAIT, 0) as number
+    const n = recvmmsg(this.fd, this.receiveHeadersAddress, this.inbox.slots, MSG_DONTWAIT, 0) as number
     if (n >= 0) return n
     const code = errno()
     if (code === EAGAIN || code === EINTR) return 0
@@ -203,7 +203,12 @@ export class BatchSocket implements UdpSocket {
     let sent = 0
     let accepted = 0
     while (sent < total) {
-      const n = sendmmsg(this.fd, this.sendHeads + sent * HEAD_BYTES, total - sent, MSG_DONTWAIT) as number
+      const n = sendmmsg(
+        this.fd,
+        this.sendHeadersAddress + sent * MMSGHDR_BYTES,
+        total - sent,
+        MSG_DONTWAIT,
+      ) as number
       if (n > 0) {
         sent += n
         accepted += n

@@ -14,8 +14,8 @@ export class XdpDenyList {
   private readonly attachment: XdpAttachment
   private readonly store: Store
   /** The denied networks that are in the XDP program's map, each as prefix length and address in hex. */
-  private installed = new Set<string>()
-  private sequence = 0
+  private installedNetworks = new Set<string>()
+  private syncedListSequence = 0
   private readonly dropCounters = new BigUint64Array(DROPS_BYTES / 8)
 
   constructor(attachment: XdpAttachment, store: Store) {
@@ -29,16 +29,16 @@ export class XdpDenyList {
    */
   sync(): void {
     const sequence = networksSequence(this.store)
-    if (sequence === this.sequence || (sequence & 1) === 1) return
+    if (sequence === this.syncedListSequence || (sequence & 1) === 1) return
     const current = new Set(deniedNetworks(this.store).map((row) => Buffer.from(row).toString('hex')))
     // Delete old networks before adding new ones, because the BPF map has room for only one full deny list.
-    for (const row of this.installed)
+    for (const row of this.installedNetworks)
       if (!current.has(row)) deleteEntry(this.attachment.denied, mapKeyOf(row))
     const value = new Uint32Array([1])
     for (const row of current)
-      if (!this.installed.has(row)) setEntry(this.attachment.denied, mapKeyOf(row), value)
-    this.installed = current
-    this.sequence = sequence
+      if (!this.installedNetworks.has(row)) setEntry(this.attachment.denied, mapKeyOf(row), value)
+    this.installedNetworks = current
+    this.syncedListSequence = sequence
   }
 
   /** Returns the number of dropped datagrams over all queues. */

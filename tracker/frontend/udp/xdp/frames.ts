@@ -68,8 +68,8 @@ export class FrameCodec {
     const end = frame + length
     const accepted =
       type === ETHERTYPE_IPV4
-        ? this.read4(ip, end, four, i)
-        : type === ETHERTYPE_IPV6 && this.read6(ip, end, six, j)
+        ? this.readIpv4Packet(ip, end, four, i)
+        : type === ETHERTYPE_IPV6 && this.readIpv6Packet(ip, end, six, j)
     if (!accepted) return 0
     const a = halves[h]! | (halves[h + 1]! << 16)
     const b = halves[h + 2]! | (halves[h + 3]! << 16)
@@ -82,7 +82,7 @@ export class FrameCodec {
     return type === ETHERTYPE_IPV4 ? 4 : 6
   }
 
-  private read4(ip: number, end: number, inbox: Inbox, i: number): boolean {
+  private readIpv4Packet(ip: number, end: number, inbox: Inbox, i: number): boolean {
     const { words } = this
     const w = ip >> 2
     const total = swapBytes16(words[w]! >>> 16)
@@ -101,7 +101,7 @@ export class FrameCodec {
     return true
   }
 
-  private read6(ip: number, end: number, inbox: Inbox, i: number): boolean {
+  private readIpv6Packet(ip: number, end: number, inbox: Inbox, i: number): boolean {
     const { words } = this
     const w = ip >> 2
     const udp = ip + 40
@@ -142,7 +142,7 @@ export class FrameCodec {
     if (length < 0 || udp + 8 + length > end || (ports & 0xffff) === 0) return false
     const copiedBytes = Math.min(length, inbox.receiveBytes)
     const headerSum = addresses + UDP_PROTOCOL_FIELD + length16 + sumOfHalves(ports) + length16 + checksum
-    let sum = headerSum + this.copy(words, u + 2, inbox.words, i * inbox.strideWords, copiedBytes)
+    let sum = headerSum + this.copyAndChecksum(words, u + 2, inbox.words, i * inbox.strideWords, copiedBytes)
     if (length > copiedBytes) sum += this.checksumSum(u + 2 + (copiedBytes >> 2), length - copiedBytes)
     // Between VMs or containers on one host, checksum offload may never complete. The field then holds only
     // the pseudo-header sum.
@@ -182,13 +182,15 @@ export class FrameCodec {
     const size = outbox.lengths[o * 4 + 2]!
     const v4 = outbox.family === 4
     halves[(ip >> 1) - 1] = v4 ? ETHERTYPE_IPV4 : ETHERTYPE_IPV6
-    const addresses = v4 ? this.write4(outbox, o, ip >> 2, size) : this.write6(outbox, o, ip >> 2, size)
+    const addresses = v4
+      ? this.writeIpv4Header(outbox, o, ip >> 2, size)
+      : this.writeIpv6Header(outbox, o, ip >> 2, size)
     const udp = ip + (v4 ? 20 : 40)
     const u = udp >> 2
     const length16 = swapBytes16(size + 8)
     const ports = (outbox.to[t]! & -65536) | this.port
     words[u] = ports
-    const body = this.copy(outbox.words, o * outbox.strideWords, words, u + 2, size)
+    const body = this.copyAndChecksum(outbox.words, o * outbox.strideWords, words, u + 2, size)
     const sum =
       ~foldChecksum(addresses + UDP_PROTOCOL_FIELD + length16 + sumOfHalves(ports) + length16 + body) & 0xffff
     words[u + 1] = length16 | ((sum === 0 ? 0xffff : sum) << 16)
@@ -199,7 +201,7 @@ export class FrameCodec {
    * Writes the IPv4 header and returns the checksum of both addresses. Don't Fragment is set, so no
    * identification is needed (RFC 6864).
    */
-  private write4(outbox: Outbox, o: number, w: number, size: number): number {
+  private writeIpv4Header(outbox: Outbox, o: number, w: number, size: number): number {
     const { words } = this
     const from = outbox.control[o * outbox.controlWords + 5]!
     const to = outbox.to[o * ADDRESS_WORDS + 1]!
@@ -216,7 +218,7 @@ export class FrameCodec {
     return addresses
   }
 
-  private write6(outbox: Outbox, o: number, w: number, size: number): number {
+  private writeIpv6Header(outbox: Outbox, o: number, w: number, size: number): number {
     const { words } = this
     words[w] = 0x60
     words[w + 1] = swapBytes16(size + 8) | (UDP_PROTOCOL_FIELD << 8) | (TTL << 24)
@@ -245,7 +247,13 @@ export class FrameCodec {
    * Copies `bytes` bytes, rounded up to a whole word, and returns their Internet checksum before carries are
    * folded.
    */
-  private copy(source: Int32Array, from: number, target: Int32Array, to: number, bytes: number): number {
+  private copyAndChecksum(
+    source: Int32Array,
+    from: number,
+    target: Int32Array,
+    to: number,
+    bytes: number,
+  ): number {
     const count = bytes >> 2
     // Adding whole words may overflow. The separate sum of the upper halves recovers the sum of the lower
     // halves.

@@ -18,7 +18,7 @@ const MAX_PROBES = 8
 export class LinkHeaderTable {
   private readonly words = new Int32Array(SLOTS * LINK_WORDS)
   /** The 16-bit ID of the header in each slot: the slot index, with a reuse count in the upper 4 bits. */
-  private readonly numbers = Uint16Array.from({ length: SLOTS }, (_, slot) => slot)
+  private readonly headerIds = Uint16Array.from({ length: SLOTS }, (_, slot) => slot)
   private readonly seed: number
   /** Selects which of the probed slots is evicted when they are all occupied. It rotates through them. */
   private nextEvictionProbe = 0
@@ -34,7 +34,7 @@ export class LinkHeaderTable {
    * addresses.
    */
   internHeader(a: number, b: number, c: number, tag: number): number {
-    if (this.has(this.lastUsedSlot, a, b, c, tag)) return this.numbers[this.lastUsedSlot]!
+    if (this.has(this.lastUsedSlot, a, b, c, tag)) return this.headerIds[this.lastUsedSlot]!
     let hash = this.seed
     for (const word of [a, b, c, tag]) hash = Math.imul(hash ^ word, 0x9e3779b1) ^ (hash >>> 15)
     hash = (hash ^ (hash >>> 15)) & (SLOTS - 1)
@@ -50,7 +50,7 @@ export class LinkHeaderTable {
   /** Returns the word offset of entry `number`, or -1 if it has been evicted. */
   offsetOf(number: number): number {
     const slot = number & (SLOTS - 1)
-    return this.numbers[slot] === number ? slot * LINK_WORDS : -1
+    return this.headerIds[slot] === number ? slot * LINK_WORDS : -1
   }
 
   word(at: number): number {
@@ -65,12 +65,12 @@ export class LinkHeaderTable {
 
   private markUsed(slot: number): number {
     this.lastUsedSlot = slot
-    return this.numbers[slot]!
+    return this.headerIds[slot]!
   }
 
   private insert(slot: number, a: number, b: number, c: number, tag: number): number {
     this.words.set([a, b, c, tag], slot * LINK_WORDS)
-    this.numbers[slot]! += SLOTS
+    this.headerIds[slot]! += SLOTS
     return this.markUsed(slot)
   }
 }

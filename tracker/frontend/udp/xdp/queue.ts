@@ -48,7 +48,7 @@ const SEND_BUDGET = 256
 
 const AF_XDP = 44
 const SOL_XDP = 283
-const [MMAP_OFFSETS, RECEIVE_RING, SEND_RING, MEMORY, FILL_RING, COMPLETION_RING, STATISTICS] = [
+const [MMAP_OFFSETS, RECEIVE_RING, SEND_RING, XDP_UMEM_REG, FILL_RING, COMPLETION_RING, STATISTICS] = [
   1, 2, 3, 4, 5, 6, 7,
 ]
 const MAX_TX_SKB_BUDGET = 9
@@ -110,7 +110,7 @@ export class XdpQueue {
   private readonly completionRing: Ring
   /** Addresses of the free send frames. */
   private readonly freeSendFrames = new Int32Array(SEND_FRAMES)
-  private freeCount = 0
+  private freeSendFrameCount = 0
   /** Number of frames left in the RX ring after the last `receive`. */
   remainingFrames = 0
 
@@ -128,7 +128,10 @@ export class XdpQueue {
     scratch[2] = bytes
     scratch[4] = FRAME_BYTES
     scratch[5] = HEADROOM_BYTES
-    this.checkResult('registering packet memory', setsockopt(this.fd, SOL_XDP, MEMORY, scratchAddress, 32))
+    this.checkResult(
+      'registering packet memory',
+      setsockopt(this.fd, SOL_XDP, XDP_UMEM_REG, scratchAddress, 32),
+    )
     this.setSocketOption(FILL_RING, RECEIVE_FRAMES)
     this.setSocketOption(COMPLETION_RING, SEND_FRAMES)
     this.setSocketOption(RECEIVE_RING, RECEIVE_FRAMES)
@@ -145,10 +148,10 @@ export class XdpQueue {
     this.fillRing = new Ring(this.fd, 2, RECEIVE_FRAMES, 2, offsets[2]!)
     this.completionRing = new Ring(this.fd, 3, SEND_FRAMES, 2, offsets[3]!)
     this.frames = new FrameCodec(memory.buffer, attachment.port, limits.seed)
-    for (let i = 0; i < RECEIVE_FRAMES; i++) this.recycle(i * FRAME_BYTES)
+    for (let i = 0; i < RECEIVE_FRAMES; i++) this.recycleReceiveFrame(i * FRAME_BYTES)
     Atomics.store(this.fillRing.words, this.fillRing.producer, this.fillRing.at)
     for (let i = 0; i < SEND_FRAMES; i++)
-      this.freeSendFrames[this.freeCount++] =
+      this.freeSendFrames[this.freeSendFrameCount++] =
         (RECEIVE_FRAMES + i) * FRAME_BYTES + (i % SEND_FRAME_STAGGER_LINES) * 64 + HEADROOM_BYTES
     this.virtualSockets = [
       new FamilySocket(this, 4, attachment.port, limits),
@@ -195,7 +198,7 @@ export class XdpQueue {
       const family = frames.read(frame, words[entry + 2]!, four.inbox, four.count, six.inbox, six.count)
       if (family === 4) four.count++
       else if (family === 6) six.count++
-      this.recycle(frame)
+      this.recycleReceiveFrame(frame)
       rx.at = (rx.at + 1) | 0
     }
     Atomics.store(words, rx.consumer, rx.at)
@@ -203,7 +206,7 @@ export class XdpQueue {
   }
 
   /** Returns a frame to the fill ring. The kernel sees it once the producer counter is published. */
-  private recycle(frame: number): void {
+  private recycleReceiveFrame(frame: number): void {
     const { fillRing } = this
     const entry = fillRing.entries + (fillRing.at & fillRing.mask) * 2
     fillRing.words[entry] = frame
@@ -220,15 +223,15 @@ export class XdpQueue {
     this.reclaimSendFrames()
     let sent = 0
     for (; sent < n; sent++) {
-      if (this.freeCount === 0) {
+      if (this.freeSendFrameCount === 0) {
         this.flush()
         this.reclaimSendFrames()
-        if (this.freeCount === 0) break
+        if (this.freeSendFrameCount === 0) break
       }
-      const frame = freeSendFrames[this.freeCount - 1]!
+      const frame = freeSendFrames[this.freeSendFrameCount - 1]!
       const length = frames.write(outbox, sent, frame)
       if (length === 0) continue
-      this.freeCount--
+      this.freeSendFrameCount--
       const entry = entries + (tx.at & mask) * 4
       words[entry] = frame
       words[entry + 1] = 0
@@ -247,7 +250,7 @@ export class XdpQueue {
     const end = Atomics.load(words, completionRing.producer)
     if (end === completionRing.at) return
     for (; completionRing.at !== end; completionRing.at = (completionRing.at + 1) | 0)
-      freeSendFrames[this.freeCount++] = words[entries + (completionRing.at & mask) * 2]!
+      freeSendFrames[this.freeSendFrameCount++] = words[entries + (completionRing.at & mask) * 2]!
     Atomics.store(words, completionRing.consumer, end)
   }
 

@@ -202,7 +202,7 @@ class WebSocketClient implements Client {
     this.lastReceivedMs = this.options.now()
     this.messagesSinceSweep++
     this.queued.push(data as Buffer)
-    this.totals.unprocessed += sizeOf(data as Buffer)
+    this.totals.unprocessed += queuedMemoryOf(data as Buffer)
     if (this.queued.length === 1) this.runTimeSlice()
     else if (this.totals.unprocessed > MAX_QUEUED_BYTES) {
       this.options.counts.closedProtocolError++
@@ -219,7 +219,7 @@ class WebSocketClient implements Client {
     let processed = 0
     while (processed < queued.length && !this.isClosed && share.hasRoom()) {
       const data = queued[processed++]!
-      this.totals.unprocessed -= sizeOf(data)
+      this.totals.unprocessed -= queuedMemoryOf(data)
       const text = data.toString('utf8')
       const before = this.sentBytes
       options.message(this, text, options.now())
@@ -247,7 +247,7 @@ class WebSocketClient implements Client {
   send(text: string): boolean {
     if (this.isClosed || this.terminating || this.unreadBytes > MAX_UNREAD_BYTES) return false
     if (this.unreadBytes > 0 && this.totals.unread > MAX_TOTAL_UNREAD_BYTES) {
-      this.closeUnread()
+      this.closeSlowReader()
       return false
     }
     const bytes = text.length
@@ -269,7 +269,7 @@ class WebSocketClient implements Client {
     this.messagesSinceSweep = 0
     this.updateFlow()
     const { counts } = this.options
-    if (this.unreadBytes > 0 && nowMs - this.unreadSinceMs > UNREAD_TIMEOUT_MS) this.closeUnread()
+    if (this.unreadBytes > 0 && nowMs - this.unreadSinceMs > UNREAD_TIMEOUT_MS) this.closeSlowReader()
     else if (this.peers.size === 0 && nowMs - this.lastReceivedMs > IDLE_TIMEOUT_MS) {
       counts.closedIdle++
       this.terminate()
@@ -284,7 +284,7 @@ class WebSocketClient implements Client {
     }
   }
 
-  private closeUnread(): void {
+  private closeSlowReader(): void {
     this.options.counts.closedSlowReader++
     this.terminate()
   }
@@ -294,7 +294,7 @@ class WebSocketClient implements Client {
     this.isClosed = true
     this.totals.unread -= this.unreadBytes
     this.unreadBytes = 0
-    for (const data of this.queued) this.totals.unprocessed -= sizeOf(data)
+    for (const data of this.queued) this.totals.unprocessed -= queuedMemoryOf(data)
     this.queued = []
   }
 
@@ -308,4 +308,4 @@ class WebSocketClient implements Client {
   }
 }
 
-const sizeOf = (message: Buffer): number => message.length + MESSAGE_OVERHEAD_BYTES
+const queuedMemoryOf = (message: Buffer): number => message.length + MESSAGE_OVERHEAD_BYTES
