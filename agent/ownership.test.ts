@@ -211,7 +211,7 @@ describe("another client's partial download", CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles({ 'film.mkv': edited(torrent.data), 'film (2).mkv': torrent.data })
     assert.equal(f.seeder.sentBytes(torrent), PIECE_BYTES)
     const { log } = await f.client.request({ command: 'show', torrent: torrent.infoHash, parts: ['log'] })
-    assert.ok(log!.some(({ kind: title, detail }) => title === 'conflict' && detail.includes('film')))
+    assert.ok(log!.some(({ kind, detail }) => kind === 'conflict' && detail.includes('film')))
   })
 
   test('a partial file with a second hard link is not written', async (t) => {

@@ -51,9 +51,9 @@ test('sends a message that the browser can decrypt, with a valid VAPID signature
       Buffer.from(signature, 'base64url'),
     ),
   )
-  const responseBody = JSON.parse(Buffer.from(claims, 'base64url').toString())
-  assert.equal(responseBody.aud, `https://127.0.0.1:${port}`)
-  assert.equal(responseBody.sub, options.contact)
+  const payload = JSON.parse(Buffer.from(claims, 'base64url').toString())
+  assert.equal(payload.aud, `https://127.0.0.1:${port}`)
+  assert.equal(payload.sub, options.contact)
 })
 
 test('classifies responses as expired subscription, temporary failure or permanent failure', async (t) => {

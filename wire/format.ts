@@ -11,11 +11,11 @@ export const formatRounded = (n: number): string =>
 /** Formats a size in binary units with one decimal, such as `1.5 MiB`. */
 export function formatSize(bytes: number | bigint): string {
   const n = Number(bytes)
-  for (const [unit, singular] of [
+  for (const [unit, size] of [
     ['GiB', 1024 ** 3],
     ['MiB', 1024 ** 2],
     ['KiB', 1024],
   ] as const)
-    if (n >= singular) return `${(n / singular).toFixed(1)} ${unit}`
+    if (n >= size) return `${(n / size).toFixed(1)} ${unit}`
   return `${n} B`
 }

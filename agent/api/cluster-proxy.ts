@@ -90,8 +90,8 @@ export class ClusterProxy {
         timeout: RESPONSE_TIMEOUT_MS,
       },
     )
-    const clientClosed = (): void => void upstreamRequest.destroy()
-    socket.once('close', clientClosed)
+    const abortUpstream = (): void => void upstreamRequest.destroy()
+    socket.once('close', abortUpstream)
     upstreamRequest.on('upgrade', ({ headers: upstreamHeaders }, upstream, upstreamHead) => {
       upstreamRequest.setTimeout(0)
       upstream.setTimeout(0)
@@ -106,10 +106,10 @@ export class ClusterProxy {
         from.once('close', () => to.destroy())
       }
     })
-    upstreamRequest.on('timeout', clientClosed)
+    upstreamRequest.on('timeout', abortUpstream)
     upstreamRequest.on('response', () => socket.destroy())
     upstreamRequest.on('error', () => {
-      socket.off('close', clientClosed)
+      socket.off('close', abortUpstream)
       if (tried + 1 < replicaOrigins.length && !socket.destroyed)
         this.proxyWebSocket({ headers } as IncomingMessage, socket, head, tried + 1)
       else socket.destroy()

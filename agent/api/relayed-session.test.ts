@@ -29,7 +29,7 @@ const SECRET = newSecret()
 
 class Fixture {
   nowMs = 0
-  readonly handlers: (string | null)[] = []
+  readonly deviceLog: (string | null)[] = []
   readonly devices = new Devices({ stored: [], save: async () => {}, onChange: () => {} })
   private readonly options: RelaySessionOptions = {
     secret: SECRET,
@@ -37,9 +37,9 @@ class Fixture {
     devices: this.devices,
     now: () => this.nowMs,
     attach: ({ device }, socket) => {
-      this.handlers.push(device)
+      this.deviceLog.push(device)
       socket.send('welcome')
-      return { receive: (text) => socket.send(`you said ${text}`), onClose: () => this.handlers.push(null) }
+      return { receive: (text) => socket.send(`you said ${text}`), onClose: () => this.deviceLog.push(null) }
     },
   }
 
@@ -111,7 +111,7 @@ test('exchanges a pairing code for a token that works until the device is revoke
   assert.deepEqual([name, agent], ['phone', 'home'])
   const second = await fixture.handshakeWithKey(token!, 'hello')
   assert.deepEqual(second.received, ['welcome', 'you said hello'])
-  assert.deepEqual(fixture.handlers, ['phone', null])
+  assert.deepEqual(fixture.deviceLog, ['phone', null])
   await fixture.devices.revoke('phone')
   const third = await fixture.handshakeWithKey(token!, 'hello')
   assert.deepEqual([third.received, third.end?.[0]], [[], CLOSE.unauthorized])

@@ -118,9 +118,9 @@ async function httpGet(
   path: string,
   headers: Record<string, string> = {},
 ): Promise<HttpResult> {
-  const requestInfo = request({ host: '127.0.0.1', port, path, headers })
-  requestInfo.end()
-  const [response] = await once(requestInfo, 'response')
+  const httpRequest = request({ host: '127.0.0.1', port, path, headers })
+  httpRequest.end()
+  const [response] = await once(httpRequest, 'response')
   let text = ''
   for await (const bytes of response) text += bytes
   return { code: response.statusCode, headers: response.headers, text }
@@ -205,11 +205,11 @@ test('runs a command once when it is resent with the same idempotency key on ano
   assert.deepEqual(agent.runs, ['remove'])
 })
 
-async function runTorrentCommand(port: number, requestInfo: object, token = TOKEN): Promise<unknown> {
+async function runTorrentCommand(port: number, command: object, token = TOKEN): Promise<unknown> {
   const socket = openControlSocket(port, token)
   const next = messageReader(socket)
   await next()
-  socket.send(JSON.stringify({ id: 1, torrent: INFO_HASH, ...requestInfo }))
+  socket.send(JSON.stringify({ id: 1, torrent: INFO_HASH, ...command }))
   const reply = (await next()) as Extract<Reply, { result: unknown }>
   socket.close()
   return reply.result
@@ -259,9 +259,9 @@ test('with a certificate, redirects remote clients to HTTPS and rejects their pl
     )
     return () => server.closeAllConnections()
   })
-  const fileResponse = await fetch(`http://127.0.0.1:${port}/a?b`, { redirect: 'manual' })
-  assert.equal(fileResponse.status, 308)
-  assert.equal(fileResponse.headers.get('location'), `https://127.0.0.1:${port}/a?b`)
+  const response = await fetch(`http://127.0.0.1:${port}/a?b`, { redirect: 'manual' })
+  assert.equal(response.status, 308)
+  assert.equal(response.headers.get('location'), `https://127.0.0.1:${port}/a?b`)
   const socket = openControlSocket(port)
   await once(socket, 'error')
 })
@@ -282,8 +282,8 @@ const requestPairingCode = async (port: number, token = TOKEN): Promise<string> 
 
 async function redeemPairingCode(port: number, code: string, more: object = {}): Promise<PairingReply> {
   const body = JSON.stringify({ code, name: 'Phone', ...more })
-  const fileResponse = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, { method: 'POST', body })
-  return (await fileResponse.json()) as PairingReply
+  const response = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, { method: 'POST', body })
+  return (await response.json()) as PairingReply
 }
 
 const pairDevice = async (port: number, issuerToken = TOKEN): Promise<{ token: string; name: string }> =>
@@ -304,8 +304,8 @@ test('a pairing code pairs one device once, and the device token is not stored i
   assert.deepEqual(await redeemPairingCode(port, code), { refused: 'used' })
   const { devices } = await sendCommand<{ devices: DeviceRow[] }>(port, { command: 'devices' }, phone.token)
   assert.deepEqual(
-    devices.map(({ name, current, connected: connectionCount }) => ({ name, current, connectionCount })),
-    [{ name: 'Phone', current: true, connectionCount: true }],
+    devices.map(({ name, current, connected }) => ({ name, current, connected })),
+    [{ name: 'Phone', current: true, connected: true }],
   )
   assert.ok(!JSON.stringify(saved).includes(phone.token))
   // Pairing again with an existing token keeps the same device.
@@ -334,7 +334,7 @@ test('revoking a device immediately ends its connections, media URLs and the dev
   const phone = await pairDevice(port)
   const thief = await pairDevice(port, phone.token)
   const other = await pairDevice(port)
-  const onDisconnect = await requestPairingCode(port, thief.token)
+  const thiefCode = await requestPairingCode(port, thief.token)
   const media = await requestMediaUrl(port, 0, thief.token)
   assert.equal((await httpGet(port, media.path)).code, 200)
   const sockets = [phone, thief].map(({ token }) => openControlSocket(port, token))
@@ -344,7 +344,7 @@ test('revoking a device immediately ends its connections, media URLs and the dev
   assert.deepEqual(revoked, ['Phone', 'Phone 2'])
   for (const [{ code }] of await closed) assert.equal(code, CLOSE.unauthorized)
   assert.equal((await httpGet(port, media.path)).code, 403)
-  assert.deepEqual(await redeemPairingCode(port, onDisconnect), { refused: 'wrong' })
+  assert.deepEqual(await redeemPairingCode(port, thiefCode), { refused: 'wrong' })
   const [{ code }] = await once(openControlSocket(port, thief.token), 'close')
   assert.equal(code, CLOSE.unauthorized)
   assert.deepEqual(
@@ -356,11 +356,11 @@ test('revoking a device immediately ends its connections, media URLs and the dev
 test('rejects cross-origin pairing requests without consuming the code', async (t) => {
   const { port } = await startControlServer(t)
   const code = await requestPairingCode(port)
-  const fileResponse = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, {
+  const response = await fetch(`http://127.0.0.1:${port}${PAIRING_PATH}`, {
     method: 'POST',
     headers: { origin: 'http://evil.example' },
     body: JSON.stringify({ code, name: '' }),
   })
-  assert.equal(fileResponse.status, 403)
+  assert.equal(response.status, 403)
   assert.ok('token' in (await redeemPairingCode(port, code)))
 })

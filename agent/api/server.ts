@@ -302,7 +302,7 @@ export class ControlServer {
       revoke: (device) => devices.revoke(device),
     }
     const { feed, dataSaverFeed, resultCache } = this
-    const webUi = new ControlConnection({
+    const connection = new ControlConnection({
       socket,
       agent,
       feed,
@@ -320,11 +320,11 @@ export class ControlServer {
     principal.revoked.addEventListener('abort', revoked)
     const onDisconnect = devices.trackConnection(principal, now)
     return {
-      receive: (text) => webUi.receive(text),
+      receive: (text) => connection.receive(text),
       onClose: () => {
         principal.revoked.removeEventListener('abort', revoked)
         onDisconnect()
-        webUi.onClose()
+        connection.onClose()
       },
     }
   }

@@ -54,7 +54,7 @@ test('adding a torrent again applies the new labels, and reports that --folder d
   const baseDir = await makeTempDir(t)
   const { client } = await startTestAgent(baseDir)
   await runSubcommand(client, 'add', { label: ['old'] }, makeMagnetLink('1'))
-  const other = await runSubcommand(
+  const secondAdd = await runSubcommand(
     client,
     'add',
     { label: ['new'], folder: join(baseDir, 'files/other') },
@@ -62,7 +62,7 @@ test('adding a torrent again applies the new labels, and reports that --folder d
   )
   const [row] = (await client.request({ command: 'list' })).torrents
   assert.deepEqual(row!.labels, ['old', 'new'])
-  assert.match(other.errors.join(), /stays in \S+files; .*skep agent move/)
+  assert.match(secondAdd.errors.join(), /stays in \S+files; .*skep agent move/)
   for (const options of [{}, { folder: row!.folder }])
     assert.deepEqual((await runSubcommand(client, 'add', options, makeMagnetLink('1'))).errors, [])
 })

@@ -74,7 +74,7 @@ export function formatPairingInstructions(
   const [origin = ''] = origins
   const address = pairingUrl(origin, code)
   const relayUrl = relay === null ? null : relayedPairingUrl(relay.origin, code, relay.key)
-  const showQrCode =
+  const qrCodeLines =
     display.showQrCode && (relayUrl !== null || !local)
       ? ['', ...renderQrCodeLines(relayUrl ?? address).map((line) => `    ${line}`), '']
       : []
@@ -93,7 +93,7 @@ export function formatPairingInstructions(
           `               Or open ${relay!.origin}${AGENTS_PATH} and enter the code there.`,
         ]),
     ...(more === null || relayUrl !== null ? [] : [`               ${more} (docs/agent/remote-access.md).`]),
-    ...showQrCode,
+    ...qrCodeLines,
   ].join('\n')
 }
 

@@ -32,7 +32,7 @@ export type MagnetOptions = {
 
 export class MetadataDownload extends Swarm<MetadataEvent> implements PeerOwner {
   readonly metadata: Metadata
-  protected readonly blockHost = this
+  protected readonly peerOwner = this
   protected readonly piecesCount = null
   // The block buffer is empty, because a metadata download receives no piece data.
   readonly memory = Buffer.alloc(0)

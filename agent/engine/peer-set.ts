@@ -62,7 +62,7 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
 
   protected abstract step(event: E | TorrentEvent, nowMs: number): void
   /** The object that supplies buffers and blocks to connections. Subclasses set it to `this`. */
-  protected abstract readonly blockHost: PeerOwner
+  protected abstract readonly peerOwner: PeerOwner
   /** Number of pieces, or null while the metadata is unknown. */
   protected abstract readonly piecesCount: number | null
   protected abstract limitersOf(address: string): PeerLimiters
@@ -117,14 +117,14 @@ export abstract class Swarm<E extends { readonly kind: string } = never> impleme
       return
     }
     const peer = ++this.lastPeer
-    const { blockHost: baseDir, piecesCount } = this
+    const { peerOwner, piecesCount } = this
     const limiters = this.limitersOf(address)
     const { scheduler } = this.resources
     const connection = new PeerConnection(
       peer,
       transport,
       remoteHandshake,
-      baseDir,
+      peerOwner,
       scheduler,
       limiters,
       piecesCount,

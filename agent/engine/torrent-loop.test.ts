@@ -176,7 +176,7 @@ test('ignores local and private addresses in PEX messages from Internet peers', 
     folder: await makeTempDir(t),
     events,
   })
-  const announcedPieces = t.mock.method(run, 'handleEvent', () => {})
+  const handleEvent = t.mock.method(run, 'handleEvent', () => {})
   const addresses = ['127.0.0.1', '169.254.0.9', '192.168.5.9', '::1', '30.0.0.2']
   const added = addresses.map((address) => ({ address, port: 6881, seeder: false }))
   for (const address of ['30.0.0.1', '192.168.5.1']) {
@@ -188,7 +188,7 @@ test('ignores local and private addresses in PEX messages from Internet peers', 
     )
   }
   assert.deepEqual(
-    announcedPieces.mock.calls.map(({ arguments: [event] }) => event?.kind === 'pex' && event.added),
+    handleEvent.mock.calls.map(({ arguments: [event] }) => event?.kind === 'pex' && event.added),
     [[added[4]], [added[2], added[4]]],
   )
 })

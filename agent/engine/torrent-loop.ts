@@ -64,7 +64,7 @@ export type RunEvents = {
 
 export class TorrentRun extends Swarm implements PeerOwner {
   readonly contents: Contents
-  protected readonly blockHost = this
+  protected readonly peerOwner = this
   private readonly events: RunEvents
   private readonly downloadBucket = new TokenBucket()
   private readonly uploadBucket = new TokenBucket()

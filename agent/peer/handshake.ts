@@ -32,11 +32,11 @@ export class PeerHandshake<T extends HasInfoHashes> implements TransportListener
   private readonly outgoingTorrent: T | null
 
   /** `infoHash` is the torrent of an outgoing connection, or null for an incoming one. */
-  constructor(transport: PeerTransport, infoHash: Uint8Array | null, torrents: HandshakeCallbacks<T>) {
+  constructor(transport: PeerTransport, infoHash: Uint8Array | null, callbacks: HandshakeCallbacks<T>) {
     this.transport = transport
-    this.callbacks = torrents
+    this.callbacks = callbacks
     transport.listener = this
-    const local = infoHash === null ? null : torrents.lookup(infoHash)
+    const local = infoHash === null ? null : callbacks.lookup(infoHash)
     this.outgoingTorrent = local?.torrent ?? null
     if (local !== null) transport.write(encodeHandshake(local.handshake))
     else if (infoHash !== null) this.end('the torrent was removed')

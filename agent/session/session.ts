@@ -377,12 +377,12 @@ async function combineDeletions(deletions: readonly Deletion[]): Promise<Removed
       'impossible',
       `the torrent was removed, but not all of its files: ${error.message}`,
     )
-  const record = new Map<string, KeptFile>()
+  const keptByPath = new Map<string, KeptFile>()
   // A file that was kept because two torrents shared it may have been deleted with the second torrent.
   for (const file of deletions.flatMap((deletion) => deletion.kept))
-    if (file.reason !== 'shared' || (await exists(file.path))) record.set(file.path, file)
+    if (file.reason !== 'shared' || (await exists(file.path))) keptByPath.set(file.path, file)
   return {
     deleted: deletions.reduce((sum, { deleted }) => sum + deleted, 0),
-    ...keptFiles([...record.values()]),
+    ...keptFiles([...keptByPath.values()]),
   }
 }

@@ -270,10 +270,10 @@ export class TorrentHandle {
    */
   private async moveFiles(files: TorrentFiles, folder: string, operation: Operation): Promise<KeptFile[]> {
     const from = [...new Set([...this.record.from, this.record.folder])]
-    const record = await files.move(folder, operation, () => this.change({ folder, from }))
+    const kept = await files.move(folder, operation, () => this.change({ folder, from }))
     await this.change({ from: [] })
     this.eventLog.add('moved', folder)
-    return record
+    return kept
   }
 
   /** Closes the torrent, runs `work` on its files, and starts the torrent again unless it is paused. */
@@ -634,7 +634,7 @@ export class TorrentHandle {
       })
     }
     if (sequential !== undefined) {
-      run?.handleEvent({ kind: 'sequential', events: sequential })
+      run?.handleEvent({ kind: 'sequential', enabled: sequential })
       await this.change({ sequential })
     }
     for (const { peer, priority } of peers) await this.updatePeerSettings(candidateOf(peer), { priority })

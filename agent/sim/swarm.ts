@@ -151,7 +151,7 @@ export class Swarm {
 
   private join(options: MemberOptions): Member {
     const member = this.world.join(options)
-    if (this.options.inOrder) member.handleEvent({ kind: 'sequential', events: true })
+    if (this.options.inOrder) member.handleEvent({ kind: 'sequential', enabled: true })
     this.announce(member)
     return member
   }

@@ -125,7 +125,7 @@ function onTorrentEvent(t: Torrent, event: Exclude<TorrentEvent, PeerEvent>, eff
       dialCandidates(t, effects)
       break
     case 'sequential':
-      t.sequential = event.events ? { first: 0, last: t.contents.piecesCount - 1 } : null
+      t.sequential = event.enabled ? { first: 0, last: t.contents.piecesCount - 1 } : null
       break
     case 'read':
       setReaderRange(t, event.reader, event.first, event.last)

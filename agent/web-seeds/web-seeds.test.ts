@@ -42,7 +42,7 @@ type RequestHandler = (request: IncomingMessage, response: ServerResponse) => vo
 /** A well-behaved server with `Range` support. */
 const serveWithRanges: RequestHandler = ({ url, headers }, response) => {
   const path = decodeURIComponent(url!)
-  const bytes = FILES[PATHS.findIndex((candidate) => path === `/pub/album/${candidate.join('/')}`)]
+  const bytes = FILES[PATHS.findIndex((parts) => path === `/pub/album/${parts.join('/')}`)]
   const [, from, last] = /^bytes=(\d+)-(\d+)$/.exec(headers.range ?? '') ?? []
   if (bytes === undefined || last === undefined) response.writeHead(404).end()
   else {
@@ -158,7 +158,7 @@ test('does not contact a loopback URL that comes from the torrent', async (t) =>
 async function waitUntilIdle({ torrent }: TorrentRun, count: number): Promise<void> {
   while (
     torrent.havePieces < count ||
-    [...torrent.peers.values()].some(({ outstandingRequests: requestCount }) => requestCount > 0)
+    [...torrent.peers.values()].some(({ outstandingRequests }) => outstandingRequests > 0)
   )
     await setTimeout(5)
   assert.equal(torrent.havePieces, count)

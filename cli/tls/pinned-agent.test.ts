@@ -11,7 +11,7 @@ import { createPinnedAgent } from './pinned-agent.ts'
 test('accepts the pinned certificate despite wrong name and expiry, and sends nothing to another from the same CA', async (t) => {
   const authority = createCertificateAuthority('test', 2)
   const year = 365 * 86_400_000
-  const pinnedCertificates = authority.issue({
+  const pinned = authority.issue({
     names: ['elsewhere.example'],
     days: 1,
     notBeforeMs: Date.now() - year,
@@ -29,7 +29,7 @@ test('accepts the pinned certificate despite wrong name and expiry, and sends no
     t.after(() => server.close())
     return (server.address() as AddressInfo).port
   }
-  const agent = createPinnedAgent(() => [`${pinnedCertificates.cert}${authority.pair.cert}`], {
+  const agent = createPinnedAgent(() => [`${pinned.cert}${authority.pair.cert}`], {
     keepAlive: true,
   })
   t.after(() => agent.destroy())
@@ -40,7 +40,7 @@ test('accepts the pinned certificate despite wrong name and expiry, and sends no
         resolve((await response.toArray()).join(''))
       }).on('error', reject)
     })
-  const port = await serve(pinnedCertificates)
+  const port = await serve(pinned)
   assert.equal(await fetchText(port), 'secret')
   assert.equal(await fetchText(port), 'secret')
   await assert.rejects(fetchText(await serve(other)), /does not match the pinned certificate/)

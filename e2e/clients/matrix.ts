@@ -210,14 +210,14 @@ class MatrixRun {
       gone = fail
     })
     ended.catch(() => {})
-    const status = cells.map((cell) => this.pollStatus(cell))
-    const prompt = status.filter((_, i) => reportsPromptly(cells[i]!))
+    const statuses = cells.map((cell) => this.pollStatus(cell))
+    const prompt = statuses.filter((_, i) => reportsPromptly(cells[i]!))
     const end = async (): Promise<void> => {
       await Promise.all([this.clientsStarted, sleep(MIN_FAILURE_MS), Promise.allSettled(prompt)])
       await this.faultyTrackers.get(failure)!.clearFault()
     }
     end().then(over, gone)
-    return Promise.all(cells.map((cell, i) => this.checkCell(cell, status[i]!, ended)))
+    return Promise.all(cells.map((cell, i) => this.checkCell(cell, statuses[i]!, ended)))
   }
 
   /**
@@ -253,13 +253,11 @@ class MatrixRun {
       const status = await pendingStatus
       const { first, repeats } = EXPECTED_REACTIONS[cell.symptom][cell.client.name as ClientName]
       // If a retransmission succeeded after the failure ended, the client has no error to report.
-      const announcedAt = repeats !== undefined && status?.failed === false
-      const fault =
-        status === undefined || announcedAt ? undefined : findMismatch(status, cell.symptom, first)
+      const recovered = repeats !== undefined && status?.failed === false
+      const fault = status === undefined || recovered ? undefined : findMismatch(status, cell.symptom, first)
       await ended
       const plan = status?.nextSeconds
-      const due =
-        announcedAt || (plan === undefined ? first !== 'interval' : plan <= MAX_AWAITED_RETRY_SECONDS)
+      const due = recovered || (plan === undefined ? first !== 'interval' : plan <= MAX_AWAITED_RETRY_SECONDS)
       const soon = due && !(await this.retriedDuringFailure(cell))
       const planned = plan === undefined ? '' : `${plan.toFixed(0)} s, `
       await this.waitForReannounce(cell, soon).catch((error: Error) => {
@@ -269,7 +267,7 @@ class MatrixRun {
       const at = `${tookSeconds.toFixed(0)} s`
       if (status === undefined && first !== 'interval' && tookSeconds < first * 0.9)
         throw new Error(`the client retried at ${at}; expected ${first} s after the failure`)
-      const summary = announcedAt
+      const summary = recovered
         ? `next announce at ${at}`
         : `${planned}${soon ? `retried at ${at}` : 'retried on a forced announce'}`
       return { cell, summary, fault }
@@ -335,11 +333,11 @@ const reportsPromptly = ({ client, symptom }: MatrixCell): boolean =>
  * description of the mismatch, or undefined.
  */
 function findMismatch(
-  announcedAt: ObservedStatus,
+  status: ObservedStatus,
   symptom: Symptom,
   first: number | 'interval',
 ): string | undefined {
-  const { failed, nextSeconds, text, lateSeconds } = announcedAt
+  const { failed, nextSeconds, text, lateSeconds } = status
   const detail = text === '' ? '' : ` ("${text}")`
   if (failed === (symptom === 'unstored'))
     return failed ? `the announce failed${detail}` : 'the client saw no failure'

@@ -268,17 +268,17 @@ const queryMembers = async (
   const queries = observedPods.map(async (pod): Promise<ObservedMember> => {
     const address = addressOf(resource, pods.find((p) => p.metadata.uid === pod.uid)!)
     if (address !== null && pod.phase === 'Running') await queryMember(context, address, state)
-    const lastReports = state.lastReports.get(pod.name)
+    const lastReport = state.lastReports.get(pod.name)
     return {
       pod: pod.name,
       ordinal: pod.ordinal,
-      podUid: lastReports?.podUid ?? pod.uid,
+      podUid: lastReport?.podUid ?? pod.uid,
       ageMs:
-        lastReports?.report == null
+        lastReport?.report == null
           ? Number.POSITIVE_INFINITY
-          : Math.max(0, context.nowMs() - lastReports.recordedAtMs),
-      report: lastReports?.report ?? null,
-      error: lastReports?.error ?? 'the pod is not running',
+          : Math.max(0, context.nowMs() - lastReport.recordedAtMs),
+      report: lastReport?.report ?? null,
+      error: lastReport?.error ?? 'the pod is not running',
     }
   })
   return Promise.all(queries)

@@ -84,7 +84,7 @@ export async function runBackupJob(args: string[]): Promise<number> {
 const pruneBackups = (folder: string, cluster: string, keep: number): void => {
   for (const name of backupsNewestFirst(readdirSync(folder), cluster).slice(keep)) {
     rmSync(join(folder, name), { force: true })
-    process.stdout.write(`deleted ${name}: keeping the newest ${keep}`)
+    process.stdout.write(`deleted ${name}: keeping the newest ${keep}\n`)
   }
 }
 

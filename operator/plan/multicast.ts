@@ -21,10 +21,10 @@ type DecisionInput = Pick<ObservedCluster, 'resource' | 'statefulSet' | 'multica
  */
 export const decideMulticast = (observed: DecisionInput): boolean => {
   if (observed.multicast === null) return false
-  const rejected = findMulticastRejection(observed, observed.multicast)
+  const rejection = findMulticastRejection(observed, observed.multicast)
   return (
-    rejected === null ||
-    (observed.statefulSet?.multicast === true && rejected.reason !== 'UnsupportedVersion')
+    rejection === null ||
+    (observed.statefulSet?.multicast === true && rejection.reason !== 'UnsupportedVersion')
   )
 }
 
@@ -91,11 +91,11 @@ const condition = (status: ConditionState['status'], reason: string, message: st
 export const multicastReadyCondition = (v: PlannerView): ConditionState | null => {
   const { multicast: environment, statefulSet } = v.observed
   if (environment === null) return null
-  const rejected = findMulticastRejection(v.observed, environment)
+  const rejection = findMulticastRejection(v.observed, environment)
   // Report a group conflict even if this cluster keeps its sidecars, as it does when an older cluster
   // switches to the same group.
-  if (rejected !== null && (!v.decisions.multicast || rejected.reason === 'MulticastGroupInUse'))
-    return condition('False', rejected.reason, rejected.message)
+  if (rejection !== null && (!v.decisions.multicast || rejection.reason === 'MulticastGroupInUse'))
+    return condition('False', rejection.reason, rejection.message)
   if (v.pods.size === 0) return condition('Unknown', 'Stopped', 'no replicas are running')
   const has = new Map(environment.sidecars.map((s) => [s.ordinal, s.error]))
   if (statefulSet?.multicast !== true || has.size < v.pods.size)

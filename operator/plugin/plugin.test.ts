@@ -96,7 +96,7 @@ async function runPlugin(
   { seen = HEALTHY_OBJECTS, inPods = () => '[]' }: FakeCluster = {},
 ) {
   const asked: string[] = []
-  let [writeStdout, writeStderr] = ['', '']
+  let [stdout, stderr] = ['', '']
   const lists: Record<string, readonly KubeObject[] | null> = {
     services: seen.services,
     endpointslices: seen.slices,
@@ -125,11 +125,11 @@ async function runPlugin(
       if (list === null || list === undefined) throw new Error(`${rest[1]} is forbidden`)
       return JSON.stringify({ items: list })
     },
-    writeStdout: (text) => void (writeStdout += text),
-    writeStderr: (text) => void (writeStderr += text),
+    writeStdout: (text) => void (stdout += text),
+    writeStderr: (text) => void (stderr += text),
     nowMs: () => NOW,
   })
-  return { code, writeStdout, writeStderr, asked }
+  return { code, writeStdout: stdout, writeStderr: stderr, asked }
 }
 
 test('status prints the leader, conditions with reasons, members and announce URLs', async () => {

@@ -53,9 +53,9 @@ export function InjectFault({ name }: { name: string }) {
       <label class="field">
         {t.duration}
         <select value={seconds} onChange={({ currentTarget }) => setSeconds(Number(currentTarget.value))}>
-          {FAULT_DURATIONS_SECONDS.map((second) => (
-            <option key={second} value={second}>
-              {formatDuration(second)}
+          {FAULT_DURATIONS_SECONDS.map((duration) => (
+            <option key={duration} value={duration}>
+              {formatDuration(duration)}
             </option>
           ))}
         </select>

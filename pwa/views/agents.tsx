@@ -51,8 +51,8 @@ export function Agents() {
       <fieldset>
         <legend>{t.agents}</legend>
         <ul class="devices">
-          {known.map((candidate) => (
-            <PairedAgentRow key={candidate.id} pairedAgent={candidate} onRemoved={refresh} />
+          {known.map((pairedAgent) => (
+            <PairedAgentRow key={pairedAgent.id} pairedAgent={pairedAgent} onRemoved={refresh} />
           ))}
           {origins.map((origin) => (
             <OtherOriginRow

@@ -150,13 +150,13 @@ function PieceSize({ value, onChange }: { value: number | null; onChange: (bytes
           onChange(currentTarget.value === 'null' ? null : Number(currentTarget.value))
         }
       >
-        {PIECE_SIZE_CHOICES.map((piece) => (
-          <option key={piece} value={String(piece)}>
-            {piece === null
+        {PIECE_SIZE_CHOICES.map((pieceSize) => (
+          <option key={pieceSize} value={String(pieceSize)}>
+            {pieceSize === null
               ? t.automatic
-              : piece < 2 ** 20
-                ? `${piece / 2 ** 10} KiB`
-                : `${piece / 2 ** 20} MiB`}
+              : pieceSize < 2 ** 20
+                ? `${pieceSize / 2 ** 10} KiB`
+                : `${pieceSize / 2 ** 20} MiB`}
           </option>
         ))}
       </select>

@@ -150,10 +150,10 @@ test('a discovery query is answered only if the replica accepts its connect requ
   w.send(encodeDiscoveryQuery(2).subarray(0, 1199))
   w.send(encodeDiscoveryQuery(0xfffffff3))
   const [bytes] = (await once(w.client, 'message')) as [Uint8Array]
-  const respond = decodeDiscovered(bytes)!
-  assert.equal(respond.transaction, 0xfffffff3)
-  assert.deepEqual([respond.found.leader, respond.found.leaderId], ['r0', 1])
-  assert.deepEqual(respond.found.announceList.flat(), [
+  const response = decodeDiscovered(bytes)!
+  assert.equal(response.transaction, 0xfffffff3)
+  assert.deepEqual([response.found.leader, response.found.leaderId], ['r0', 1])
+  assert.deepEqual(response.found.announceList.flat(), [
     'udp://127.0.0.1:6969/announce',
     'http://127.0.0.1:8168/announce',
     'ws://127.0.0.1:8168/announce',

@@ -289,6 +289,6 @@ export class Relay {
 }
 
 const portAt = (from: Int32Array, at: number): number => {
-  const announcement = from[at]!
-  return ((announcement >>> 16) & 0xff) * 256 + (announcement >>> 24)
+  const word = from[at]!
+  return ((word >>> 16) & 0xff) * 256 + (word >>> 24)
 }

@@ -153,16 +153,13 @@ export class RateLimiter {
     // The cost admitted during an idle period says nothing about capacity, so it is discarded.
     if (elapsedMs > IDLE_GAP_MS) this.admittedCost = 0
     // A recalculation may be late, so scale by the number of intervals that actually passed.
-    const demandWeight = Math.min(elapsedMs, IDLE_GAP_MS) / LIMIT_UPDATE_MS
+    const intervals = Math.min(elapsedMs, IDLE_GAP_MS) / LIMIT_UPDATE_MS
     if (waiting <= MAX_BACKLOG) this.capacity = Math.min(this.maxCapacity, this.capacity * CAPACITY_GROWTH)
     else if (this.admittedCost > 0)
-      this.capacity = Math.min(
-        this.maxCapacity,
-        Math.max(MIN_ALLOWANCE, this.admittedCost / demandWeight / 2),
-      )
+      this.capacity = Math.min(this.maxCapacity, Math.max(MIN_ALLOWANCE, this.admittedCost / intervals / 2))
     this.admittedCost = 0
     this.ageDemand(nowMs)
-    this.demandWeight += demandWeight
+    this.demandWeight += intervals
     const cutoff = this.highestFittingLevel(this.capacity * this.demandWeight)
     this.saturated = cutoff < MIN_ALLOWANCE
     // The request counts of a flood's addresses scatter around the cutoff. Half the cutoff is below all of

@@ -271,30 +271,30 @@ export class Checkers {
   private checkCommitted(entry: HistoryEntry, section: Section, change: Change): void {
     this.changes++
     const { sequence } = change
-    const startCount = this.incarnations.get(`${section.member} ${section.incarnation}`)
-    if (startCount === undefined) {
+    const origin = this.incarnations.get(`${section.member} ${section.incarnation}`)
+    if (origin === undefined) {
       this.fail(`entry ${entry.index} contains a batch of an unknown incarnation`)
       return
     }
-    const name = `${startCount.number} ${startCount.startCount}`
+    const name = `${origin.number} ${origin.startCount}`
     const last = this.lastSequence.get(name) ?? -1
     if (sequence <= last)
       this.fail(
-        `entry ${entry.index}: change ${sequence} of m${startCount.number} comes after its change ${last}: ` +
+        `entry ${entry.index}: change ${sequence} of m${origin.number} comes after its change ${last}: ` +
           'a stale proposal overwrites a newer change',
       )
     this.lastSequence.set(name, sequence)
     const operation =
-      this.memberState(startCount.number).startCount === startCount.startCount
-        ? this.operationOf(startCount, sequence)
+      this.memberState(origin.number).startCount === origin.startCount
+        ? this.operationOf(origin, sequence)
         : null
     if (operation === undefined)
       this.fail(`entry ${entry.index} contains change ${sequence}, which no client requested`)
     operation?.records.push(entry.index)
   }
 
-  private operationOf(startCount: IncarnationRef, sequence: number): Operation | undefined {
-    return this.memberState(startCount.number).pendingCommits.get(sequence)
+  private operationOf(origin: IncarnationRef, sequence: number): Operation | undefined {
+    return this.memberState(origin.number).pendingCommits.get(sequence)
   }
 
   /** Checks that the table matches other members' at this index and agrees with the reference model. */
@@ -378,7 +378,7 @@ export class Checkers {
    * Records the requests that a front end has turned into changes. `transactions` maps ring slots to
    * transaction IDs.
    */
-  pendingCommits(
+  recordSubmitted(
     number: number,
     ring: ChangeRing,
     transactions: (slot: number) => number,

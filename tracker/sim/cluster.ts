@@ -244,8 +244,8 @@ export class Cluster {
     const client = clientOfTransaction(transaction)
     this.trace.note(number, 'answer', client, action, transaction, member.applied)
     this.checkers.checkResponse(number, member.isLeader ? member.term : 0, bytes)
-    const source = this.clients[client - 1] ?? this.floodClients.get(client)!
-    this.internet.send(number, FIRST_CLIENT_NUMBER + client, () => source.receive(number, to, bytes))
+    const recipient = this.clients[client - 1] ?? this.floodClients.get(client)!
+    this.internet.send(number, FIRST_CLIENT_NUMBER + client, () => recipient.receive(number, to, bytes))
   }
 
   private runWhenResumed(node: SimulatedNode, run: () => void): void {
@@ -318,7 +318,7 @@ export class Cluster {
       changesPerSecond: options.changesPerSecond,
       seed: this.memberSeeds.nextUint32() | 0,
       responded: (to, bytes) => this.onResponse(node, to, bytes),
-      pendingCommits: (...of) => this.checkers.pendingCommits(number, ...of),
+      onSubmitted: (...of) => this.checkers.recordSubmitted(number, ...of),
       published: () => node.member?.wake(),
     })
     const disk = simulatedLogDisk(node.disk, `m${number}`)

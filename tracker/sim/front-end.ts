@@ -102,7 +102,7 @@ export type FrontEndParts = {
    * Called when requests have become changes in the ring, with sequence numbers in [first, end).
    * `transaction` returns a slot's transaction ID.
    */
-  readonly pendingCommits: (
+  readonly onSubmitted: (
     ring: ChangeRing,
     transaction: (slot: number) => number,
     first: number,
@@ -200,7 +200,7 @@ export class FrontEnd {
       const first = ring.tail
       const busy = loop.run()
       if (ring.tail !== first) {
-        parts.pendingCommits(ring, (slot) => toBigEndian(this.pending.transactions[slot]!), first, ring.tail)
+        parts.onSubmitted(ring, (slot) => toBigEndian(this.pending.transactions[slot]!), first, ring.tail)
         parts.published()
       }
       if (!busy) break

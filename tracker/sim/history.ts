@@ -203,13 +203,13 @@ export class ReferenceModel {
     let at = 12 + words[10]!
     for (let i = 0; i < words[8]! + words[9]!; i++) {
       const v6 = i >= words[8]!
-      const reportedTotals = words[at + (v6 ? 4 : 1)]!
-      const address = peerName(v6, words, at, reportedTotals >>> 16)
+      const peerWord = words[at + (v6 ? 4 : 1)]!
+      const address = peerName(v6, words, at, peerWord >>> 16)
       const tag = words[at + (v6 ? 5 : 2)]!
-      const seeder = (reportedTotals & 0x8000) !== 0
+      const seeder = (peerWord & 0x8000) !== 0
       peers.set(address, { address, v6, seeder, tag, bucket: this.model.bucket, peerId: '' })
       // Backdate the restored peer by its age in the backup, plus one time bucket for rounding.
-      const timeMs = this.timeMs - ((reportedTotals & 0x7fff) + 1) * BUCKET_MS
+      const timeMs = this.timeMs - ((peerWord & 0x7fff) + 1) * BUCKET_MS
       const key = `${swarm} ${address}`
       this.last.set(key, { ...this.last.get(key)!, index: this.index, timeMs })
       at += v6 ? 6 : 3

@@ -73,8 +73,8 @@ test('announces survive an encode and decode round trip', () => {
   const hashes = fc.uniqueArray(hash, { minLength: 1, maxLength: 20, selector: key })
   const cookie = fc.stringMatching(/^[!-~]{0,32}$/)
   fc.assert(
-    fc.property(fc.integer({ min: 1, max: 65535 }), hashes, cookie, (port, infoHashes, decoded) => {
-      const expected = { port, infoHashes, cookie: decoded }
+    fc.property(fc.integer({ min: 1, max: 65535 }), hashes, cookie, (port, infoHashes, cookieText) => {
+      const expected = { port, infoHashes, cookie: cookieText }
       assert.deepEqual(decodeLocalAnnounce(encodeLocalAnnounce('[ff15::efc0:988f]:6771', expected)), expected)
     }),
   )

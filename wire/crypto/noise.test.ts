@@ -33,8 +33,8 @@ test('Noise_NK_25519_ChaChaPoly_SHA256 matches the cacophony test vector', () =>
   const ephemeral = fromHex('893e28b9dc6ca8d611ab664754b8ceb7bac5117349a4439a6b0569da977c464a')
   const initiator = noiseInitiate(publicKeyOf(secret), 'John Galt', first!.payload, ephemeral)
   assert.deepEqual(initiator.message, first!.sealed)
-  const responderCipher = fromHex('bbdb4cdbd309f1a1f2e1456967fe288cadd6f712d65dc7b7793d5e63da6b375b')
-  const responder = noiseRespond(secret, 'John Galt', initiator.message, second!.payload, responderCipher)!
+  const responderEphemeral = fromHex('bbdb4cdbd309f1a1f2e1456967fe288cadd6f712d65dc7b7793d5e63da6b375b')
+  const responder = noiseRespond(secret, 'John Galt', initiator.message, second!.payload, responderEphemeral)!
   assert.deepEqual(responder.payload, first!.payload)
   assert.deepEqual(responder.message, second!.sealed)
   const finished = initiator.finish(responder.message)!
@@ -91,6 +91,6 @@ test("CPace matches the draft's ristretto255 test vector", () => {
   assert.deepEqual(second.finish(first.share), secret)
   assert.equal(first.finish(new Uint8Array(32)), null, 'the neutral element')
   assert.equal(first.finish(new Uint8Array(32).fill(255)), null, 'an invalid point')
-  const responderCipher = startExchange({ ...session, password: 'password', isInitiator: false })
-  assert.notDeepEqual(first.finish(responderCipher.share), responderCipher.finish(first.share))
+  const wrongPassword = startExchange({ ...session, password: 'password', isInitiator: false })
+  assert.notDeepEqual(first.finish(wrongPassword.share), wrongPassword.finish(first.share))
 })

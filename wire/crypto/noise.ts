@@ -127,16 +127,16 @@ export function noiseInitiate(
   const message = concatBytes(ephemeralPublic, state.seal(payload))
   return {
     message,
-    finish(noiseRespond) {
-      if (noiseRespond.length < HANDSHAKE_BYTES) return null
-      const peerEphemeral = noiseRespond.slice(0, KEY_BYTES)
+    finish(response) {
+      if (response.length < HANDSHAKE_BYTES) return null
+      const peerEphemeral = response.slice(0, KEY_BYTES)
       state.mixHash(peerEphemeral)
       try {
         state.mixKey(ephemeral, peerEphemeral)
       } catch {
         return null
       }
-      const plaintext = state.open(noiseRespond.slice(KEY_BYTES))
+      const plaintext = state.open(response.slice(KEY_BYTES))
       return plaintext === null ? null : { ciphers: state.split(true), payload: plaintext }
     },
   }

@@ -79,10 +79,10 @@ test('encodes an NSEC type bitmap as in RFC 4034', () => {
     ttlSeconds: 120,
     flush: true,
   }
-  const copy = encodeDns({ ...EMPTY_SECTIONS, id: 0, response: true, truncated: false, answers: [nsec] })
+  const encoded = encodeDns({ ...EMPTY_SECTIONS, id: 0, response: true, truncated: false, answers: [nsec] })
   const data = '01 61 05 6c6f63616c 00 00 04 40000008'
   assert.ok(
-    Buffer.from(copy)
+    Buffer.from(encoded)
       .toString('hex')
       .endsWith(fromHex(data).reduce((all, b) => all + b.toString(16).padStart(2, '0'), '')),
   )

@@ -140,13 +140,13 @@ test('announced peers expire, and one address cannot evict the others', () => {
 
 test('rate-limits a flooding address and still serves other addresses', () => {
   const rate = new QueryRateLimiter(5)
-  let responded = 0
-  for (let i = 0; i < 500; i++) if (rate.allows('198.51.100.9', 1)) responded++
-  assert.equal(responded, 100)
+  let allowed = 0
+  for (let i = 0; i < 500; i++) if (rate.allows('198.51.100.9', 1)) allowed++
+  assert.equal(allowed, 100)
   assert.ok(rate.allows('192.0.2.1', 2))
   assert.ok(rate.allows('198.51.100.9', 10_001))
-  for (let i = 0; i < 500; i++) if (rate.allows(`2001:db8::${i.toString(16)}`, 10_002)) responded++
-  assert.equal(responded, 200, 'all addresses of a /64 share one limit')
+  for (let i = 0; i < 500; i++) if (rate.allows(`2001:db8::${i.toString(16)}`, 10_002)) allowed++
+  assert.equal(allowed, 200, 'all addresses of a /64 share one limit')
 })
 
 test('restores saved nodes and ignores a malformed file', () => {

@@ -180,8 +180,8 @@ export class Node {
    * no other source.
    */
   search(search: PeerSearch, now: number): void {
-    const onLookupResponse = this.store.get(search.infoHash, MAX_PEERS_PER_RESPONSE, 0)
-    if (onLookupResponse.length > 0) search.onPeers(onLookupResponse)
+    const storedPeers = this.store.get(search.infoHash, MAX_PEERS_PER_RESPONSE, 0)
+    if (storedPeers.length > 0) search.onPeers(storedPeers)
     if (this.runningLookups.size >= MAX_SEARCHES) search.onEnd(0)
     else this.startLookup(search.infoHash, search, now)
   }
@@ -305,9 +305,9 @@ export class Node {
     if (fresh.length > 0) search.onPeers(fresh)
   }
 
-  private filterReachable<T extends Endpoint>(returnedNodes: readonly T[], from: Endpoint): T[] {
-    const usable = returnedNodes.filter(({ address }) => mayReferTo(from.address, address))
-    this.counters.outOfScope += returnedNodes.length - usable.length
+  private filterReachable<T extends Endpoint>(endpoints: readonly T[], from: Endpoint): T[] {
+    const usable = endpoints.filter(({ address }) => mayReferTo(from.address, address))
+    this.counters.outOfScope += endpoints.length - usable.length
     return usable
   }
 

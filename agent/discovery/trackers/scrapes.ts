@@ -115,10 +115,10 @@ export class Scrapes {
     url: string,
     infoHashes: Uint8Array[],
   ): Promise<readonly (SwarmCounts | undefined)[] | null> {
-    const entry = scrapeUrl(url.split('#')[0]!)
-    if (entry === null) return null
+    const baseUrl = scrapeUrl(url.split('#')[0]!)
+    if (baseUrl === null) return null
     const { addressPolicy, agents, userAgent } = this.context
-    const fullUrl = `${entry}${entry.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
+    const fullUrl = `${baseUrl}${baseUrl.includes('?') ? '&' : '?'}${scrapeQuery(infoHashes)}`
     const fetched = await fetchWithLimits(signerFor(this.context, url, false)?.signUrl(fullUrl) ?? fullUrl, {
       addressPolicy,
       agents,

@@ -307,8 +307,8 @@ export class Tiers {
   }
 
   private shuffleUrls(urls: readonly string[]): string[] {
-    const others = [...urls]
-    return urls.map(() => others.splice(Math.floor(this.randomUnit() * others.length), 1)[0]!)
+    const remaining = [...urls]
+    return urls.map(() => remaining.splice(Math.floor(this.randomUnit() * remaining.length), 1)[0]!)
   }
 }
 

@@ -161,8 +161,8 @@ test('follows a DNS record that redirects to a tracker or declares that there is
   })
   const urls = ['http://moved.example/announce', 'http://web.example/announce', tracker.http]
   const addressPolicy = newAddressPolicy(urls, undefined, async () => ['127.0.0.1'])
-  const protocol = { addressPolicy, key: 1, port: () => 7001, userAgent: 'Skep/test', nameServers: [server] }
-  const trackers = openTrackers(protocol)
+  const options = { addressPolicy, key: 1, port: () => 7001, userAgent: 'Skep/test', nameServers: [server] }
+  const trackers = openTrackers(options)
   cleanups.push(() => trackers.stop())
   trackers.add(makeTorrentOptions([[urls[0]!]]))
   await tracker.waitForAnnounce(({ event }) => event === 'started')

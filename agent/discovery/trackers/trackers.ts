@@ -383,13 +383,13 @@ class TorrentAnnouncer implements TorrentTrackers {
 
   view(): TrackerView[] {
     const nowMs = performance.now()
-    const [ownTrackers, extraTiers] = this.tierLists as [Tiers, Tiers]
-    const firstExtraTier = Math.max(-1, ...ownTrackers.trackers.map(({ tier }) => tier)) + 1
-    return [...ownTrackers.trackers, ...extraTiers.trackers].map((tracker, i) => {
+    const [ownTiers, extraTiers] = this.tierLists as [Tiers, Tiers]
+    const firstExtraTier = Math.max(-1, ...ownTiers.trackers.map(({ tier }) => tier)) + 1
+    return [...ownTiers.trackers, ...extraTiers.trackers].map((tracker, i) => {
       const { url, tier, state, message, lastEndpoint, seeders, leechers, dueMs } = tracker
       return {
         tracker: trackerOrigin(url),
-        tier: i < ownTrackers.trackers.length ? tier : firstExtraTier + tier,
+        tier: i < ownTiers.trackers.length ? tier : firstExtraTier + tier,
         state,
         message,
         lastEndpoint,

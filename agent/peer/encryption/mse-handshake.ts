@@ -45,9 +45,9 @@ abstract class MseHandshake implements TransportListener {
   /** The next step of the handshake. It consumes buffered input and returns false if it needs more. */
   protected nextStep: (() => boolean) | null = () => this.readKey()
 
-  constructor(transport: PeerTransport, result: MseCallbacks, keys: Keys) {
+  constructor(transport: PeerTransport, callbacks: MseCallbacks, keys: Keys) {
     this.transport = transport
-    this.callbacks = result
+    this.callbacks = callbacks
     this.keys = keys
     transport.listener = this
   }
@@ -141,10 +141,10 @@ export class MseInitiator extends MseHandshake {
     transport: PeerTransport,
     infoHash: Uint8Array,
     requireEncryption: boolean,
-    result: MseCallbacks,
+    callbacks: MseCallbacks,
     keys: Keys = new KeyPair(),
   ) {
-    super(transport, result, keys)
+    super(transport, callbacks, keys)
     this.infoHash = infoHash
     this.offeredMethods = requireEncryption ? CRYPTO_RC4 : CRYPTO_PLAINTEXT | CRYPTO_RC4
     transport.write(Buffer.concat([this.keys.publicKey, randomPadding()]))
@@ -202,10 +202,10 @@ export class MseReceiver extends MseHandshake {
     transport: PeerTransport,
     findTorrent: (name: Buffer) => Uint8Array | null,
     requireEncryption: boolean,
-    result: MseCallbacks,
+    callbacks: MseCallbacks,
     keys: Keys = new KeyPair(),
   ) {
-    super(transport, result, keys)
+    super(transport, callbacks, keys)
     this.findTorrent = findTorrent
     this.requireEncryption = requireEncryption
   }

@@ -123,8 +123,7 @@ export function applyPeerSettings(
 }
 
 /** Applies the saved sequential mode and peer settings to a torrent that is starting. */
-export function applySavedSettings(run: TorrentRun, priorities: TorrentRecord): void {
-  if (priorities.sequential) run.handleEvent({ kind: 'sequential', events: true })
-  for (const [address, settings] of Object.entries(priorities.peers))
-    applyPeerSettings(run, address, settings)
+export function applySavedSettings(run: TorrentRun, record: TorrentRecord): void {
+  if (record.sequential) run.handleEvent({ kind: 'sequential', enabled: true })
+  for (const [address, settings] of Object.entries(record.peers)) applyPeerSettings(run, address, settings)
 }

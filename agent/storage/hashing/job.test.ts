@@ -26,7 +26,7 @@ test('hashes adjacent pieces, holes, padding, a truncated file and a short last 
     closeSync(file)
     rmSync(folder, { recursive: true })
   })
-  const isComplete = { file, offsetBytes: 0, lengthBytes: bytes.length }
+  const wholeFile = { file, offsetBytes: 0, lengthBytes: bytes.length }
   const pieces = Array.from({ length: 7 }, (_, i) => bytes.subarray(i * PIECE_BYTES, (i + 1) * PIECE_BYTES))
   const root = (piece: Uint8Array): Uint8Array =>
     merkleRoot(leavesOf(piece, sha), Math.ceil(piece.length / LEAF_BYTES), sha)
@@ -37,7 +37,7 @@ test('hashes adjacent pieces, holes, padding, a truncated file and a short last 
   }
   for (const kind of ['sha1', 'merkle', 'both'] as const)
     assert.deepEqual(
-      Buffer.from(runHashJob({ parts: [isComplete], pieceLengthBytes: PIECE_BYTES, kind })),
+      Buffer.from(runHashJob({ parts: [wholeFile], pieceLengthBytes: PIECE_BYTES, kind })),
       Buffer.concat(expected[kind]),
       kind,
     )
@@ -45,7 +45,7 @@ test('hashes adjacent pieces, holes, padding, a truncated file and a short last 
   // The second piece is half data and half padding. Only SHA-1 includes the padding.
   const half = { file, offsetBytes: 2 * PIECE_BYTES, lengthBytes: PIECE_BYTES / 2 }
   const padding = { file: null, offsetBytes: 0, lengthBytes: PIECE_BYTES / 2 }
-  const first = { ...isComplete, lengthBytes: PIECE_BYTES }
+  const first = { ...wholeFile, lengthBytes: PIECE_BYTES }
   const padded = runHashJob({ parts: [first, half, padding], pieceLengthBytes: PIECE_BYTES, kind: 'both' })
   const data = pieces[2]!.subarray(0, PIECE_BYTES / 2)
   const second = [sha('sha1', Buffer.concat([data, Buffer.alloc(PIECE_BYTES / 2)]))]

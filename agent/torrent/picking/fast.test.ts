@@ -15,8 +15,8 @@ test('the allowed fast set matches the example in BEP 6', () => {
 
 test('the allowed fast set has all pieces of a tiny torrent and is the same within an IPv6 /64', () => {
   assert.deepEqual(allowedFastSet('2001:db8::1', infoHash, 3, sha1).toSorted(), [0, 1, 2])
-  const [first, second] = ['2001:db8::1', '2001:db8::2'].map((candidate) =>
-    allowedFastSet(candidate, infoHash, 5000, sha1),
+  const [first, second] = ['2001:db8::1', '2001:db8::2'].map((address) =>
+    allowedFastSet(address, infoHash, 5000, sha1),
   )
   assert.deepEqual(first, second)
 })

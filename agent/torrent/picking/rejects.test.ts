@@ -36,7 +36,7 @@ class Fixture {
       request: (...request) => this.pendingRequests.push(request),
       cancel: (peer, piece, begin) => {
         this.pendingRequests = this.pendingRequests.filter(
-          (candidate) => candidate[0] !== peer || candidate[1] !== piece || candidate[2] !== begin,
+          (pending) => pending[0] !== peer || pending[1] !== piece || pending[2] !== begin,
         )
       },
       interested: () => this.interestMessages.push('interested'),
@@ -66,8 +66,8 @@ class Fixture {
 
   /** Rejects all pending requests, chokes and then unchokes, in the order that Transmission uses. */
   serveAgain(peer: PeerNumber, meanwhile: (peer: Peer) => void = () => {}): void {
-    const ofPeer = this.pendingRequests.filter((candidate) => candidate[0] === peer)
-    this.pendingRequests = this.pendingRequests.filter((candidate) => candidate[0] !== peer)
+    const ofPeer = this.pendingRequests.filter((pending) => pending[0] === peer)
+    this.pendingRequests = this.pendingRequests.filter((pending) => pending[0] !== peer)
     for (const [, piece, begin, length] of ofPeer)
       this.handleEvent({ kind: 'reject', peer, piece, begin, length })
     this.handleEvent({ kind: 'choke', peer })

@@ -105,10 +105,10 @@ function requestInOrder(t: Torrent, peer: Peer, slots: number, effects: Effects)
 
 function pipelineDepthOf(t: Torrent, peer: Peer): number {
   // During slow start, a peer gets an equal share of the buffers.
-  const releaseExclusivePieces = peer.inSlowStart
+  const slowStartLimit = peer.inSlowStart
     ? Math.max(MIN_BUFFER_SHARE_BLOCKS, Math.floor(t.inFlight.capacityBlocks / t.peers.size))
     : peer.queueDepth
-  const limit = Math.min(peer.queueDepth, peer.maxRequests, releaseExclusivePieces)
+  const limit = Math.min(peer.queueDepth, peer.maxRequests, slowStartLimit)
   return peer.hasVerifiedPiece
     ? limit
     : Math.min(limit, Math.max(MIN_PROBATION_BLOCKS, PROBATION_PIECES * t.inFlight.blocksPerPiece))

@@ -114,7 +114,7 @@ export type TorrentEvent =
   /** Sets file priorities: 0 skip, 1 low, 2 normal, 3 high. Null means normal for all files. */
   | { kind: 'wanted'; files: readonly number[] | null }
   /** Switches between sequential and rarest-first piece selection. */
-  | { kind: 'sequential'; events: boolean }
+  | { kind: 'sequential'; enabled: boolean }
   /** A streaming reader wants this range of pieces first. `last < first` removes the reader. */
   | { kind: 'read'; reader: number; first: number; last: number }
   /** Sets the rank of all current and future peers at an address. */

@@ -130,7 +130,7 @@ export class Torrent {
 
   /** True if the piece has an unresolved hash failure. */
   hasHashFailure(piece: number): boolean {
-    return this.hashFailures.length > 0 && this.hashFailures.some((candidate) => candidate.piece === piece)
+    return this.hashFailures.length > 0 && this.hashFailures.some((failure) => failure.piece === piece)
   }
 
   lengthOf(piece: number): number {

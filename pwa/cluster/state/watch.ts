@@ -86,7 +86,7 @@ async function pollReplicas(): Promise<void> {
       invariants.value = checkInvariants(
         invariants.value,
         now.instances,
-        seen.map(([, statuses]) => leaderTermsOf(statuses)),
+        seen.map(([, replicaEvents]) => leaderTermsOf(replicaEvents)),
       )
       lastPoll = now
     })

@@ -54,9 +54,9 @@ async function callOutcome(client: ClusterClient, call: keyof typeof METHOD_RULE
   const make = client[call] as (request: unknown) => unknown
   const { methodKind } = Cluster.method[call]
   try {
-    const created = make(methodKind === 'client_streaming' ? (async function* () {})() : {})
-    if (methodKind === 'server_streaming') for await (const _ of created as AsyncIterable<unknown>) break
-    else await created
+    const response = make(methodKind === 'client_streaming' ? (async function* () {})() : {})
+    if (methodKind === 'server_streaming') for await (const _ of response as AsyncIterable<unknown>) break
+    else await response
     return ''
   } catch (error) {
     assert.ok(error instanceof ConnectError)

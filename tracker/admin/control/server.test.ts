@@ -63,13 +63,13 @@ async function openConnections(
 
 const requestHead = 'POST /skep.cluster.v1.Cluster/Status HTTP/1.1\r\nhost: 127.0.0.1\r\n'
 
-for (const [summary, bytes] of [
+for (const [label, bytes] of [
   ['unfinished headers', requestHead],
   ['unfinished bodies without the token', `${requestHead}content-length: 100\r\n\r\n{`],
   ['no data', ''],
   ['only the HTTP/2 preface', 'PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n'],
 ] as const)
-  test(`200 connections with ${summary} do not lock out an authenticated client`, async (t) => {
+  test(`200 connections with ${label} do not lock out an authenticated client`, async (t) => {
     const { port, owner, server } = await startFixture(t)
     await openConnections(t, port, 200, bytes)
     assert.equal((await owner.status({}, { timeoutMs: 5000 })).name, 'r0')

@@ -103,8 +103,8 @@ function hostOf(text: string): string | undefined {
 /** Returns the BEP 34 TXT record for each host name. IP addresses are skipped. */
 export function dnsRecordsOf(endpoints: readonly AnnounceEndpoint[], only?: Protocol): Map<string, string> {
   const named = endpoints.filter(({ host }) => !/^\[|^[\d.]+$/.test(host))
-  const ports = (protocol: TrackerPort['protocol'], entryType: readonly number[]): TrackerPort[] =>
-    [...new Set(entryType)].map((port) => ({ protocol, port }))
+  const ports = (protocol: TrackerPort['protocol'], numbers: readonly number[]): TrackerPort[] =>
+    [...new Set(numbers)].map((port) => ({ protocol, port }))
   return new Map(
     [...Map.groupBy(named, ({ host }) => host)].map(([host, local]) => [
       host,

@@ -83,9 +83,9 @@ test('a change sent to a follower is forwarded to the leader', async (t) => {
   const follower = await startFixture(t, { isLeader: false, status: { raft } })
   await follower.root.addPasskey({ name: 'ada' })
   assert.equal((await leader.root.listPasskeys({})).passkeys.length, 1)
-  const takesNoName = await startFixture(t, {
+  const stranded = await startFixture(t, {
     isLeader: false,
     status: { raft: { ...raft, leaderControlAddress: '127.0.0.1:1' } },
   })
-  await assert.rejects(takesNoName.root.addPasskey({ name: 'ada' }), /the leader is r1/)
+  await assert.rejects(stranded.root.addPasskey({ name: 'ada' }), /the leader is r1/)
 })

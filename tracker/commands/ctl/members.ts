@@ -99,11 +99,11 @@ async function addMember(
     return FAILURE
   }
   const existing = members.find((m) => m.name === name)
-  const label = name === '' ? unusedMemberName(members.map((m) => m.name)) : name
+  const newName = name === '' ? unusedMemberName(members.map((m) => m.name)) : name
   const port = /:(\d+)$/.exec(join[0]!)![1]!
-  const args = ['skep', 'tracker', '--name', label, '--join', join.join(',')]
+  const args = ['skep', 'tracker', '--name', newName, '--join', join.join(',')]
   args.push('--replica-address', `HOST:${port}`, '--network-key-file', NETWORK_KEY_FILE_NAME)
-  if (json) print(JSON.stringify({ name: label, join, command: quoteShellWords(args) }, null, 2))
+  if (json) print(JSON.stringify({ name: newName, join, command: quoteShellWords(args) }, null, 2))
   else {
     const key = networkKeyPath(configured.config.dataDir, configured.config.networkKeyFile)
     print(`Copy ${key} to ${NETWORK_KEY_FILE_NAME} on the new machine (mode 0600), then run there:`)
@@ -161,8 +161,8 @@ const formatEvent = ({
   memberNumber,
   detail,
 }: EventsResponse): string => {
-  const label = memberNumber === 0 ? '' : `, ID ${memberNumber}`
-  const memberText = memberId === 0n ? '' : `: ${memberName}${label}`
+  const idSuffix = memberNumber === 0 ? '' : `, ID ${memberNumber}`
+  const memberText = memberId === 0n ? '' : `: ${memberName}${idSuffix}`
   const time = at.replace('T', ' ').replace('Z', '')
   return `${time}  term ${String(term).padEnd(4)}  ${kind}${memberText}${detail === '' ? '' : ` (${detail})`}`
 }

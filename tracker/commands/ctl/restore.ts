@@ -194,9 +194,9 @@ async function writeNewCluster(
   const { levelDisk } = await import('../../replica/log/leveldb.ts')
   const log = await openLog(levelDisk(join(dataDir, 'replica')), { group: 0, allowUnsyncedWrites: false })
   try {
-    const args = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
-    const identity = newRestoredIdentity(args, MAX_CLUSTER_VERSION)
-    const memberId = memberIdOf(args[11]!, args[12]!)
+    const random = new Int32Array(new Uint8Array(randomBytes(52)).buffer)
+    const identity = newRestoredIdentity(random, MAX_CLUSTER_VERSION)
+    const memberId = memberIdOf(random[11]!, random[12]!)
     const address = replicaAddressOf(config) ?? ''
     const chunks = () => readFilePieces(file)
     await restoreBackup({

@@ -41,13 +41,13 @@ export function topTable({ networks, torrents, named }: TopResponse): string {
       const rate = perSecond < 10 ? perSecond.toFixed(1) : Math.round(perSecond).toLocaleString('en')
       return `${name.padEnd(width)}${rate.padStart(10)}${`${(share * 100).toFixed(1)} %`.padStart(9)}  ${ACTION_LABELS[action]}`.trimEnd()
     })
-  const expectNoArgs = ['no requests']
+  const emptyTable = ['no requests']
   return [
     `${'network'.padEnd(24)}requests/s    share`,
-    ...(networks.length === 0 ? expectNoArgs : rows(networks, 24)),
+    ...(networks.length === 0 ? emptyTable : rows(networks, 24)),
     '',
     `${'torrent'.padEnd(40)}announces/s   share`,
-    ...(torrents.length === 0 ? expectNoArgs : rows(torrents, 41)),
+    ...(torrents.length === 0 ? emptyTable : rows(torrents, 41)),
     ...(named.length === 0 ? [] : ['', `${'peer'.padEnd(40)}seconds ago  reported name`]),
     ...named
       .slice(0, MAX_NAMED_PEERS)

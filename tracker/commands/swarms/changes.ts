@@ -28,10 +28,10 @@ export function changesOf({ reset, swarms, gone, peers }: Omit<WatchSwarmsRespon
 }
 
 export async function printChanges(events: AsyncIterable<SwarmWatchEvent>): Promise<number> {
-  for await (const item of events) {
-    if (item.kind === 'disconnected') printErrorLines(`${item.reason}; retrying`)
+  for await (const event of events) {
+    if (event.kind === 'disconnected') printErrorLines(`${event.reason}; retrying`)
     else
-      for (const change of changesOf(item.message))
+      for (const change of changesOf(event.message))
         if (!process.stdout.write(`${JSON.stringify(change)}\n`)) await once(process.stdout, 'drain')
   }
   return OK

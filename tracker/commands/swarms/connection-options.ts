@@ -48,9 +48,9 @@ export function connectionOptionsOf(command: Command, environment: NodeJS.Proces
   const secure = secureOptions(ca)
   const baseUrls = parseEndpoints(http ?? '127.0.0.1', config.httpPort)
   const urls = secure === null ? baseUrls : baseUrls.map((url) => url.replace(/^http:/, 'https:'))
-  const connection = tokenSourceOf(tokenFile, environment)
-  if (connection !== null)
-    return { urls, secure, source: connection.source, tokens: async () => [await connection.read()] }
+  const provider = tokenSourceOf(tokenFile, environment)
+  if (provider !== null)
+    return { urls, secure, source: provider.source, tokens: async () => [await provider.read()] }
   const path = networkKeyPath(config.dataDir, config.networkKeyFile)
   const deriveToken = { read: listingToken, control: controlToken }
   const hint =

@@ -27,9 +27,9 @@ export async function drawSwarms(
     ),
   ])
   try {
-    for await (const item of events) {
-      connectionError = item.kind === 'disconnected' ? item.reason : ''
-      if (item.kind === 'disconnected' || state.apply(item.message)) screen.draw()
+    for await (const event of events) {
+      connectionError = event.kind === 'disconnected' ? event.reason : ''
+      if (event.kind === 'disconnected' || state.apply(event.message)) screen.draw()
     }
   } finally {
     screen.close()

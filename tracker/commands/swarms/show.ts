@@ -43,9 +43,9 @@ export async function showSwarm(
       },
     )
   const state = new SwarmState()
-  for await (const item of events) {
-    if (item.kind === 'disconnected') throw new CallError(item.reason, FAILURE, Code.Unavailable)
-    if (state.apply(item.message)) break
+  for await (const event of events) {
+    if (event.kind === 'disconnected') throw new CallError(event.reason, FAILURE, Code.Unavailable)
+    if (state.apply(event.message)) break
   }
   const swarm = state.swarms.get(digits)
   if (swarm === undefined) throw new CallError(`there is no swarm ${digits}`, FAILURE, Code.NotFound)

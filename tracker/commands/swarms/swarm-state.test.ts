@@ -18,17 +18,17 @@ const message = (init: MessageInitShape<typeof WatchSwarmsResponseSchema>) =>
 
 test('WatchSwarms messages accumulate, and an update is complete only when `more` is false', () => {
   const state = new SwarmState()
-  const events = () => state.top('seeders', false, 10).map(({ infoHash, seeders }) => [infoHash[0], seeders])
+  const top = () => state.top('seeders', false, 10).map(({ infoHash, seeders }) => [infoHash[0], seeders])
   assert.equal(state.apply(message({ reset: true, more: true, swarms: [swarm(1, 1)] })), false)
   assert.equal(state.apply(message({ swarms: [swarm(2, 5)], peers: [{ infoHash: hash(2) }] })), true)
-  assert.deepEqual(events(), [
+  assert.deepEqual(top(), [
     [2, 5],
     [1, 1],
   ])
   state.apply(message({ swarms: [swarm(1, 9)], gone: [hash(1), hash(2)] }))
-  assert.deepEqual([events(), state.peers.size], [[[1, 9]], 0])
+  assert.deepEqual([top(), state.peers.size], [[[1, 9]], 0])
   state.apply(message({ reset: true, swarms: [swarm(3, 0)] }))
-  assert.deepEqual(events(), [[3, 0]])
+  assert.deepEqual(top(), [[3, 0]])
 })
 
 test('sorting matches the tracker, with unpublished swarms last by name and age', () => {
@@ -56,8 +56,8 @@ test('each change in a WatchSwarms message becomes a separate JSON object', () =
     gone: [hash(2)],
     peers: [{ infoHash: hash(1), peers: [peer], moreCount: 4 }],
   })
-  const [reset, gone, item, peers] = changesOf(init) as Record<string, unknown>[]
+  const [reset, gone, updated, peers] = changesOf(init) as Record<string, unknown>[]
   assert.deepEqual([reset, gone], [{ change: 'reset' }, { change: 'removed', infoHash: '02'.repeat(20) }])
-  assert.deepEqual([item!.change, item!.name, item!.seeders], ['swarm', 'a\nb', 1])
+  assert.deepEqual([updated!.change, updated!.name, updated!.seeders], ['swarm', 'a\nb', 1])
   assert.deepEqual([peers!.moreCount, (peers!.peers as { address: null }[])[0]!.address], [4, null])
 })

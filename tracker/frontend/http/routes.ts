@@ -35,10 +35,10 @@ const ABSOLUTE_TARGET = /^https?:\/\/([^/?#]+)\/?/i
  */
 export function parseTarget(target: string): { authority: string | null; path: string; query: string } {
   const absolute = ABSOLUTE_TARGET.exec(target)
-  const local = absolute === null ? target : `/${target.slice(absolute[0].length)}`
-  const mark = local.indexOf('?')
-  const path = (mark < 0 ? local : local.slice(0, mark)).replace(/%([0-9a-f]{2})/gi, (_, hex: string) =>
+  const relative = absolute === null ? target : `/${target.slice(absolute[0].length)}`
+  const mark = relative.indexOf('?')
+  const path = (mark < 0 ? relative : relative.slice(0, mark)).replace(/%([0-9a-f]{2})/gi, (_, hex: string) =>
     String.fromCharCode(Number.parseInt(hex, 16)),
   )
-  return { authority: absolute?.[1] ?? null, path, query: mark < 0 ? '' : local.slice(mark + 1) }
+  return { authority: absolute?.[1] ?? null, path, query: mark < 0 ? '' : relative.slice(mark + 1) }
 }

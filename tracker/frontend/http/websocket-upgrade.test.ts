@@ -23,10 +23,10 @@ async function setUpWebSockets(t: TestContext, http: Partial<HttpOptions> = {}) 
     ...http,
   })
   /** Sends `text` and resolves to the first response data. The connection stays open. */
-  const want = (text: string): Promise<{ socket: Socket; fields: string }> =>
+  const want = (text: string): Promise<{ socket: Socket; reply: string }> =>
     new Promise((resolve) => {
       const socket = connect(port, '127.0.0.1', () => socket.write(text, 'latin1'))
-      socket.once('data', (data) => resolve({ socket, fields: data.toString('latin1') }))
+      socket.once('data', (data) => resolve({ socket, reply: data.toString('latin1') }))
       t.after(() => socket.destroy())
     })
   return { taken, front, port, want }
@@ -55,11 +55,11 @@ test('behind a trusted proxy, limits WebSockets per forwarded address and reject
   const { want, front } = await setUpWebSockets(t, { trustedProxies: ['127.0.0.1'] })
   const from = (address: string) => want(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
   // The per-address limit is a quarter of 100 connections.
-  for (let i = 0; i < 25; i++) assert.match((await from('8.8.8.8')).fields, /101/)
-  assert.match((await from('8.8.8.8')).fields, /^HTTP\/1\.1 503 .*too many connections from your address/s)
+  for (let i = 0; i < 25; i++) assert.match((await from('8.8.8.8')).reply, /101/)
+  assert.match((await from('8.8.8.8')).reply, /^HTTP\/1\.1 503 .*too many connections from your address/s)
   const other = await from('8.8.4.4')
-  assert.match(other.fields, /101/)
-  assert.match((await want(upgradeRequest())).fields, /X-Forwarded-For/)
+  assert.match(other.reply, /101/)
+  assert.match((await want(upgradeRequest())).reply, /X-Forwarded-For/)
   assert.equal(front.counters().webSockets, 26)
 })
 

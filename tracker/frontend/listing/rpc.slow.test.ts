@@ -184,12 +184,12 @@ test('updates for a stalled client are coalesced, and it gets the latest state w
   const { port, replica, client, from } = await startService(t, 'gRPC')
   const swarms = 3000
   const name = (n: number) => `${n} ${'x'.repeat(240)}`
-  const payload = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
+  const details = { sizeBytes: 1n, pieceLengthBytes: 0, filesCount: 0, private: false, byToken: true }
   const hashOf = (n: number) => Uint8Array.from({ length: 20 }, (_, i) => (i < 2 ? n >> (8 * i) : 7))
   const rename = async (round: number): Promise<void> => {
     for (let n = 0; n < swarms; n++)
       await replica.publish(
-        publicationRecord(hashOf(n), { ...payload, name: name(n), sizeBytes: BigInt(round) }),
+        publicationRecord(hashOf(n), { ...details, name: name(n), sizeBytes: BigInt(round) }),
       )
   }
   await rename(1)

@@ -57,12 +57,12 @@ export class MessageCodec implements RequestCodec, Responder {
 
   /** For an announce, pass `fields` and no `infoHashes`. For a scrape, pass null and the `infoHashes`. */
   constructor(
-    fields: RpcAnnounce | null,
+    request: RpcAnnounce | null,
     infoHashes: readonly Uint8Array<ArrayBuffer>[],
     credential: Credential,
   ) {
     this.credential = credential
-    this.fields = fields
+    this.fields = request
     this.infoHashes = infoHashes
   }
 

@@ -54,8 +54,8 @@ class SocketBuilder {
   readonly fd: number
   readonly description: string
 
-  constructor(family: 4 | 6, advertisement: string) {
-    this.description = advertisement
+  constructor(family: 4 | 6, description: string) {
+    this.description = description
     this.fd = socket(family === 4 ? AF_INET : AF_INET6, SOCK_DGRAM | SOCK_CLOEXEC, 0) as number
     if (this.fd < 0) this.fail('socket')
   }

@@ -32,8 +32,8 @@ const recordLine = (record: DnsRecord): string => {
 function formatOutput({ message, to }: MdnsOutput): string[] {
   const sent = decodeDns(encodeDns(message))
   assert.ok(sent !== null)
-  const lines = (advertisement: string, records: readonly DnsRecord[]): string[] =>
-    records.map((record) => `  ${advertisement}${recordLine(record)}`)
+  const lines = (prefix: string, records: readonly DnsRecord[]): string[] =>
+    records.map((record) => `  ${prefix}${recordLine(record)}`)
   const query = message.questions.map(({ name, type }) => `  ${name} ${type}?`)
   return [
     `${to === null ? 'multicast' : `to ${to.address}:${to.port}`}${message.id === 0 ? '' : ` #${message.id}`}`,

@@ -206,8 +206,8 @@ export class Responder {
    * name conflicts (section 9).
    */
   private onResponse({ answers, additionals }: DnsMessage, nowMs: number): void {
-    const outputs = [...answers, ...additionals].filter(({ ttlSeconds }) => ttlSeconds > 0)
-    for (const record of outputs)
+    const liveRecords = [...answers, ...additionals].filter(({ ttlSeconds }) => ttlSeconds > 0)
+    for (const record of liveRecords)
       for (const [waiting] of this.scheduled)
         if (sameRecord(waiting, record) && record.ttlSeconds >= waiting.ttlSeconds)
           this.scheduled.delete(waiting)
@@ -217,7 +217,7 @@ export class Responder {
       )
       return ours.length > 0 && !ours.some((item) => sameRecord(item, record))
     }
-    if (!outputs.some(conflictsWithOurs)) return
+    if (!liveRecords.some(conflictsWithOurs)) return
     if (nowMs - this.conflictsSinceMs > CONFLICT_WINDOW_MS) {
       this.conflictCount = 0
       this.conflictsSinceMs = nowMs
@@ -265,9 +265,9 @@ export class Responder {
     for (const question of questions)
       for (const record of this.answersTo(question)) {
         if (isKnownAnswer(record)) continue
-        const outputs = this.lastMulticastMs.get(record) ?? Number.NEGATIVE_INFINITY
+        const lastSentMs = this.lastMulticastMs.get(record) ?? Number.NEGATIVE_INFINITY
         // Unicast only if the record was multicast within a quarter of its TTL (RFC 6762, section 5.4).
-        const fresh = nowMs - outputs < record.ttlSeconds * 250
+        const fresh = nowMs - lastSentMs < record.ttlSeconds * 250
         if (legacy || (question.unicast && fresh)) direct.add(record)
         else {
           const schedule = truncated
@@ -278,13 +278,13 @@ export class Responder {
           const atMs =
             nowMs + (schedule === null ? 0 : schedule[0] + this.random() * (schedule[1] - schedule[0]))
           const soonest =
-            outputs + (authorities.length > 0 ? MIN_DEFENSE_INTERVAL_MS : MIN_MULTICAST_INTERVAL_MS)
+            lastSentMs + (authorities.length > 0 ? MIN_DEFENSE_INTERVAL_MS : MIN_MULTICAST_INTERVAL_MS)
           this.schedule(record, { atMs: Math.max(atMs, soonest), querier: address })
         }
       }
     if (direct.size === 0 || !this.mayUnicast(nowMs)) return []
-    const outputs = [...direct]
-    const all = response(outputs, this.additionalsFor(outputs))
+    const directRecords = [...direct]
+    const all = response(directRecords, this.additionalsFor(directRecords))
     return [{ to: { address, port }, message: legacy ? toLegacyResponse(all, message) : all }]
   }
 
@@ -326,14 +326,14 @@ export class Responder {
 }
 
 /** Adapts a response for a legacy unicast querier (RFC 6762, section 6.7). */
-function toLegacyResponse(outputs: DnsMessage, { id, questions }: DnsMessage): DnsMessage {
+function toLegacyResponse(message: DnsMessage, { id, questions }: DnsMessage): DnsMessage {
   const plain = (record: DnsRecord): DnsRecord => ({
     ...record,
     flush: false,
     ttlSeconds: Math.min(record.ttlSeconds, LEGACY_TTL_SECONDS),
   })
-  const { answers, additionals } = outputs
-  return { ...outputs, id, questions, answers: answers.map(plain), additionals: additionals.map(plain) }
+  const { answers, additionals } = message
+  return { ...message, id, questions, answers: answers.map(plain), additionals: additionals.map(plain) }
 }
 
 function compareBytes(a: Uint8Array, b: Uint8Array): number {

@@ -90,27 +90,26 @@ type SentMessage =
  */
 class BatchProtocolModel {
   member: InFlightBatches<number>
-  takeApplied: number[] = []
-  takeRejected = new Set<number>()
-  lastBatchOf: { incarnation: number; number: number }
+  applied: number[] = []
+  rejected = new Set<number>()
+  lastBatch: { incarnation: number; number: number }
   sent: SentMessage[] = []
   term = 1
-  expected = new ExpectedBatches(1, () => this.lastBatchOf)
+  expected = new ExpectedBatches(1, () => this.lastBatch)
   appended: { number: number; content: number }[] = []
   ready = true
   private content = 0
 
   constructor(first: number) {
     this.member = new InFlightBatches(1, 4, first)
-    this.lastBatchOf =
-      first === 1 ? { incarnation: 0, number: 0 } : { incarnation: 1, number: (first - 1) | 0 }
+    this.lastBatch = first === 1 ? { incarnation: 0, number: 0 } : { incarnation: 1, number: (first - 1) | 0 }
   }
 
   add(): void {
     if (this.member.canAdd()) this.send(this.member.add(++this.content, 0), this.content)
   }
   resend(): void {
-    for (const b of this.member.unresolved(this.lastBatchOf)) this.send(b.number, b.content)
+    for (const b of this.member.unresolved(this.lastBatch)) this.send(b.number, b.content)
   }
   private send(number: number, content: number): void {
     this.sent.push({ kind: 'batch', term: this.term, number, epoch: this.member.epoch, content })
@@ -119,14 +118,14 @@ class BatchProtocolModel {
   elect(): void {
     this.appended = []
     this.term++
-    this.expected = new ExpectedBatches(this.term, () => this.lastBatchOf)
+    this.expected = new ExpectedBatches(this.term, () => this.lastBatch)
     this.resend()
   }
   deliver(nth: number): void {
     const x = this.sent[nth % Math.max(1, this.sent.length)]
     if (x === undefined || x.term !== this.term) return
     if (x.kind === 'rejection') {
-      for (const b of this.member.takeRejected(x.epoch, x.number)) this.takeRejected.add(b.content)
+      for (const b of this.member.takeRejected(x.epoch, x.number)) this.rejected.add(b.content)
       return
     }
     const verdict = this.expected.classify(x.term, 1, 1, x.number, x.epoch)
@@ -141,10 +140,10 @@ class BatchProtocolModel {
   commit(n: number): void {
     for (const e of this.appended.splice(0, n)) {
       const next =
-        this.lastBatchOf.incarnation === 0 ? e.number === 1 : e.number === ((this.lastBatchOf.number + 1) | 0)
+        this.lastBatch.incarnation === 0 ? e.number === 1 : e.number === ((this.lastBatch.number + 1) | 0)
       if (!next) continue
-      this.lastBatchOf = { incarnation: 1, number: e.number }
-      this.takeApplied.push(e.content)
+      this.lastBatch = { incarnation: 1, number: e.number }
+      this.applied.push(e.content)
       this.member.takeApplied(1, e.number)
     }
   }
@@ -174,12 +173,12 @@ test('batches are applied once and in order, and rejected ones never, under any 
         else if ('deliver' in s) model.deliver(s.deliver)
         else model.commit(s.commit)
       }
-      const { takeApplied, takeRejected } = model
+      const { applied, rejected } = model
       assert.deepEqual(
-        takeApplied,
-        [...new Set(takeApplied)].sort((a, b) => a - b),
+        applied,
+        [...new Set(applied)].sort((a, b) => a - b),
       )
-      for (const c of takeApplied) assert.ok(!takeRejected.has(c), `${c} was both rejected and applied`)
+      for (const c of applied) assert.ok(!rejected.has(c), `${c} was both rejected and applied`)
       // Liveness: once the network heals, all in-flight batches resolve.
       model.ready = true
       model.sent = []

@@ -77,10 +77,10 @@ const withOverrides = (disk: LogDisk, calls: Partial<LogDisk>): LogDisk =>
     },
   })
 
-export const registerLogTests = (name: string, location: () => Promise<LogLocation>): void => {
+export const registerLogTests = (name: string, newLocation: () => Promise<LogLocation>): void => {
   const withLocation = (title: string, body: (at: LogLocation) => Promise<void>): void => {
     test(`${name}: ${title}`, async () => {
-      const at = await location()
+      const at = await newLocation()
       try {
         await body(at)
       } finally {

@@ -230,8 +230,8 @@ export class Group {
    */
   async elect(): Promise<void> {
     for (let i = 0; i < 20 && this.leader === undefined; i++) {
-      const { liveNodes: liveMember } = this
-      liveMember[i % liveMember.length]!.replica.campaign()
+      const { liveNodes } = this
+      liveNodes[i % liveNodes.length]!.replica.campaign()
       await this.runUntil(() => this.leader !== undefined, 15)
     }
     if (this.leader === undefined) throw new Error('no leader was elected')
@@ -263,7 +263,7 @@ export class Group {
     const node = this.nodes.get(to)
     const breaksAt = this.streamBreaks.shift() ?? Number.POSITIVE_INFINITY
     let parts = 0
-    const removedMembers = (): StreamFailed => new StreamFailed('the bulk connection is down')
+    const connectionDown = (): StreamFailed => new StreamFailed('the bulk connection is down')
     const isConnected = (): boolean =>
       node?.isUp === true && this.nodes.get(to) === node && this.nodes.get(from)?.isUp === true
     const sink = isConnected() ? node!.transfers.stream({ group: 0, from, head, totalBytes }) : null
@@ -272,7 +272,7 @@ export class Group {
       usable !== null
         ? Promise.resolve(usable.first)
         : Promise.reject(
-            sink !== null && 'message' in sink ? new StreamFailed(sink.message, true) : removedMembers(),
+            sink !== null && 'message' in sink ? new StreamFailed(sink.message, true) : connectionDown(),
           )
     first.catch(() => {})
     return {
@@ -280,12 +280,12 @@ export class Group {
       async write(part) {
         if (!isConnected() || ++parts > breaksAt) {
           usable?.broken('the connection broke')
-          throw removedMembers()
+          throw connectionDown()
         }
         await usable!.write(Uint8Array.from(part))
       },
       async end() {
-        if (!isConnected()) throw removedMembers()
+        if (!isConnected()) throw connectionDown()
         await usable!.end()
       },
       abort: () => usable?.broken('aborted'),

@@ -40,7 +40,7 @@ const commitNumbers = async (g: Group, ...numbers: number[]): Promise<void> => {
 const recoverMember = async (
   g: Group,
   who: number,
-): Promise<{ node: Node; isSoleVoter: Group; text: string }> => {
+): Promise<{ node: Node; recovered: Group; text: string }> => {
   const old = g.nodes.get(who)!
   for (const n of g.liveNodes) g.kill(n.id)
   const disk = old.disk.crash()
@@ -53,16 +53,16 @@ const recoverMember = async (
   assert.ok(report.done)
   assert.deepEqual({ ...report, done: false }, dry)
   await log.close()
-  const isSoleVoter = await Group.create()
-  const node = await isSoleVoter.start(old.identity, disk.crash())
-  await isSoleVoter.elect()
-  return { node, isSoleVoter, text: report.messages.join('\n') }
+  const recovered = await Group.create()
+  const node = await recovered.start(old.identity, disk.crash())
+  await recovered.elect()
+  return { node, recovered, text: report.messages.join('\n') }
 }
 
 test('one survivor of three becomes a single-member cluster with all its data and rejects the old members', async () => {
   const g = await startBootstrappedGroup()
   await commitNumbers(g, 1, 10, 100)
-  const { node, isSoleVoter, text } = await recoverMember(g, 2)
+  const { node, recovered, text } = await recoverMember(g, 2)
   assert.equal(node.counter.sum, 111)
   assert.deepEqual([node.replica.confState.voters, node.replica.confState.learners], [[2], []])
   assert.deepEqual(
@@ -77,7 +77,7 @@ test('one survivor of three becomes a single-member cluster with all its data an
   const { confState, applied } = node.replica
   assert.equal(checkAdmission(directory, confState, applied, { from: 3, name: 'r2' })?.code, 'removed member')
   node.numbers.queue.push(1000)
-  assert.ok(await isSoleVoter.runUntil(() => node.counter.sum === 1111))
+  assert.ok(await recovered.runUntil(() => node.counter.sum === 1111))
   assert.match(text, /r1 continues as the only member, with all log entries up to index \d+/)
   assert.match(text, /Removed from the cluster: r0 \(member 1\), r2 \(member 3\)/)
   assert.match(text, /no removed member is running/)
@@ -115,7 +115,7 @@ test('recovery works in the middle of a joint configuration change', async () =>
   const g = await Group.create()
   const node = await g.start(identityOf(1, 'r0', MEMBERS), disk)
   await node.log.setIdentity(encodeIdentity(node.identity))
-  const isJoint: Entry = {
+  const jointEntry: Entry = {
     index: 2,
     term: 1,
     type: ENTRY_CONF_CHANGE_V2,
@@ -125,7 +125,7 @@ test('recovery works in the middle of a joint configuration change', async () =>
       { type: 'add-learner', id: 2 },
     ]),
   }
-  await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [isJoint], sync: true })
+  await node.log.append({ hardState: { term: 1, vote: 0, commit: 1 }, entries: [jointEntry], sync: true })
   const after = await recoverMember(g, 1)
   assert.deepEqual(after.node.replica.confState.voters, [1])
   assert.deepEqual(
@@ -141,10 +141,10 @@ test('recovery reads member names from the snapshot and is idempotent', async ()
   void g.leader!.controller.request({ kind: 'add', id: 9, name: 'r9', address: 'r9:1' })
   assert.ok(await g.runUntil(() => one.machine.directory.members.some((m) => m.id === 9)))
   await one.replica.snapshots.take(one.replica.applied, one.replica.confState)
-  const { node, isSoleVoter, text } = await recoverMember(g, 1)
+  const { node, recovered, text } = await recoverMember(g, 1)
   assert.match(text, /r1 \(member 2\), r2 \(member 3\), r9 \(member 9, learner\)/)
   assert.equal(node.counter.sum, 5)
-  isSoleVoter.kill(1)
+  recovered.kill(1)
   const log = await openLog(node.disk.crash(), OPTIONS)
   const again = await recover(log, await testCore(), true, 1)
   assert.deepEqual(

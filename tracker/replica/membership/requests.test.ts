@@ -27,7 +27,7 @@ type ClusterModel = {
   leader: number
   confState: ConfState
   directory: Directory
-  target: Map<number, MemberState>
+  memberStates: Map<number, MemberState>
   max: number
   autoPromote: boolean
   index: number
@@ -42,7 +42,7 @@ const viewOf = (w: ClusterModel): ClusterView => ({
   confState: w.confState,
   directory: w.directory,
   lastIndex: 10_000,
-  progress: [...w.target.values()].flatMap(({ id, lag }): Progress[] =>
+  progress: [...w.memberStates.values()].flatMap(({ id, lag }): Progress[] =>
     lag === null
       ? []
       : [
@@ -58,7 +58,7 @@ const viewOf = (w: ClusterModel): ClusterView => ({
         ],
   ),
   msSinceContact: new Map(
-    [...w.target.values()].flatMap(({ id, silentMs }) => (silentMs === null ? [] : [[id, silentMs]])),
+    [...w.memberStates.values()].flatMap(({ id, silentMs }) => (silentMs === null ? [] : [[id, silentMs]])),
   ),
   deadAfterMs: 2000,
   maxVoters: w.max,
@@ -98,7 +98,7 @@ const parseClusterCase = (c: Case): ClusterModel => {
   const members: Member[] = []
   const voters: number[] = []
   const learners: number[] = []
-  const target = new Map<number, MemberState>()
+  const memberStates = new Map<number, MemberState>()
   const desiredNumbers = new Map<number, number>()
   let self = 0
   for (const [i, line] of c.input.split('\n').entries()) {
@@ -118,7 +118,7 @@ const parseClusterCase = (c: Case): ClusterModel => {
     else learners.push(id)
     const silent = option('silent')
     const lag = option('lag') ?? '0'
-    target.set(id, {
+    memberStates.set(id, {
       id,
       lag: lag === 'unknown' ? null : Number(lag),
       silentMs: silent === 'never' ? null : Number(silent ?? 100),
@@ -138,7 +138,7 @@ const parseClusterCase = (c: Case): ClusterModel => {
       autoLeave: c.options.get('joint') === 'auto',
     },
     directory: { members, removed: [] },
-    target,
+    memberStates,
     max: integerOption(c, 'max', 5),
     autoPromote: !c.args.includes('operator'),
     index: 100,
@@ -214,7 +214,7 @@ for (const file of readdirSync(TESTDATA_URL))
       const id = member?.id ?? Number(c.args[0])
       const lag = c.options.get('lag') ?? '0'
       const silent = c.options.get('silent') ?? '100'
-      world.target.set(id, {
+      world.memberStates.set(id, {
         id,
         lag: lag === 'unknown' ? null : Number(lag),
         silentMs: silent === 'never' ? null : Number(silent),
@@ -239,7 +239,7 @@ const playActions = (
     leader: 1,
     confState: { voters: [1], learners: [], votersOutgoing: [], learnersNext: [], autoLeave: false },
     directory: { ...EMPTY_DIRECTORY, members: [{ id: 1, name: 'r1', address: 'a:1' }] },
-    target: new Map(),
+    memberStates: new Map(),
     max: 5,
     autoPromote: true,
     index: 1,
@@ -251,9 +251,9 @@ const playActions = (
     const pick = (n: number): string => String(members[n % members.length]!.id)
     const before = { ...w }
     let step: MembershipStep | null = null
-    if (what === 0) w.target.set(Number(pick(a)), { id: Number(pick(a)), lag, silentMs })
+    if (what === 0) w.memberStates.set(Number(pick(a)), { id: Number(pick(a)), lag, silentMs })
     else if (what === 1) {
-      w.target.set(++ids, { id: ids, lag, silentMs })
+      w.memberStates.set(++ids, { id: ids, lag, silentMs })
       step = decideRequest(viewOf(w), {
         kind: 'add',
         id: ids,

@@ -167,8 +167,8 @@ export const resolveMemberId = (v: ClusterView, text: string): number | string =
   if (numbered !== undefined) return numbered.id
   const byNumber = [...memberNumbersOf(v.directory.members)].filter(([, number]) => String(number) === text)
   if (byNumber.length === 1) return byNumber[0]![0]
-  const removedMembers = v.directory.removed.find((m) => m.name === text || String(m.id) === text)
-  if (removedMembers !== undefined) return `${text} was already removed`
+  const removedMember = v.directory.removed.find((m) => m.name === text || String(m.id) === text)
+  if (removedMember !== undefined) return `${text} was already removed`
   return `there is no member ${text}; members are ${formatMemberNames(
     v,
     sortByName(

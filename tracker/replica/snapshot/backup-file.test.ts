@@ -154,22 +154,22 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
     [undefined, 77, TARGET_CLUSTER_ID],
   )
   assert.deepEqual(taken.snapshot!.confState.voters, [77])
-  const isNew = newMachine()
-  await restoreSnapshot(taken, isNew.machine)
-  assert.equal(clusterIdOf(isNew.store), TARGET_CLUSTER_ID)
-  assert.deepEqual([...isNew.store.control.subarray(C_ID_KEYS, C_ID_KEYS + 5)], [...NEW_KEY, 0, 0, 0])
-  assert.deepEqual(isNew.swarm.lastBatch(MEMBER_ID), { incarnation: 0, number: 0 })
+  const restored = newMachine()
+  await restoreSnapshot(taken, restored.machine)
+  assert.equal(clusterIdOf(restored.store), TARGET_CLUSTER_ID)
+  assert.deepEqual([...restored.store.control.subarray(C_ID_KEYS, C_ID_KEYS + 5)], [...NEW_KEY, 0, 0, 0])
+  assert.deepEqual(restored.swarm.lastBatch(MEMBER_ID), { incarnation: 0, number: 0 })
   assert.deepEqual(
-    isNew.machine.directory.members.map((m) => [m.id, m.name, m.address]),
+    restored.machine.directory.members.map((m) => [m.id, m.name, m.address]),
     [[77, 'r0', 'r0.example:5560']],
   )
-  assert.equal(isNew.store.control[C_COUNTERS], 300)
-  assert.equal(isNew.store.clusterVersion, 2)
-  assert.deepEqual([...isNew.store.control.subarray(C_HASH_KEY, C_HASH_KEY + 4)], NEW_HASH_KEY)
-  assert.equal(isNew.store.peerCount, store.peerCount)
-  assert.equal(isNew.store.torrentCount, store.torrentCount)
+  assert.equal(restored.store.control[C_COUNTERS], 300)
+  assert.equal(restored.store.clusterVersion, 2)
+  assert.deepEqual([...restored.store.control.subarray(C_HASH_KEY, C_HASH_KEY + 4)], NEW_HASH_KEY)
+  assert.equal(restored.store.peerCount, store.peerCount)
+  assert.equal(restored.store.torrentCount, store.torrentCount)
   for (let k = 0; k < store.torrentCount * TORRENT_RECORD_WORDS; k += TORRENT_RECORD_WORDS)
-    assert.ok(isNew.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new hash key')
+    assert.ok(restored.store.torrent(store.torrents, k) >= 0, 'each torrent is found under the new hash key')
 })
 
 test('a backup contains no keys, member names or member addresses', async () => {

@@ -68,14 +68,14 @@ test('a partitioned leader loses its lease, the others continue, and its pending
         if (m.name !== old.name) assert.ok(await old.handle.fault(m.id, fault))
     }
     await injectFault(cut)
-    const hasWaiting = old.front.addPeers(8, 0, 5)
+    const pendingOutcomes = old.front.addPeers(8, 0, 5)
     // These commit through the next leader, possibly before the old leader notices.
     await Promise.all(others.map((one, i) => addPeersAndAssertApplied(one, 9, i * 20, 20)))
     const terms = await Promise.all(others.map(async (one) => (await one.handle.status()).term))
     assert.ok(terms[0]! > statuses[0]!.term)
     assert.equal(old.front.control.canServeReads(monotonicMs()), false)
     await injectFault(null)
-    for (const [, , outcome] of await hasWaiting) assert.equal(outcome, APPLIED)
+    for (const [, , outcome] of await pendingOutcomes) assert.equal(outcome, APPLIED)
     for (const one of all) assert.equal(countSeeders(one.handle, 9), 40)
     await Promise.all(all.map((one) => one.handle.stop({ purge: false })))
   }))

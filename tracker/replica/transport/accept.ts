@@ -367,6 +367,6 @@ const authMethodsOf = (security: Security): readonly PortAuth[] => {
   if (security === 'plain') return [{ kind: 'plain' }]
   const { keys, certificates } = security
   if (certificates === undefined || certificates === null) return [{ kind: 'keys', keys }]
-  const usesCertificate: PortAuth = { kind: 'certificates', pem: certificates.pem }
-  return [certificates.required ? usesCertificate : { kind: 'keys', keys }, usesCertificate]
+  const certificateAuth: PortAuth = { kind: 'certificates', pem: certificates.pem }
+  return [certificates.required ? certificateAuth : { kind: 'keys', keys }, certificateAuth]
 }

@@ -5,8 +5,8 @@ import { test } from 'node:test'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { raftMessageOf, type TestMember, withMembers } from './tcp.case.ts'
 
-const cutLink = (m: TestMember, member: number, auth: 'in' | 'out' | 'both', ms: number): void => {
-  assert.equal(m.transport.setFault(member, { cut: auth, untilMs: performance.now() + ms }), true)
+const cutLink = (m: TestMember, member: number, direction: 'in' | 'out' | 'both', ms: number): void => {
+  assert.equal(m.transport.setFault(member, { cut: direction, untilMs: performance.now() + ms }), true)
 }
 
 test('a partition drops frames in the chosen directions and then heals', () =>

@@ -297,17 +297,17 @@ testEachAuthMethod('resolves host names on every dial', async () => {
       assert.equal(lookups.length, 3)
       at.host = '127.0.0.2'
       await b!.transport.close()
-      const advertised = new TestMember(2, {
+      const moved = new TestMember(2, {
         listen: { host: '127.0.0.2', port: b!.address.port },
         self: { ...localIdentityOf(2), incarnation: 2 },
       })
-      await advertised.open()
+      await moved.open()
       try {
         await a!.waitUntil(() => a!.events.filter((e) => e.startsWith('down 2')).length === 3)
         await a!.waitForConnection(2)
         assert.ok(lookups.includes('r2.example 127.0.0.2'))
       } finally {
-        await advertised.transport.close()
+        await moved.transport.close()
       }
     },
     true,

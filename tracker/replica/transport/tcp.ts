@@ -229,13 +229,9 @@ export class TcpTransport implements ClusterTransport {
   /**
    * Records an outgoing connection that failed because of a different network key or a rejected certificate.
    */
-  onUntrusted(
-    { message, wrongKey, certificate = false }: DialFailure,
-    connection: DialRoute,
-    name: string,
-  ): void {
-    const identity = typeof connection.auth === 'string' ? '' : connection.auth.identity
-    const dial = { from: formatAddress(connection.address), name, identity, message }
+  onUntrusted({ message, wrongKey, certificate = false }: DialFailure, route: DialRoute, name: string): void {
+    const identity = typeof route.auth === 'string' ? '' : route.auth.identity
+    const dial = { from: formatAddress(route.address), name, identity, message }
     this.rejections.add({ ...dial, outgoing: true, wrongKey, certificate }, this.options.now())
   }
 

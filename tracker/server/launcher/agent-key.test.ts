@@ -23,7 +23,7 @@ test('the agents of two replicas get distinct keys and reuse them', async (t) =>
     return readFileSync(file!, 'utf8')
   }
   const names = ['skep-of-the-library-replicas-0', 'skep-of-the-library-replicas-1']
-  const [item, two] = [await keyOf(names[0]!), await keyOf(names[1]!)]
-  assert.notEqual(item, two)
+  const [one, two] = [await keyOf(names[0]!), await keyOf(names[1]!)]
+  assert.notEqual(one, two)
   assert.equal((await root.listKeys({})).keys.length, 2)
 })

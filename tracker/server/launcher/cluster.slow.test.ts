@@ -106,15 +106,12 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
   for (const [i, client] of clients.entries()) await client.announce(7001 + i)
   await Promise.all(clients.map((client) => client.sees(3)))
 
-  const exitedProcess = await leaderOf(rows, ctl)
-  const leader = rows[exitedProcess]!.name
-  const { text: table } = await ctl(rows[exitedProcess]!, 'members')
-  assert.match(
-    table,
-    new RegExp(`^${exitedProcess + 1} +${leader} \\* +leader +127\\.0\\.0\\.1:\\d+ +0 `, 'm'),
-  )
+  const leaderIndex = await leaderOf(rows, ctl)
+  const leader = rows[leaderIndex]!.name
+  const { text: table } = await ctl(rows[leaderIndex]!, 'members')
+  assert.match(table, new RegExp(`^${leaderIndex + 1} +${leader} \\* +leader +127\\.0\\.0\\.1:\\d+ +0 `, 'm'))
   assert.equal(table.match(/^\d +r\d +voter .* ago +connected .*\d+$/gm)?.length, 2, table)
-  const follower = rows[(exitedProcess + 1) % 3]!
+  const follower = rows[(leaderIndex + 1) % 3]!
   const joining = await ctl(follower, 'add', 'r3')
   assert.match(
     joining.text,
@@ -133,14 +130,14 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
   // The audit record is replicated separately, after the response.
   while (!/audit \(root from 127\.0\.0\.1: AddPasskey name=ada\)/.test((await ctl(follower, 'events')).text))
     await new Promise(setImmediate)
-  assert.match((await ctl(rows[exitedProcess]!, 'remove', 'r9')).text, /r9/)
+  assert.match((await ctl(rows[leaderIndex]!, 'remove', 'r9')).text, /r9/)
   assert.match(
-    (await ctl(rows[exitedProcess]!, 'transfer', String(exitedProcess + 1))).text,
+    (await ctl(rows[leaderIndex]!, 'transfer', String(leaderIndex + 1))).text,
     new RegExp(`${leader} is already the leader`),
   )
-  assert.match((await ctl(rows[exitedProcess]!, 'events')).text, /term \d+ +elected/)
-  process.kill(rows[exitedProcess]!.pid, 'SIGKILL')
-  const alive = clients.filter((_, i) => i !== exitedProcess)
+  assert.match((await ctl(rows[leaderIndex]!, 'events')).text, /term \d+ +elected/)
+  process.kill(rows[leaderIndex]!.pid, 'SIGKILL')
+  const alive = clients.filter((_, i) => i !== leaderIndex)
   for (const [i, client] of alive.entries()) {
     // Connection IDs are cluster-wide, so they stay valid after a failover.
     const { peers, seeders } = await client.announce(8001 + i)
@@ -153,7 +150,7 @@ test('three replicas agree, lose nothing when the leader is killed, and issue co
   assert.match(text(), new RegExp(`skep tracker .*--name=${leader} `))
 
   // Connect must work without a quorum, because some clients wait minutes before they retry a lost one.
-  const last = rows[(exitedProcess + 2) % 3]!
+  const last = rows[(leaderIndex + 2) % 3]!
   process.kill(follower.pid, 'SIGKILL')
   while (!/"STATE_WAITING"/.test((await ctl(last, 'status', '--json')).text)) await new Promise(setImmediate)
   await connectTo(t, last)

@@ -122,16 +122,16 @@ test('members that all changed their addresses find each other through the peers
   const [at0, at1] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 10}`]
   const members = `--initial-members=r0=${at0},r1=${at1}`
   const before = [start('r0', port, [members]), start('r1', port + 10, [members])]
-  for (const item of before) await item.waitForLog(/^serving$/)
-  for (const item of before) item.child.kill('SIGTERM')
-  for (const item of before) await item.ended
+  for (const replica of before) await replica.waitForLog(/^serving$/)
+  for (const replica of before) replica.child.kill('SIGTERM')
+  for (const replica of before) await replica.ended
 
   const next = await freePortSeries()
   const peers = join(dir, 'peers.json')
   writeFileSync(peers, `["127.0.0.1:${next}", "127.0.0.1:${next + 10}"]`)
   const after = [0, 1].map((i) => start(`r${i}`, next + 10 * i, [`--peers-file=${peers}`]))
   const [{ control }] = await Promise.all(
-    after.map((item) => item.waitForLog(/^serving$/)) as [Promise<never>],
+    after.map((replica) => replica.waitForLog(/^serving$/)) as [Promise<never>],
   )
   const whole = await until(control, (s) =>
     s.raft!.members.every((m) => ['', 'connected'].includes(m.connection)),

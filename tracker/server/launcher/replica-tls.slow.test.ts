@@ -39,10 +39,10 @@ function setUpReplicas(t: TestContext) {
   const key = join(dir, 'network.key')
   writeFileSync(key, 'k'.repeat(40), { mode: 0o600 })
   const tls = (name: string, pem = replicaPem(name)): string[] =>
-    (['cert', 'key', 'ca'] as const).map((label) => {
-      const path = join(dir, `${name}.${label}`)
-      writeFileSync(path, pem[label], { mode: 0o600 })
-      return `--replica-tls-${label}=${path}`
+    (['cert', 'key', 'ca'] as const).map((part) => {
+      const path = join(dir, `${name}.${part}`)
+      writeFileSync(path, pem[part], { mode: 0o600 })
+      return `--replica-tls-${part}=${path}`
     })
   const start = (name: string, port: number, more: readonly string[], by = tls(name)): SkepProcess =>
     spawnSkep(t, [
@@ -56,18 +56,18 @@ function setUpReplicas(t: TestContext) {
       ...['--replica-host=127.0.0.1', `--replica-port=${port}`, `--network-key-file=${key}`],
       ...[...by, '--replica-tls=required', `--replica-tls-port=${port + 1}`, ...more],
     ])
-  const lifecycleRequested = (control: unknown): string[] => [
+  const controlArgs = (control: unknown): string[] => [
     `--control-port=${control}`,
     `--network-key-file=${key}`,
   ]
   /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
   const until = async (control: unknown, is: (status: Status) => boolean): Promise<Status> => {
     for (;;) {
-      const now = JSON.parse((await ctl('status', '--json', ...lifecycleRequested(control))).text) as Status
+      const now = JSON.parse((await ctl('status', '--json', ...controlArgs(control))).text) as Status
       if (is(now)) return now
     }
   }
-  return { dir, start, tls, lifecycleRequested, until }
+  return { dir, start, tls, lifecycleRequested: controlArgs, until }
 }
 
 test('with replica TLS required, a cluster bootstraps, grows by snapshot, rejects a foreign CA and recovers', {

@@ -47,7 +47,7 @@ export async function openBaseServices(options: RunOptions): Promise<BaseService
 
     // The control API starts early so that it can report what startup is waiting for. It closes late so that
     // it can still respond to the call that stops the replica.
-    const controlListener = await openControlListener(setup, version, networkKey.watchedFiles, tls, log)
+    const controlListener = await openControlListener(setup, version, networkKey.watchedKeys, tls, log)
     stops.push(() => controlListener.close())
 
     // Health probes have their own port and thread, so work on this thread cannot delay them.

@@ -10,7 +10,7 @@ import { ReplicaFailed } from '../../replica/thread/handle.ts'
 
 type OpenDataDir = NetworkKey & {
   /** The active network keys. They stay valid if their file becomes unreadable. */
-  readonly watchedFiles: WatchedKeys
+  readonly watchedKeys: WatchedKeys
   readonly warnings: readonly string[]
   stop(): void
 }
@@ -29,6 +29,6 @@ export async function openDataDir(
     log.info({ files: fixedFiles }, `${dataDir} was accessible to other users; restricted it to its owner`)
   const key = await openNetworkKey(dataDir, networkKeyFile, signal)
   if (key.keys.length === 0) throw new ReplicaFailed('stopped', 'stopped during startup')
-  const watchedFiles = new WatchedKeys(key)
-  return { ...key, watchedFiles, warnings: keyWarnings(key), stop: () => watchedFiles.stop() }
+  const watchedKeys = new WatchedKeys(key)
+  return { ...key, watchedKeys, warnings: keyWarnings(key), stop: () => watchedKeys.stop() }
 }

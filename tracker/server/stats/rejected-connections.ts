@@ -50,9 +50,8 @@ export function rejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => v
       .filter((dial) => dial.wrongKey || dial.certificate)
       .map((dial) => ({ dial, who: connectionKeyOf(dial) }))
     // Forget replicas that are no longer among the rejected connections, so that they can be logged again.
-    for (const description of logged)
-      if (!rejected.some((k) => k.who === description)) logged.delete(description)
-    const next = rejected.find(({ who: description }) => !logged.has(description))
+    for (const key of logged) if (!rejected.some((k) => k.who === key)) logged.delete(key)
+    const next = rejected.find(({ who: key }) => !logged.has(key))
     if (next === undefined || monotonicMs() < loggedMs + LOG_INTERVAL_MS) return
     loggedMs = monotonicMs()
     logged.add(next.who)

@@ -75,8 +75,8 @@ test('the table scan counts seeders, leechers and torrents without a seeder', ()
 test('warns when a replicated setting overrides an explicit option, but not when it overrides a default', () => {
   const { store } = setUp()
   const warningsFor = (environment: Record<string, string>) => {
-    const provided = config(environment)
-    return bootstrapWarnings(provided.config, provided.sources, store)
+    const parsed = config(environment)
+    return bootstrapWarnings(parsed.config, parsed.sources, store)
   }
   assert.deepEqual(warningsFor({}), [])
   assert.match(warningsFor({ SKEP_INTERVAL: '20m' })[0]!, /--interval is 1200, but the cluster setting 1800/)

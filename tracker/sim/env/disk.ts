@@ -17,10 +17,10 @@ const JOURNAL_WASTE_BYTES = 256 * 1024
 const READ_PIECE_BYTES = 4096
 
 /** Creates the LogDisk of one process. After a crash, create a new one. */
-export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDisk => {
+export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk => {
   let open = false
   return {
-    location: environment,
+    location: location,
     prepareDirectory: async () => {
       const fresh = !disk.exists(FORMAT_FILE) || disk.size(FORMAT_FILE) === 0
       if (fresh) disk.write(FORMAT_FILE, 0, Buffer.from('simulated'))
@@ -30,7 +30,7 @@ export const simulatedLogDisk = (disk: VirtualDisk, environment: string): LogDis
       return fresh
     },
     openStore: async () => {
-      if (open) throw new LogLocked(environment, 'this process')
+      if (open) throw new LogLocked(location, 'this process')
       if (disk.fault === 'full') throw diskError('ENOSPC', 'no space left on device')
       const store = await Journal.open(disk, () => {
         open = false

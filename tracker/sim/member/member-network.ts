@@ -57,7 +57,7 @@ type AdmittedIncarnation = {
   readonly number: number
   readonly nonce: string
   lastContactMs: number
-  onProcessExit: boolean
+  exited: boolean
   /**
    * The nonce of the last rival process with the same member ID during whose admission this one answered a
    * ping.
@@ -157,11 +157,11 @@ export class SimulatedNetwork {
   }
 
   /** Attaches the member, which receives all network events from now on. */
-  attach(clusterId: string, id: number, startCount: IncarnationInfo, handler: NetworkHandler): void {
+  attach(clusterId: string, id: number, info: IncarnationInfo, handler: NetworkHandler): void {
     this.id = id
     this.handler = handler
     this.clusterIdDigest = clusterDigest(clusterId)
-    this.writer.identify({ ...this.self, clusterId, id, incarnationInfo: startCount })
+    this.writer.identify({ ...this.self, clusterId, id, incarnationInfo: info })
   }
 
   /** Updates the peers from the member directory. */
@@ -285,12 +285,9 @@ export class SimulatedNetwork {
     const admitted = this.admittedById.get(id)
     const known = admitted !== undefined && admitted.nonce === start?.nonce
     // Drop messages that arrive after the sender's connections have closed.
-    if (known && admitted.onProcessExit) return false
+    if (known && admitted.exited) return false
     const other =
-      known ||
-      admitted === undefined ||
-      admitted.onProcessExit ||
-      nowMs - admitted.lastContactMs > DEAD_AFTER_MS
+      known || admitted === undefined || admitted.exited || nowMs - admitted.lastContactMs > DEAD_AFTER_MS
         ? null
         : admitted
     const hello = {
@@ -323,7 +320,7 @@ export class SimulatedNetwork {
         number: from,
         nonce: start?.nonce ?? '',
         lastContactMs: nowMs,
-        onProcessExit: false,
+        exited: false,
         aliveForNonce: '',
       })
     this.recordAdmitted(from, sender)
@@ -352,12 +349,12 @@ export class SimulatedNetwork {
   /** Returns true if the process of member `id` that `nonce` identifies is connected. */
   isConnected(id: number, nonce: string): boolean {
     const admitted = this.admittedById.get(id)
-    return admitted?.onProcessExit === false && admitted.nonce === nonce
+    return admitted?.exited === false && admitted.nonce === nonce
   }
 
   /** Called when the process on node `member` has ended. */
   onProcessExit(member: number): void {
-    for (const admitted of this.admittedById.values()) admitted.onProcessExit ||= admitted.number === member
+    for (const admitted of this.admittedById.values()) admitted.exited ||= admitted.number === member
   }
 
   private decodeFrames(bytes: Uint8Array): void {

@@ -205,8 +205,8 @@ class SimulatedMember implements Member {
     environment.note('restored', log.snapshot?.index ?? 0, incarnation)
     environment.observer.restored(log.snapshot?.index ?? 0)
     const nonce = environment.random.nextUint32().toString(16)
-    const startCount = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
-    this.incarnations = new IncarnationRegistry(identity.memberId, startCount, log.incarnations)
+    const incarnationInfo = { nonce, incarnation, began: log.batchAtOpen, lastIndex: log.lastIndex }
+    this.incarnations = new IncarnationRegistry(identity.memberId, incarnationInfo, log.incarnations)
     this.feed = createFeed(environment, swarm, identity, incarnation, () => this.isBootstrapped())
     const draining = (): boolean => false
     this.roster = new Roster({
@@ -366,7 +366,7 @@ class SimulatedMember implements Member {
         member.leave(clock.now())
       },
       stream: (begin) => this.transfers!.stream(begin),
-      incarnationState: (reportedTotals) => incarnations!.incarnationState(reportedTotals),
+      incarnationState: (advertised) => incarnations!.incarnationState(advertised),
       leader: () => replica.status.leader,
       onQuery: (query) => this.controller!.handleQuery(query),
     })

@@ -79,10 +79,10 @@ class AccountingHarness {
     this.timeMs += ms
   }
 
-  report(client: Client, reports: TransferReport, hash: number, flags: number, kind = PUT): void {
+  report(client: Client, transfer: TransferReport, hash: number, flags: number, kind = PUT): void {
     this.apply.apply(
       batchEntry(this.timeMs, [
-        this.proposeBatch(7, ++this.lastBatchNumber, client, reports, hash, flags, kind),
+        this.proposeBatch(7, ++this.lastBatchNumber, client, transfer, hash, flags, kind),
       ]),
     )
   }
@@ -92,7 +92,7 @@ class AccountingHarness {
     member: number,
     batch: number,
     client: Client,
-    reports: TransferReport,
+    transfer: TransferReport,
     hash: number,
     flags: number,
     kind = PUT,
@@ -103,7 +103,7 @@ class AccountingHarness {
     words.fill(hash, 5, 10)
     words.fill(client.peerId, WORD_DETAILS, WORD_DETAILS + 5)
     const view = new DataView(words.buffer)
-    ;[reports.down, reports.left, reports.up].forEach((n, i) => {
+    ;[transfer.down, transfer.left, transfer.up].forEach((n, i) => {
       view.setBigUint64((WORD_DETAILS + 6 + 2 * i) * 4, BigInt(n))
     })
     words[WORD_PASSKEY] = this.passkeyNumbers.get(client.passkey)!
@@ -296,7 +296,7 @@ test("when two replicas admit a passkey's last client concurrently, the first in
     world.commit(
       batchEntry(
         0,
-        order.map((received) => received(world)),
+        order.map((propose) => propose(world)),
       ),
     )
     assert.equal(findCredentialByName(world.store, 'passkey', 'ben')!.peers, 100)

@@ -103,16 +103,16 @@ export async function loadTableFromChunks(chunks: AsyncIterable<Uint8Array>): Pr
 /** Yields the chunks of the table rebuilt with other hash parameters. */
 export async function* rehashSnapshot(
   chunks: AsyncIterable<Uint8Array>,
-  keys: HashParameters,
+  parameters: HashParameters,
 ): AsyncGenerator<Uint8Array> {
-  yield* takeSnapshot(rehashTable(await loadTableFromChunks(chunks), keys)).chunks()
+  yield* takeSnapshot(rehashTable(await loadTableFromChunks(chunks), parameters)).chunks()
 }
 
 /** Returns a copy of the table, rebuilt with other hash parameters. */
-export function rehashTable(from: Store, keys: HashParameters): Store {
+export function rehashTable(from: Store, parameters: HashParameters): Store {
   const to = new Store(allocate(from.buffers.limits, true))
   initializeTable(to)
-  copyTable(from, to, keys)
+  copyTable(from, to, parameters)
   return to
 }
 

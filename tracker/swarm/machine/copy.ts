@@ -49,7 +49,7 @@ export type HashParameters = {
 }
 
 /** Copies `from` into `to`, which must have the same capacity and be initialized but otherwise empty. */
-export function copyTable(from: Store, to: Store, keys: HashParameters): void {
+export function copyTable(from: Store, to: Store, parameters: HashParameters): void {
   const a = from.control
   const b = to.control
   const copy = (at: number, end: number): void => b.set(a.subarray(at, end), at)
@@ -58,9 +58,9 @@ export function copyTable(from: Store, to: Store, keys: HashParameters): void {
   copy(C_COUNTERS, C_DIRECTORY_FREE)
   copy(C_FURTHER_COUNTERS, CONTROL_WORDS)
   copy(C_BATCHES, C_HASH_KEY)
-  b[C_BOOTSTRAP + 5] = keys.seed
-  b.set(keys.key, C_HASH_KEY)
-  b[C_CLUSTER_VERSION] = keys.level
+  b[C_BOOTSTRAP + 5] = parameters.seed
+  b.set(parameters.key, C_HASH_KEY)
+  b[C_CLUSTER_VERSION] = parameters.level
   to.hashing.refresh()
   copyCredentials(from, to)
   new Accounting(to).copyFrom(from)

@@ -70,7 +70,7 @@ export class PeerSelector {
    * and the seeder set at `at + 2`.
    */
   write(f: Family, set: Int32Array, at: number, want: number, out: Uint16Array, o: number): number {
-    const nextRandom = this.nextRandom === 0 ? this.drawRandom() : this.nextRandom
+    const random = this.nextRandom === 0 ? this.drawRandom() : this.nextRandom
     this.nextRandom = 0
     const mine = this.ownSlot < 0 ? 0 : 1
     const inLeechers = this.seeder === this.ownSlotInOtherSet ? mine : 0
@@ -79,15 +79,15 @@ export class PeerSelector {
     const l = sizeOf(ofLeechers) - inLeechers
     const s = sizeOf(ofSeeders) - (mine - inLeechers)
     // Round randomly, so that on average the response has the swarm's proportion of leechers to seeders.
-    const share = this.seeder ? want : ((want * l) / (l + s || 1) + (nextRandom & 0xff) / 256) | 0
+    const share = this.seeder ? want : ((want * l) / (l + s || 1) + (random & 0xff) / 256) | 0
     const leechers = Math.min(l, Math.max(share, want - s))
     const seeders = Math.min(s, want - leechers)
     if (out !== this.out) this.setOutput(out)
     this.bulkCopy = f.stride === 6 && !this.hidePrivate && this.tag === 0 && this.handles === null
     const starts = this.drawRandom()
     let d = o
-    if (leechers > 0) d = this.copyWindow(f, set[at]!, ofLeechers, leechers, nextRandom, starts & 0xffff, d)
-    if (seeders > 0) d = this.copyWindow(f, set[at + 2]!, ofSeeders, seeders, nextRandom, starts >>> 16, d)
+    if (leechers > 0) d = this.copyWindow(f, set[at]!, ofLeechers, leechers, random, starts & 0xffff, d)
+    if (seeders > 0) d = this.copyWindow(f, set[at + 2]!, ofSeeders, seeders, random, starts >>> 16, d)
     return d
   }
 
@@ -105,12 +105,12 @@ export class PeerSelector {
     root: number,
     word: number,
     count: number,
-    nextRandom: number,
+    random: number,
     start: number,
     o: number,
   ): number {
     if (formOf(word) > WHOLE_PAGE_KIND)
-      return this.copyFromLeaves(f, root, formOf(word) - 32, count, nextRandom, start, o)
+      return this.copyFromLeaves(f, root, formOf(word) - 32, count, random, start, o)
     const n = Math.min(sizeOf(word), UNITS_PER_PAGE)
     const from = n <= count ? 0 : Math.imul(start, n) >> 16
     return this.bulkCopy
@@ -123,13 +123,13 @@ export class PeerSelector {
     root: number,
     depth: number,
     count: number,
-    nextRandom: number,
+    random: number,
     start: number,
     o: number,
   ): number {
     const slots = 1 << depth
     const end = o + count * f.keyLength
-    let slot = slotOf(nextRandom, depth)
+    let slot = slotOf(random, depth)
     let d = o
     for (let leaves = 0, walked = 0, left = count; leaves < MAX_LEAVES && walked < slots; leaves++) {
       const page = f.directory.words[root + slot]!

@@ -169,7 +169,7 @@ for (const [name, limits] of Object.entries({ plain: LIMITS, detailed: LIMITS_WI
       const wanted = [...restoreChunksOf(from.store)]
       const reader = new RestoreChunkValidator()
       for (const restoreChunk of wanted) assert.equal(reader.validate(restoreChunk), null)
-      assert.equal(reader.writePeers, from.store.peerCount)
+      assert.equal(reader.peerCount, from.store.peerCount)
       const before = { time: to.store.timeMs, joins: to.store.counter('joins'), id: to.store.clusterVersion }
       to.restore(wanted)
       to.assertTablesEqual()

@@ -197,7 +197,7 @@ class RestoreChunkWriter {
  */
 export class RestoreChunkValidator {
   torrents = 0
-  writePeers = 0
+  peerCount = 0
   private readonly hash = new Int32Array(5)
   /**
    * Address and port of the previous peer. `family` is its address family, or 0 if the torrent has had no
@@ -260,7 +260,7 @@ export class RestoreChunkValidator {
     const family = v6 ? 2 : 1
     const words = v6 ? 4 : 1
     let order = family - this.family
-    this.writePeers++
+    this.peerCount++
     if (order < 0 || (chunk[at + words]! & AGE_MASK) > MAX_AGE_BUCKETS) return false
     for (let i = 0; i <= 2 * words; i++) {
       const half =

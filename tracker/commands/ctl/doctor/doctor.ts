@@ -181,10 +181,10 @@ function checkMemberHostname(
 function readInterfaceMtus(): [string, number][] {
   try {
     return readdirSync('/sys/class/net')
-      .filter((item) => item !== 'lo' && readText(`/sys/class/net/${item}/operstate`)?.trim() !== 'down')
-      .flatMap((item): [string, number][] => {
-        const mtu = readNumber(`/sys/class/net/${item}/mtu`)
-        return mtu === null ? [] : [[item, mtu]]
+      .filter((name) => name !== 'lo' && readText(`/sys/class/net/${name}/operstate`)?.trim() !== 'down')
+      .flatMap((name): [string, number][] => {
+        const mtu = readNumber(`/sys/class/net/${name}/mtu`)
+        return mtu === null ? [] : [[name, mtu]]
       })
   } catch {
     return []

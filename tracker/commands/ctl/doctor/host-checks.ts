@@ -48,9 +48,9 @@ const formatMebibytes = (bytes: number): string => `${Math.floor(bytes / 1024 **
 
 /** Returns this process's cgroup (v2 or v1) memory limit in bytes, or null if there is none. */
 export function memoryLimit(read: (path: string) => string | null = readText): number | null {
-  const local = /^0::(\/.*)$/m.exec(read('/proc/self/cgroup') ?? '')?.[1] ?? '/'
+  const cgroup = /^0::(\/.*)$/m.exec(read('/proc/self/cgroup') ?? '')?.[1] ?? '/'
   const paths = [
-    join('/sys/fs/cgroup', local, 'memory.max'),
+    join('/sys/fs/cgroup', cgroup, 'memory.max'),
     '/sys/fs/cgroup/memory.max',
     '/sys/fs/cgroup/memory/memory.limit_in_bytes',
   ]

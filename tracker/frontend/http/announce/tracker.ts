@@ -268,10 +268,10 @@ export class HttpTracker {
     return this.rejectIfUnauthorized(this.authenticator.authenticate(credential, hashes, 0, count))
   }
 
-  private rejectIfUnauthorized(cause: number): boolean {
-    if (cause === ADMITTED) return false
+  private rejectIfUnauthorized(verdict: number): boolean {
+    if (verdict === ADMITTED) return false
     this.options.counts.refusedPasskey++
-    return this.respondWithFailure(AUTH_FAILURE_MESSAGES[cause]!, 60, 'unauthenticated')
+    return this.respondWithFailure(AUTH_FAILURE_MESSAGES[verdict]!, 60, 'unauthenticated')
   }
 
   private awaitCommit(client: ClientAddress, responder: Responder, numwant: number, nowMs: number): boolean {
@@ -440,11 +440,11 @@ export class HttpTracker {
     } else if (
       this.announcer.buildResponse(changes.words, at, change.numwant, IPV4_AND_IPV6, this.peers16, 0, handles)
     ) {
-      const cause =
+      const verdict =
         this.authenticator.mode === PASSKEYS_OFF
           ? ADMITTED
           : this.authenticator.checkAfterCommit(changes.words, at, this.announcer.isKnown)
-      if (!this.rejectIfUnauthorized(cause))
+      if (!this.rejectIfUnauthorized(verdict))
         this.respondToAnnounce(change.client, change.compact, change.peerIds)
     } else if (++change.attempts < MAX_RESPONSE_ATTEMPTS) {
       this.sequencesToRetry.push(sequence)

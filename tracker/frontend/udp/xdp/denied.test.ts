@@ -40,14 +40,14 @@ async function setUp(t: TestContext) {
    * dropped.
    */
   const passes = async (from: string, bytes = ANNOUNCE, port = PORT): Promise<boolean> => {
-    const before = { announceDiscovered: received, all: received + xdpHandle.dropped() }
+    const before = { received, all: received + xdpHandle.dropped() }
     const socket = createSocket(from === client6 ? 'udp6' : 'udp4').bind(0, from)
     socket.send(bytes, port, from === client6 ? TEST_ADDRESSES.server6 : TEST_ADDRESSES.server, () =>
       socket.close(),
     )
     while (received + xdpHandle.dropped() === before.all) await new Promise(setImmediate)
     assert.equal(received + xdpHandle.dropped(), before.all + 1)
-    return received > before.announceDiscovered
+    return received > before.received
   }
   /** Changes the deny list, updates the XDP map and returns the senders that are then dropped. */
   const change = async (operation: AccessOperation, networks: readonly string[]): Promise<string[]> => {

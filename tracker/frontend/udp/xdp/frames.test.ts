@@ -136,9 +136,9 @@ test('drops frames with an unusable source or a truncated payload, and never thr
   for (const from of ['::', '::1', 'ff02::1'])
     assert.equal(read(frameOf({ ...base, from, to: '2001:db8::1' })), 0, from)
   assert.equal(read(frameOf({ ...base, from: '192.0.2.1', sourcePort: 0 })), 0)
-  const headerSum = frameOf({ ...base, from: '192.0.2.1' })
-  assert.equal(read(headerSum), 4)
-  assert.equal(read(headerSum.slice(0, -1)), 0)
+  const validFrame = frameOf({ ...base, from: '192.0.2.1' })
+  assert.equal(read(validFrame), 4)
+  assert.equal(read(validFrame.slice(0, -1)), 0)
   for (let i = 0; i < 20_000; i++) {
     const frame = frameOf({ ...base, ...TEST_ADDRESSES[i % 2]!, body: bodyOf(random.below(40)) })
     for (let n = random.below(4); n >= 0; n--) frame[random.below(frame.length)] = random.below(256)

@@ -237,10 +237,10 @@ export class FrameCodec {
    */
   private checksumSum(w: number, bytes: number): number {
     const { words } = this
-    const headerSum = w + (bytes >> 2)
+    const endWord = w + (bytes >> 2)
     let sum = 0
-    for (let k = w; k < headerSum; k++) sum += sumOfHalves(words[k]!)
-    return (bytes & 3) === 0 ? sum : sum + sumOfHalves(words[headerSum]! & ((1 << ((bytes & 3) * 8)) - 1))
+    for (let k = w; k < endWord; k++) sum += sumOfHalves(words[k]!)
+    return (bytes & 3) === 0 ? sum : sum + sumOfHalves(words[endWord]! & ((1 << ((bytes & 3) * 8)) - 1))
   }
 
   /**

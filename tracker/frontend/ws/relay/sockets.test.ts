@@ -65,8 +65,8 @@ class Replica {
     const socket = this.dial(AGENT_PROTOCOL)
     await once(socket, 'open')
     socket.send(key)
-    const [target] = (await once(socket, 'message')) as [Buffer]
-    socket.send(noiseRespond(secret, REGISTER_PROLOGUE, target)?.message ?? new Uint8Array(48))
+    const [challenge] = (await once(socket, 'message')) as [Buffer]
+    socket.send(noiseRespond(secret, REGISTER_PROLOGUE, challenge)?.message ?? new Uint8Array(48))
     socket.on('message', (data: Buffer) => {
       const { kind, channel, body } = decodeFrame(data)!
       const isEnd = String(body) === 'end'
@@ -93,12 +93,12 @@ class Replica {
 
 async function cluster(t: TestContext): Promise<readonly [Replica, Replica, Map<number, Replica>]> {
   const all = new Map<number, Replica>()
-  const [item, other] = [new Replica(1, all), new Replica(2, all)]
-  all.set(1, item).set(2, other)
-  for (const replica of [item, other]) await replica.open(t)
-  item.sockets.calls.setReachable([2])
+  const [first, other] = [new Replica(1, all), new Replica(2, all)]
+  all.set(1, first).set(2, other)
+  for (const replica of [first, other]) await replica.open(t)
+  first.sockets.calls.setReachable([2])
   other.sockets.calls.setReachable([1])
-  return [item, other, all]
+  return [first, other, all]
 }
 
 const nextMessage = async (socket: WebSocket): Promise<string> => String((await once(socket, 'message'))[0])
@@ -108,13 +108,13 @@ const waitForClose = async (socket: WebSocket): Promise<unknown[]> => {
 }
 
 test('the web UI reaches an agent on the same or another replica, by key or by pairing code', async (t) => {
-  const [item, other] = await cluster(t)
+  const [first, other] = await cluster(t)
   const secret = newSecret()
-  const agent = await item.agent(secret)
+  const agent = await first.agent(secret)
   agent.send(encodeFrame(FRAME_KIND.nameplate, 0, Buffer.from('K3')))
   const byKey = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret))
   for (const [replica, identifier, kind] of [
-    [item, byKey, TARGET_KIND.key],
+    [first, byKey, TARGET_KIND.key],
     [other, byKey, TARGET_KIND.key],
     [other, Uint8Array.of(TARGET_KIND.nameplate, ...Buffer.from('K3')), TARGET_KIND.nameplate],
   ] as const) {
@@ -125,14 +125,14 @@ test('the web UI reaches an agent on the same or another replica, by key or by p
     webUi.send(Buffer.from('end'))
     assert.deepEqual(await waitForClose(webUi), [RELAY_CLOSE.code, 'expired'])
   }
-  assert.equal(item.sockets.agentCount, 1)
+  assert.equal(first.sockets.agentCount, 1)
 })
 
 test("sanitizes an agent's close code and truncates its reason for the web UI", async (t) => {
-  const [item, other] = await cluster(t)
+  const [first, other] = await cluster(t)
   const secret = newSecret()
-  await item.agent(secret)
-  for (const replica of [item, other]) {
+  await first.agent(secret)
+  for (const replica of [first, other]) {
     const webUi = await replica.acceptWebUi(Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret)))
     await nextMessage(webUi)
     webUi.send(Buffer.from('long-reason'))
@@ -141,26 +141,26 @@ test("sanitizes an agent's close code and truncates its reason for the web UI", 
 })
 
 test('disconnects an agent whose passkey or key is revoked', async (t) => {
-  const [item] = await cluster(t)
-  const agent = await item.agent(newSecret())
-  item.isCredentialValid = false
-  item.nowMs = 60_000
-  item.sockets.sweep(item.nowMs)
+  const [first] = await cluster(t)
+  const agent = await first.agent(newSecret())
+  first.isCredentialValid = false
+  first.nowMs = 60_000
+  first.sockets.sweep(first.nowMs)
   assert.equal((await waitForClose(agent))[0], CLOSE.unauthorized)
 })
 
 test('reports an unconnected agent, and ends calls when the agent or its replica disconnects', async (t) => {
-  const [item, other] = await cluster(t)
+  const [first, other] = await cluster(t)
   const secret = newSecret()
   const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(secret))
   assert.equal((await waitForClose(await other.acceptWebUi(identifier)))[0], RELAY_CLOSE.agentNotFound)
-  const agent = await item.agent(secret)
+  const agent = await first.agent(secret)
   const webUi = await other.acceptWebUi(identifier)
   await nextMessage(webUi)
   agent.terminate()
   assert.equal((await waitForClose(webUi))[0], 1012)
   // Now the agent's replica becomes unreachable.
-  await item.agent(secret)
+  await first.agent(secret)
   const next = await other.acceptWebUi(identifier)
   await nextMessage(next)
   other.sockets.calls.setReachable([])
@@ -168,28 +168,28 @@ test('reports an unconnected agent, and ends calls when the agent or its replica
 })
 
 test('rejects an agent that cannot prove its key or is not authorized', async (t) => {
-  const [item] = await cluster(t)
-  const impostor = await item.agent(newSecret(), publicKeyOf(newSecret()))
+  const [first] = await cluster(t)
+  const impostor = await first.agent(newSecret(), publicKeyOf(newSecret()))
   assert.equal(impostor.readyState === impostor.OPEN, false)
-  assert.equal(item.sockets.agentCount, 0)
-  item.rejectionReason = 'no passkey'
-  const refused = item.dial(AGENT_PROTOCOL)
+  assert.equal(first.sockets.agentCount, 0)
+  first.rejectionReason = 'no passkey'
+  const refused = first.dial(AGENT_PROTOCOL)
   assert.deepEqual(await waitForClose(refused), [CLOSE.unauthorized, 'no passkey'])
-  assert.equal(item.counts.agentsRefused, 1)
+  assert.equal(first.counts.agentsRefused, 1)
 })
 
 test('closes web UI connections that are cross-origin, malformed or idle', async (t) => {
-  const [item] = await cluster(t)
+  const [first] = await cluster(t)
   const identifier = Uint8Array.of(TARGET_KIND.key, ...publicKeyOf(newSecret()))
   assert.equal(
-    (await waitForClose(await item.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0],
+    (await waitForClose(await first.acceptWebUi(identifier, { origin: 'http://evil.example' })))[0],
     CLOSE.unauthorized,
   )
-  assert.equal((await waitForClose(await item.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
-  const silent = item.dial(WEB_UI_PROTOCOL)
+  assert.equal((await waitForClose(await first.acceptWebUi(Uint8Array.of(9))))[0], CLOSE.malformed)
+  const silent = first.dial(WEB_UI_PROTOCOL)
   await once(silent, 'open')
-  item.nowMs = 11_000
-  item.sockets.sweep(item.nowMs)
+  first.nowMs = 11_000
+  first.sockets.sweep(first.nowMs)
   await once(silent, 'close')
-  assert.equal(item.counts.closedIdle, 1)
+  assert.equal(first.counts.closedIdle, 1)
 })

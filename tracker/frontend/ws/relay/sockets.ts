@@ -139,10 +139,10 @@ export class AgentSockets {
         if (frame === null || !connected.handleFrame(frame))
           webSocket.close(CLOSE.malformed, 'invalid relay frame')
       } else if (proof === null) {
-        const target = bytes.length === KEY_BYTES ? challengeKey(bytes) : null
-        if (target === null) return webSocket.close(CLOSE.malformed, 'invalid public key')
-        proof = { key: bytes, finish: target.finish }
-        send(target.message)
+        const challenge = bytes.length === KEY_BYTES ? challengeKey(bytes) : null
+        if (challenge === null) return webSocket.close(CLOSE.malformed, 'invalid public key')
+        proof = { key: bytes, finish: challenge.finish }
+        send(challenge.message)
       } else if (proof.finish(bytes) === null)
         webSocket.close(CLOSE.malformed, 'proof of key ownership failed')
       else {

@@ -120,9 +120,9 @@ test('the creator of a cluster distributes the bootstrap record and starts once 
       level: 2,
       probeResults: new Map(Object.entries(probeResults)),
     })
-  const received = next('r0', { r1: EMPTY_PROBE_RESULT, r2: SILENT_PROBE_RESULT })
-  assert.ok(received.kind === 'propose')
-  assert.deepEqual([received.to, /no response from r2$/.test(received.reason)], [['r1'], true])
+  const proposeStep = next('r0', { r1: EMPTY_PROBE_RESULT, r2: SILENT_PROBE_RESULT })
+  assert.ok(proposeStep.kind === 'propose')
+  assert.deepEqual([proposeStep.to, /no response from r2$/.test(proposeStep.reason)], [['r1'], true])
   assert.equal(next('r0', { r1: has, r2: has }).kind, 'start')
   assert.equal(next('r0', { r1: has, r2: { kind: 'forming', clusterId: 'older' } }).kind, 'propose')
   assert.equal(next('r1', { r0: has, r2: has }).kind, 'wait')

@@ -30,7 +30,7 @@ type Replica = {
   readonly name: string
   disk: MemoryDisk
   log: LogStore | null
-  createBootstrapRecord: Bootstrap | null
+  bootstrap: Bootstrap | null
   life: number
   identity: Identity | null
   refused: string
@@ -48,7 +48,7 @@ class TestCluster {
   readonly replicas = new Map<string, Replica>()
   readonly random: Random
   steps = 0
-  crash: { readonly at: number; readonly identityResponse: string; readonly lost: boolean } | null = null
+  crash: { readonly at: number; readonly victim: string; readonly lost: boolean } | null = null
   crashed: Promise<void> | null = null
   /** Request handlers of an already running cluster, by address. */
   readonly others = new Map<string, (query: Uint8Array) => Promise<Uint8Array>>()
@@ -70,7 +70,7 @@ class TestCluster {
       name,
       disk: memoryDisk(name),
       log: null,
-      createBootstrapRecord: null,
+      bootstrap: null,
       life: 0,
       identity: null,
       refused: '',
@@ -96,13 +96,13 @@ class TestCluster {
       if (!isAlive()) return new Promise(() => {})
       this.steps++
       if (this.crash !== null && this.steps === this.crash.at && this.crashed === null) {
-        this.crashed = this.kill(this.crash.identityResponse, this.crash.lost)
+        this.crashed = this.kill(this.crash.victim, this.crash.lost)
         await this.crashed
       }
       if (!isAlive()) return new Promise(() => {})
     }
     const list = this.lists.get(name) ?? this.initialMemberNames
-    r.createBootstrapRecord = new Bootstrap({
+    r.bootstrap = new Bootstrap({
       log: {
         get identity() {
           return log.identity
@@ -142,7 +142,7 @@ class TestCluster {
       pause: () => new Promise((resolve) => setImmediate(resolve)),
       onStatus: (message) => void r.statusMessages.push(message),
     })
-    r.settled = r.createBootstrapRecord.run().then(
+    r.settled = r.bootstrap.run().then(
       (identity) => {
         if (isAlive()) r.identity = identity
       },
@@ -161,8 +161,8 @@ class TestCluster {
     if (this.wrongKeys.has(name)) throw new Unreachable(true)
     const r = this.replicas.get(name)
     const life = r?.life
-    if (r === undefined || r.createBootstrapRecord === null) throw new Unreachable()
-    const response = await Promise.race([r.createBootstrapRecord.handleQuery(query), r.killed.promise])
+    if (r === undefined || r.bootstrap === null) throw new Unreachable()
+    const response = await Promise.race([r.bootstrap.handleQuery(query), r.killed.promise])
     if (response === null || r.life !== life) throw new Unreachable()
     return response
   }
@@ -172,7 +172,7 @@ class TestCluster {
     r.life++
     r.killed.resolve(null)
     r.killed = Promise.withResolvers()
-    r.createBootstrapRecord = null
+    r.bootstrap = null
     r.disk = lost ? memoryDisk(name) : r.disk.crash()
     await new Promise((resolve) => setImmediate(resolve))
   }
@@ -183,9 +183,8 @@ class TestCluster {
       await new Promise((resolve) => setImmediate(resolve))
       if (this.crash !== null && this.crashed !== null) {
         await this.crashed
-        const { identityResponse } = this.crash
-        if (this.replicas.get(identityResponse)!.createBootstrapRecord === null)
-          await this.start(identityResponse)
+        const { victim } = this.crash
+        if (this.replicas.get(victim)!.bootstrap === null) await this.start(victim)
       }
       if ([...this.replicas.values()].every((r) => r.identity !== null || r.refused !== '')) return true
     }
@@ -195,7 +194,7 @@ class TestCluster {
   stop(): void {
     for (const r of this.replicas.values()) {
       r.life++
-      r.createBootstrapRecord?.stop()
+      r.bootstrap?.stop()
     }
   }
 }
@@ -268,14 +267,14 @@ test('bootstrap waits for a missing initial member and names it', async () => {
 
 test('a crash of any replica before any step still results in one cluster', async () => {
   let maxSteps = 0
-  for (const identityResponse of THREE_NAMES)
+  for (const victim of THREE_NAMES)
     for (let at = 1; ; at++) {
       const cluster = new TestCluster(THREE_NAMES, at)
-      cluster.crash = { at, identityResponse, lost: false }
+      cluster.crash = { at, victim, lost: false }
       for (const name of THREE_NAMES) await cluster.start(name)
       assert.ok(
         await cluster.settle(),
-        `the bootstrap never finishes after ${identityResponse} crashes before step ${at}`,
+        `the bootstrap never finishes after ${victim} crashes before step ${at}`,
       )
       assertOneCluster(cluster)
       cluster.stop()
@@ -286,10 +285,10 @@ test('a crash of any replica before any step still results in one cluster', asyn
 })
 
 test('losing a disk before any step never creates two viable clusters', async () => {
-  for (const identityResponse of THREE_NAMES)
+  for (const victim of THREE_NAMES)
     for (let at = 1; ; at++) {
       const cluster = new TestCluster(THREE_NAMES, at)
-      cluster.crash = { at, identityResponse, lost: true }
+      cluster.crash = { at, victim, lost: true }
       for (const name of THREE_NAMES) await cluster.start(name)
       await cluster.settle(30)
       // At most one cluster ID may have enough started members to form a majority.
@@ -299,9 +298,9 @@ test('losing a disk before any step never creates two viable clusters', async ()
         if (identity === null || identity.phase !== undefined) continue
         started.set(identity.clusterId, (started.get(identity.clusterId) ?? new Set()).add(r.name))
       }
-      assert.ok([...started.values()].filter((s) => s.size > 1).length <= 1, `${identityResponse} at ${at}`)
+      assert.ok([...started.values()].filter((s) => s.size > 1).length <= 1, `${victim} at ${at}`)
       // An ID that may have voted is not reused for an empty disk.
-      const lost = cluster.replicas.get(identityResponse)!
+      const lost = cluster.replicas.get(victim)!
       const others = [...cluster.replicas.values()].filter((r) => r !== lost && r.identity !== null)
       if (lost.identity !== null && others.length === 2 && lost.identity.initialMembers.length > 0)
         assert.equal(lost.identity.clusterId, others[0]!.identity!.clusterId)
@@ -406,7 +405,7 @@ test('a joining replica that crashes before any step retries with the same ID', 
     cluster.join = ['c1:1']
     const state = fakeRunningCluster(cluster)
     cluster.add('r5')
-    cluster.crash = { at, identityResponse: 'r5', lost: false }
+    cluster.crash = { at, victim: 'r5', lost: false }
     await cluster.start('r5')
     assert.ok(await cluster.settle(), `step ${at}`)
     assert.equal(new Set(state.joined).size, 1)

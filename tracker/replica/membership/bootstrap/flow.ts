@@ -314,14 +314,14 @@ export class Bootstrap {
     if (identity?.phase !== 'forming') return
     const { clusterId, initialMembers, birth: bootstrapRecord, version: clusterVersion } = identity
     const proposal = { clusterId, initialMembers, birth: bootstrapRecord, level: clusterVersion }
-    const responses = await Promise.all(
+    const rejections = await Promise.all(
       to.map(async (name) => {
         const address = initialMembers.find((m) => m.name === name)?.address ?? ''
         const response = await this.request(address, { ask: 'pledge', pledge: proposal })
         return 'is' in response && response.is === 'refused' ? response.sentence : ''
       }),
     )
-    const message = [...responses.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
+    const message = [...rejections.filter((a) => a !== ''), reason].filter((s) => s !== '').join('; ')
     if (message !== '') this.reportStatus(message)
   }
 

@@ -243,7 +243,7 @@ export class Network {
   async searchForMembers(nowMs: number): Promise<void> {
     if (nowMs < this.lastSearchMs + SEARCH_INTERVAL_MS || this.seedAddresses().length === 0) return
     this.lastSearchMs = nowMs
-    if (this.transport.status().every((route) => route.state === 'connected' || route.state === 'cut')) return
+    if (this.transport.status().every((peer) => peer.state === 'connected' || peer.state === 'cut')) return
     const { clusterId, id: self } = this.identity
     const queryOptions = this.queryOptions()
     const found = this.seedAddresses().map(async (address) => {

@@ -48,18 +48,18 @@ export const routesTo = (
   const { keys, certificates } = security
   const byKey = keys().map((auth): DialRoute => ({ address, auth }))
   if (certificates === undefined || certificates === null) return byKey
-  const usesCertificate = (port: number): DialRoute => ({
+  const certificateRoute = (port: number): DialRoute => ({
     address: { host: address.host, port },
     auth: 'certificate',
   })
-  const samePort = usesCertificate(address.port)
+  const samePort = certificateRoute(address.port)
   const advertised =
-    advertisedPort === 0 || advertisedPort === address.port ? [] : [usesCertificate(advertisedPort)]
+    advertisedPort === 0 || advertisedPort === address.port ? [] : [certificateRoute(advertisedPort)]
   if (!certificates.required) return [...advertised, ...byKey, samePort]
   const guess = address.port + certificates.portOffset
   return advertised.length > 0 || guess === address.port || guess > 65_535
     ? [...advertised, samePort]
-    : [samePort, usesCertificate(guess)]
+    : [samePort, certificateRoute(guess)]
 }
 
 /** The reason why a dial failed. */

@@ -183,7 +183,7 @@ test('the header has the documented layout', () => {
 })
 
 test('an oversized, unknown or malformed frame stops decoding', () => {
-  const usesTrustedCertificate = encodeSample({
+  const valid = encodeSample({
     head: sampleHead(RAFT),
     stamp: emptyStamp(),
     body: new Uint8Array(10),
@@ -198,15 +198,15 @@ test('an oversized, unknown or malformed frame stops decoding', () => {
   ]
   for (const [fault, corrupt] of faults)
     for (const torn of [false, true]) {
-      const downLink = Buffer.from(usesTrustedCertificate)
-      corrupt(downLink)
+      const corrupted = Buffer.from(valid)
+      corrupt(corrupted)
       const decoder = new FrameDecoder(10)
       const pieces = torn
-        ? [usesTrustedCertificate, downLink.subarray(0, 30), downLink.subarray(30)]
-        : [Buffer.concat([usesTrustedCertificate, downLink, usesTrustedCertificate])]
+        ? [valid, corrupted.subarray(0, 30), corrupted.subarray(30)]
+        : [Buffer.concat([valid, corrupted, valid])]
       assert.equal(decodeAll(decoder, pieces).length, 1)
       assert.equal(decoder.error, fault)
-      assert.equal(decodeAll(decoder, [usesTrustedCertificate]).length, 0)
+      assert.equal(decodeAll(decoder, [valid]).length, 0)
     }
 })
 
