@@ -286,9 +286,9 @@ export class Session {
   async resume(entries: readonly TorrentHandle[]): Promise<void> {
     await Promise.all(
       entries.map((entry) => {
-        const record = entry.change({ paused: false, untilMetadata: false })
+        const saved = entry.change({ paused: false, untilMetadata: false })
         void entry.reconcile()
-        return record
+        return saved
       }),
     )
   }

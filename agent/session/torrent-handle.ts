@@ -591,9 +591,9 @@ export class TorrentHandle {
   }
 
   async limit({ down = this.record.downLimit, up = this.record.upLimit }: LimitsUpdate): Promise<void> {
-    const record = this.change({ downLimit: down, upLimit: up })
+    const saved = this.change({ downLimit: down, upLimit: up })
     this.applyLimits()
-    await record
+    await saved
   }
 
   /** Sets the slow seeding limit in bytes per second. With null, only the torrent's own limit applies. */

@@ -47,7 +47,7 @@ type ScrapeMessage = MessageInitShape<typeof ScrapeResponseSchema>
 export class MessageCodec implements RequestCodec, Responder {
   disconnected = false
   readonly codec = this
-  private readonly fields: RpcAnnounce | null
+  private readonly request: RpcAnnounce | null
   private readonly infoHashes: readonly Uint8Array<ArrayBuffer>[]
   private readonly credential: Credential
   private announceMessage: AnnounceMessage = {}
@@ -55,14 +55,14 @@ export class MessageCodec implements RequestCodec, Responder {
   private failure: ConnectError | null = null
   private deferredResponseCallback: () => void = () => {}
 
-  /** For an announce, pass `fields` and no `infoHashes`. For a scrape, pass null and the `infoHashes`. */
+  /** For an announce, pass `request` and no `infoHashes`. For a scrape, pass null and the `infoHashes`. */
   constructor(
     request: RpcAnnounce | null,
     infoHashes: readonly Uint8Array<ArrayBuffer>[],
     credential: Credential,
   ) {
     this.credential = credential
-    this.fields = request
+    this.request = request
     this.infoHashes = infoHashes
   }
 
@@ -76,7 +76,7 @@ export class MessageCodec implements RequestCodec, Responder {
   }
 
   readAnnounce(query: AnnounceQuery): void {
-    const { infoHash, peerId, fields } = this.fields!
+    const { infoHash, peerId, fields } = this.request!
     query.fill(infoHash, peerId, fields)
   }
 
