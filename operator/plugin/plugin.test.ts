@@ -129,11 +129,11 @@ async function runPlugin(
     writeStderr: (text) => void (stderr += text),
     nowMs: () => NOW,
   })
-  return { code, writeStdout: stdout, writeStderr: stderr, asked }
+  return { code, stdout, stderr, asked }
 }
 
 test('status prints the leader, conditions with reasons, members and announce URLs', async () => {
-  const { code, writeStdout } = await runPlugin(['status'])
+  const { code, stdout } = await runPlugin(['status'])
   assert.equal(code, 0)
   for (const text of [
     /2 of 2 replicas ready, 1 voter, leader hive-1 \(term 7\)/,
@@ -141,7 +141,7 @@ test('status prints the leader, conditions with reasons, members and announce UR
     /hive-0 +Learner +ready/,
     /udp:\/\/NODE:30069\/announce/,
   ])
-    assert.match(writeStdout, text)
+    assert.match(stdout, text)
   const unhealthy = { ...HEALTHY_OBJECTS, cluster: cluster({ conditions: [condition('Ready', 'False')] }) }
   assert.equal((await runPlugin(['status', 'hive'], { seen: unhealthy })).code, 1)
 })
@@ -150,10 +150,10 @@ test('status prints the multicast discovery hint when MulticastReady is True', a
   const multicast = {
     ...cluster({ conditions: [condition('Ready', 'True'), condition('MulticastReady', 'True')] }),
   }
-  const { writeStdout } = await runPlugin(['status'], { seen: { ...HEALTHY_OBJECTS, cluster: multicast } })
-  assert.match(writeStdout, /MulticastReady +True +Because/)
-  assert.match(writeStdout, /skep discover, or UDP to 239\.192\.69\.69:5556/)
-  assert.doesNotMatch((await runPlugin(['status'])).writeStdout, /discover/)
+  const { stdout } = await runPlugin(['status'], { seen: { ...HEALTHY_OBJECTS, cluster: multicast } })
+  assert.match(stdout, /MulticastReady +True +Because/)
+  assert.match(stdout, /skep discover, or UDP to 239\.192\.69\.69:5556/)
+  assert.doesNotMatch((await runPlugin(['status'])).stdout, /discover/)
 })
 
 test('status lists per-replica announce URLs as tiers, with the pod that serves each', async () => {
@@ -171,22 +171,19 @@ test('status lists per-replica announce URLs as tiers, with the pod that serves 
     }
   }
   const seen = { ...HEALTHY_OBJECTS, services: [service('udp'), own(1, 'hive-0'), own(0, 'hive-0')] }
-  const { writeStdout } = await runPlugin(['status'], { seen })
+  const { stdout } = await runPlugin(['status'], { seen })
   assert.match(
-    writeStdout,
+    stdout,
     /one tier per URL; each fails over to another replica\)\n +LoadBalancer +udp:\/\/192.0.2.0:6969\/announce +served by hive-0\n +LoadBalancer +udp:\/\/192.0.2.1:6969\/announce +served by hive-0\n/,
   )
 })
 
 test('the transfer command runs in the leader pod and passes --context and --namespace to kubectl', async () => {
   const inPods = (pod: string, args: readonly string[]): string => `${pod}: ${args.slice(0, 2).join(' ')}\n`
-  const { writeStdout, asked } = await runPlugin(
-    ['transfer', 'hive', 'hive-0', '--context', 'c', '-n', 'n'],
-    {
-      inPods,
-    },
-  )
-  assert.equal(writeStdout, 'hive-1: transfer hive-0\n')
+  const { stdout, asked } = await runPlugin(['transfer', 'hive', 'hive-0', '--context', 'c', '-n', 'n'], {
+    inPods,
+  })
+  assert.equal(stdout, 'hive-1: transfer hive-0\n')
   assert.ok(
     asked.every((a) => a.startsWith('--namespace n --context c ')),
     asked.join('\n'),
@@ -197,9 +194,9 @@ test('the transfer command runs in the leader pod and passes --context and --nam
 
 test('events merges Kubernetes and Raft events by time and omits unrelated objects', async () => {
   const inPods = (): string => '{"at":"2026-01-01T12:00:00.5Z","kind":"elected","memberName":"hive-1"}\n'
-  const { writeStdout } = await runPlugin(['events'], { inPods })
+  const { stdout } = await runPlugin(['events'], { inPods })
   assert.match(
-    writeStdout,
+    stdout,
     /^2026-01-01T12:00:00 +hive-1 +elected\n.*TrackerCluster\/hive +Grown +hive-1 joins\n$/s,
   )
   const silent = await runPlugin(['events'], {
@@ -208,21 +205,21 @@ test('events merges Kubernetes and Raft events by time and omits unrelated objec
     },
   })
   assert.equal(silent.code, 1)
-  assert.match(silent.writeStdout, /Grown/)
+  assert.match(silent.stdout, /Grown/)
 })
 
 test('the doctor command understands the old JSON keys that a version 0.4.0 replica prints', async () => {
   const inPods = (): string => '[{"verdict":"fair","what":"small buffers","mend":"sysctl"}]'
-  assert.match((await runPlugin(['doctor'], { inPods })).writeStdout, /hive-0: small buffers\n {6}-> sysctl/)
+  assert.match((await runPlugin(['doctor'], { inPods })).stdout, /hive-0: small buffers\n {6}-> sysctl/)
 })
 
 test('doctor passes for a healthy cluster and includes the findings of each pod', async () => {
   const inPods = (pod: string): string =>
     JSON.stringify([{ verdict: 'fair', message: `buffers of ${pod}`, fix: 'sysctl' }])
-  const { code, writeStdout } = await runPlugin(['doctor'], { inPods })
-  assert.equal(code, 0, writeStdout)
-  assert.match(writeStdout, /fair {2}hive-0: buffers of hive-0\n {6}-> sysctl/)
-  assert.match(writeStdout, /9 ok, 2 fair, 0 bad/)
+  const { code, stdout } = await runPlugin(['doctor'], { inPods })
+  assert.equal(code, 0, stdout)
+  assert.match(stdout, /fair {2}hive-0: buffers of hive-0\n {6}-> sysctl/)
+  assert.match(stdout, /9 ok, 2 fair, 0 bad/)
   assert.equal(
     (await runPlugin(['doctor'], { inPods: () => '[{"verdict":"bad","message":"m","fix":""}]' })).code,
     1,

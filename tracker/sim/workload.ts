@@ -157,7 +157,7 @@ export class Client implements SimulatedClient {
   }
 
   /** Draws the next announce. After an unknown outcome, the client sends an explicit event. */
-  private drawAnnounce(likelyToLeave = false): PlannedAnnounce {
+  private drawAnnounce(afterSwitch = false): PlannedAnnounce {
     const { random } = this
     const join: PlannedAnnounce = { to: 'leecher', event: EVENT_STARTED, left: 1000n }
     const seed: PlannedAnnounce = { to: 'seeder', event: EVENT_STARTED, left: 0n }
@@ -175,7 +175,7 @@ export class Client implements SimulatedClient {
         if (random.chance(0.25)) return { to: 'seeder', event: EVENT_COMPLETED, left: 0n }
     }
     if (random.chance(0.05)) this.changePort()
-    if (random.chance(likelyToLeave ? 0.6 : 0.25)) return leave
+    if (random.chance(afterSwitch ? 0.6 : 0.25)) return leave
     return { to: this.state, event: EVENT_NONE, left: this.state === 'seeder' ? 0n : 1000n }
   }
 

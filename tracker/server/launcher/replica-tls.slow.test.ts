@@ -67,13 +67,13 @@ function setUpReplicas(t: TestContext) {
       if (is(now)) return now
     }
   }
-  return { dir, start, tls, lifecycleRequested: controlArgs, until }
+  return { dir, start, tls, controlArgs, until }
 }
 
 test('with replica TLS required, a cluster bootstraps, grows by snapshot, rejects a foreign CA and recovers', {
   timeout: 400_000,
 }, async (t) => {
-  const { dir, start, tls, lifecycleRequested, until } = setUpReplicas(t)
+  const { dir, start, tls, controlArgs, until } = setUpReplicas(t)
   const port = await freePortSeries()
   const named = `--initial-members=r0=127.0.0.1:${port},r1=127.0.0.1:${port + 10}`
   const first = start('r0', port, [named])
@@ -85,7 +85,7 @@ test('with replica TLS required, a cluster bootstraps, grows by snapshot, reject
   for (const [i, { http }] of [a, b].entries())
     assert.match((await get(http, announceUrl(7001 + i))).text, /8:interval/)
   for (const { control } of [a, b])
-    assert.equal((await ctl('snapshot', 'take', ...lifecycleRequested(control))).code, 0)
+    assert.equal((await ctl('snapshot', 'take', ...controlArgs(control))).code, 0)
   const third = start('r2', port + 20, [`--join=127.0.0.1:${port}`])
   const c = await third.waitForLog(/^serving$/)
   assert.match((await get(c.http, announceUrl(7003))).text, /8:completei3e/)

@@ -20,7 +20,7 @@ const READ_PIECE_BYTES = 4096
 export const simulatedLogDisk = (disk: VirtualDisk, location: string): LogDisk => {
   let open = false
   return {
-    location: location,
+    location,
     prepareDirectory: async () => {
       const fresh = !disk.exists(FORMAT_FILE) || disk.size(FORMAT_FILE) === 0
       if (fresh) disk.write(FORMAT_FILE, 0, Buffer.from('simulated'))
