@@ -460,8 +460,8 @@ test('malformed requests and responses decode to null', () => {
     assert.equal(decodeMembershipQuery(Buffer.from(text)), null)
   const bad = {
     v: 1,
-    query: 'pledge',
-    sendProposal: { clusterId: 'a', createBootstrapRecord: 1, initialMembers: [{ name: 3 }] },
+    ask: 'pledge',
+    pledge: { clusterId: 'a', birth: 1, initialMembers: [{ name: 3 }] },
   }
   assert.equal(decodeMembershipQuery(Buffer.from(JSON.stringify(bad))), null)
   assert.equal(decodeMembershipResponse(Buffer.from('{"v":1,"is":"done","sentence":"x","members":{}}')), null)
