@@ -209,7 +209,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFile(join(f.outside, 'library.mkv'), data)
   })
 
-  test('downloaded files are kept if a crash has interrupted publishing them', async (t) => {
+  test('remove --data keeps a file that the publish command made a torrent of just before a crash', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.download(torrent)
     const published = await f.publish('album/one.flac')
@@ -222,7 +222,7 @@ describe('sharing and adoption', CONCURRENT_TEST_OPTIONS, () => {
     f.assertFiles({ 'album/one.flac': torrent.files[0]!.data })
   })
 
-  test('an unfinished download cannot be published', async (t) => {
+  test('the publish command rejects an unfinished download', async (t) => {
     const [f, torrent] = [await Fixture.start(t), album()]
     await f.add(torrent)
     await f.fetch(torrent, 1)

@@ -30,6 +30,7 @@ const PART_TIME_SMOOTHING_WEIGHT = 0.1
 /** Maximum piece count accepted from a peer while the real count is unknown. */
 const MAX_PIECES = 2 ** 21
 
+/** An input to `stepMetadata`, the state machine that downloads a torrent's metadata from peers (BEP 9). */
 export type MetadataEvent =
   | TorrentEvent
   | { readonly kind: 'metadata'; readonly peer: PeerNumber; readonly message: MetadataMessage }

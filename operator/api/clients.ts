@@ -128,7 +128,7 @@ export interface KubernetesApi {
   recordEvent(note: EventRecord): Promise<void>
 }
 
-/** Outcome of a membership request to a replica. `message` comes from the replica. */
+/** Outcome of a membership request to a replica. `message` is its reply or the request's error. */
 export type MemberResponse =
   /** The requested membership change was made or was already in effect. */
   | { readonly kind: 'done'; readonly message: string }

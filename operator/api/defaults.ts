@@ -9,6 +9,7 @@ import type { TlsMode, TrackerCluster, TrackerClusterSpec } from './types.ts'
 
 /** A TrackerCluster spec with all defaults applied, including the computed image tag and TLS modes. */
 export type ResolvedSpec = Resolved<typeof CLUSTER_SPEC> & {
+  /** `tag` is the spec's image tag, or the operator's version if the spec has none. */
   readonly image: { readonly tag: string }
   readonly tls: { readonly mode: TlsMode }
   readonly replicaTls: { readonly mode: TlsMode }

@@ -26,7 +26,10 @@ export const desiredScale = (
   spec: ResolvedSpec,
   status: TrackerClusterStatus,
   reports: readonly MemberReport[],
-  /** The StatefulSet's size, used if the status has no autoscaling state. Null if there is no StatefulSet. */
+  /**
+   * The StatefulSet's skep.dev/size annotation: the replica count when the cluster is not hibernated. Used if
+   * the status has no autoscaling state. Null if there is no StatefulSet.
+   */
   size: number | null,
   nowMs: number,
 ): DesiredScale => {

@@ -70,12 +70,12 @@ export class Operator {
   }
 
   /**
-   * Delivers pending API changes to the cache, and runs a reconcile if one is due. `lag` is the probability
-   * that no changes are delivered in this tick.
+   * Delivers pending API changes to the cache, and runs a reconcile if one is due. `cacheLagProbability` is
+   * the probability that no changes are delivered in this tick.
    */
-  async tick(lag: number): Promise<void> {
+  async tick(cacheLagProbability: number): Promise<void> {
     const { random } = this.environment
-    if (this.cache.unappliedChangeCount > 0 && !random.chance(lag)) {
+    if (this.cache.unappliedChangeCount > 0 && !random.chance(cacheLagProbability)) {
       const maxChanges = random.chance(0.8) ? Number.POSITIVE_INFINITY : random.between(1, 4)
       this.cache.applyChanges(maxChanges, (change) => {
         for (const key of keysToReconcile(change.object.kind, change, this.metadataFingerprints))

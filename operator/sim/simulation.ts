@@ -266,7 +266,7 @@ export class Simulation {
     return false
   }
 
-  private async tick(lag: number): Promise<void> {
+  private async tick(cacheLagProbability: number): Promise<void> {
     this.nowMs += TICK_MS
     this.kubernetes.tick(this.nowMs)
     this.raftGroup.tick(this.nowMs)
@@ -278,7 +278,7 @@ export class Simulation {
     await this.tickStaleOperator()
     if (this.nowMs < this.operatorDownUntilMs) return
     try {
-      await this.operator.tick(lag)
+      await this.operator.tick(cacheLagProbability)
     } catch (error) {
       if (!(error instanceof Crash)) throw error
       this.crashOperator(error.message)

@@ -17,7 +17,10 @@ export type FileStamp = {
 /** The current metadata of a regular file. For a symbolic link, the fields describe the link's target. */
 export type FileState = FileStamp & {
   readonly device: bigint
-  /** `INODE:BTIME`, with the creation time in nanoseconds, or 0 if the file system has none. */
+  /**
+   * Identifies the file on its device, as `INODE:BTIME`. BTIME is the creation time in nanoseconds, or 0 if
+   * the file system has none.
+   */
   readonly id: string
   readonly createdNs: bigint
   readonly mode: number

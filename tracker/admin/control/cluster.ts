@@ -144,12 +144,12 @@ export const clusterRoutes =
         const { torrents, peers } = changes.swarms()
         return { torrents: BigInt(torrents), peers: BigInt(peers) }
       },
-      ...lifecycleHandlers(replica, requireMember),
+      ...replicaStartStopHandlers(replica, requireMember),
     })
   }
 
 /** Returns the handlers that drain, stop, reconfigure and start this replica. */
-function lifecycleHandlers(
+function replicaStartStopHandlers(
   replica: ControlledReplica,
   requireMember: () => MemberOperations,
 ): Partial<ServiceImpl<typeof Cluster>> {

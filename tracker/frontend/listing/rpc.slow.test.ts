@@ -125,6 +125,7 @@ function rawWatch(port: number, payload = WATCH_REQUEST): Socket {
 
 test('WatchSwarms accepts info hashes in hexadecimal', async (t) => {
   const { port, publish } = await startService(t, 'gRPC')
+  // The response contains this torrent name only if the server decodes the hexadecimal info hash.
   await publish(1, 'found by its digits')
   const socket = rawWatch(port, frameMessage(`{"infoHashes":["${Buffer.from(hash(1)).toString('hex')}"]}`))
   let text = ''

@@ -157,7 +157,7 @@ test('batches are applied once and in order, and rejected ones never, under any 
     fc.record({ commit: fc.nat(3) }),
     fc.constant('elect' as const),
     fc.constant('resend' as const),
-    fc.constant('the verdict does not depend on whether the leader is ready' as const),
+    fc.constant('toggle ready' as const),
   )
   // Also start just before the 32-bit number changes sign, and just before it wraps to 0.
   const first = fc.constantFrom(1, 2 ** 31 - 3, -3)
@@ -168,8 +168,7 @@ test('batches are applied once and in order, and rejected ones never, under any 
         if (s === 'add') model.add()
         else if (s === 'elect') model.elect()
         else if (s === 'resend') model.resend()
-        else if (s === 'the verdict does not depend on whether the leader is ready')
-          model.ready = !model.ready
+        else if (s === 'toggle ready') model.ready = !model.ready
         else if ('deliver' in s) model.deliver(s.deliver)
         else model.commit(s.commit)
       }

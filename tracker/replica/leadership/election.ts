@@ -2,6 +2,7 @@
 // That bounds the outage after a leader failure, unlike randomized timeouts. No member campaigns while others
 // may still consider the leader alive.
 
+/** The state that determines the order in which voters start an election after the leader fails. */
 export type CampaignRankInput = {
   readonly id: number
   /** All voters, including the outgoing ones of a joint configuration. */

@@ -69,7 +69,8 @@ export function packRefreshes(
   return to
 }
 
-const unpackBuffer = new Int32Array(256)
+/** Scratch buffer for one batch of decoded peer refreshes, one word each (see `refreshWordOf`). */
+const decodedRefreshWords = new Int32Array(256)
 
 /** Unpacks `count` refreshes from bytes[from..to) and passes them to `take` in batches, as words[0..n). */
 export function unpackRefreshes(
@@ -90,12 +91,12 @@ export function unpackRefreshes(
       distance |= (byte & 0x7f) << shift
     }
     key = (key + distance) | 0
-    unpackBuffer[n++] = fromSortKey(key)
-    if (n < unpackBuffer.length) continue
-    take(unpackBuffer, n)
+    decodedRefreshWords[n++] = fromSortKey(key)
+    if (n < decodedRefreshWords.length) continue
+    take(decodedRefreshWords, n)
     n = 0
   }
-  take(unpackBuffer, n)
+  take(decodedRefreshWords, n)
 }
 
 /** True if `bytes` holds exactly `count` packed refreshes, followed only by padding. */

@@ -42,6 +42,10 @@ export const validateSection = (
   return at === words && word(5) >= 0 ? null : 'extra data after the last part'
 }
 
+/**
+ * Returns the reason why the part in words [part, end) is malformed, or null. A part's header counts its
+ * records, which are peer refreshes, swarm table changes or publications.
+ */
 const validatePart = (
   section: Uint8Array,
   word: (at: number) => number,
