@@ -19,6 +19,7 @@ import {
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { test } from 'node:test'
+import { recoverTransfers } from './guard/transfer.ts'
 import { moveFiles, renameTorrentFile } from './ownership/move.ts'
 import { deleteFiles } from './ownership/remove.ts'
 import {
@@ -143,6 +144,20 @@ test('a renamed file is not hashed again, and an interrupted rename is finished'
   const reopened = await openTestStore(paths)
   assert.deepEqual(verifiedPieces(reopened), range(0, PIECE_COUNT))
   await closeTestStore(reopened)
+})
+
+test('an interrupted move does not mistake its placeholder for a source that the user has deleted', async () => {
+  const paths = newStoragePaths()
+  await downloadAll(paths)
+  const target = { root: paths.folder, path: 'torrent/in/last' }
+  writeFileSync(join(target.root, target.path), '')
+  rmSync(join(paths.folder, 'torrent/in/0'))
+  await withData(paths, async ({ ledger }) => {
+    ledger.update(0, { transfer: target })
+    await recoverTransfers(ledger)
+    assert.equal(ledger.files[0]!.path, 'torrent/in/0')
+  })
+  assert.deepEqual(readdirSync(join(paths.folder, 'torrent/in')).sort(), ['1', '2'])
 })
 
 test('deleting the data leaves other files, and files behind a symlink out of the download directory', async () => {

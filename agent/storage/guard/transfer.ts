@@ -14,7 +14,7 @@ import {
   sameInode,
   stateOf,
 } from '../fs/file-state.ts'
-import { fullPath, type Ledger, type Location, type Role } from './ledger.ts'
+import { type FileRecord, fullPath, type Ledger, type Location, type Role } from './ledger.ts'
 
 const COPY_CHUNK_BYTES = 1024 * 1024
 const ZEROS = Buffer.alloc(COPY_CHUNK_BYTES)
@@ -93,7 +93,10 @@ export async function recoverTransfers(ledger: Ledger): Promise<void> {
     const [source, target] = await Promise.all([fileAt(ledger.pathOf(file)), fileAt(fullPath(transfer))])
     if (target !== null && hasId(target, transfer.copy?.id) && isWholeCopy(ledger, file, target))
       await finishCopy(ledger, file)
-    else if (target !== null && (source === null || sameInode(source, target)))
+    else if (
+      target !== null &&
+      (source === null ? !isPlaceholder(ledger.files[file]!, target) : sameInode(source, target))
+    )
       recordNewLocation(ledger, file, transfer)
     else {
       // An empty target is the placeholder of `renameExclusive`: the name was free when the transfer began.
@@ -110,6 +113,11 @@ export async function recoverTransfers(ledger: Ledger): Promise<void> {
  */
 const isWholeCopy = (ledger: Ledger, file: number, target: FileState): boolean =>
   target.sizeBytes > 0n || ledger.files[file]!.transfer!.copy!.id === target.id
+
+/** True if `target` is an empty file that is known not to be the renamed file of `record`. */
+const isPlaceholder = ({ role, id, transfer }: FileRecord, target: FileState): boolean =>
+  target.sizeBytes === 0n &&
+  (transfer?.copy !== undefined || (role === 'created' && id !== undefined && id !== target.id))
 
 async function finishCopy(ledger: Ledger, file: number): Promise<void> {
   const source = ledger.pathOf(file)
