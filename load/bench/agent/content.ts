@@ -19,7 +19,7 @@ export type Content = {
   readonly contentDir: string
 }
 
-/** Writes the file `folder/name` and the torrent `folder-name.torrent`. */
+/** Writes the file `contentDir/fileName` and the torrent `contentDir-fileName.torrent`. */
 export function makeContent(
   contentDir: string,
   fileName: string,
@@ -39,7 +39,7 @@ export function makeContent(
     hashes.set(hashOnce('sha1', part, 'buffer'), 20 * number)
   }
   closeSync(file)
-  const info = { length: fileBytes, fileName, 'piece length': pieceBytes, pieces: hashes }
+  const info = { length: fileBytes, name: fileName, 'piece length': pieceBytes, pieces: hashes }
   const torrentFilePath = `${contentDir}-${fileName}.torrent`
   writeFileSync(torrentFilePath, encode({ announce, 'creation date': 1, info }))
   const infoHash = new Uint8Array(createHash('sha1').update(encode(info)).digest())
