@@ -152,7 +152,7 @@ for (const [what, select] of [
       )
       await waitUntilHealthy(all)
       assert.deepEqual(
-        all.get(back)!.statusMessages.filter((n) => / is at /.test(n)),
+        all.get(back)!.statusMessages.filter((n) => / moved to /.test(n)),
         [],
       )
     }))
