@@ -45,6 +45,7 @@ for (const [description, uid] of [
     chownSync(dataDir, uid, uid)
     const networks = join(dataDir, 'networks')
     writeFileSync(networks, `${TEST_ADDRESSES.othersNetwork}\n`)
+    chownSync(networks, uid, uid)
     const caps = `-all,${CAPABILITIES.map((capability) => `+${capability}`).join()}`
     const words = [
       ...[
